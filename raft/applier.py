@@ -86,7 +86,7 @@ class Applier:
         return applied > 0
 
     def notify_applied(self) -> None:
-        """Call the listeners: the machine has changed."""
+        """Notify the listeners that the state machine has changed."""
         self.has_unreported = False
         for listener in self.on_applied:
             listener()

@@ -42,7 +42,7 @@ class ClusterClock:
         return next((each for each in clocks if each + TOLERANCE_MS >= self._context.machine.time_ms), now_ms)
 
     def now_ms(self) -> int:
-        """Return the time as of the last agreement; before the first, as of this node's start."""
+        """Return the cluster time: the last agreed time, or this node's start time, plus the time since."""
         now_s, own_ms = self._clock(), self._wall_clock_ms()
         held_ms = int(self._offset_ms + now_s * 1000)
         if now_s < self._own_until and abs(own_ms - held_ms) < TOLERANCE_MS:
@@ -60,7 +60,7 @@ class ClusterClock:
         return now_ms if self.has_agreed else 0
 
     def steady_ms(self) -> int:
-        """Return `agreed_ms`, without the forward steps since this node's start."""
+        """Return `agreed_ms` minus all forward jumps of the clocks since this node started."""
         return min(self.agreed_ms(), int(self._start_offset_ms + self._clock() * 1000))
 
     def reached_ms(self) -> int | None:

@@ -22,9 +22,9 @@ from quorumlog.storage.log import Log
 
 @dataclass(frozen=True, slots=True)
 class ReplicaContext:
-    """Holds what exists once per replica, below all parts.
+    """The objects that all parts of a replica share, such as the log and the election engine.
 
-    A part takes the ones that it needs. Other parts are separate arguments, so its constructor shows them.
+    A part receives other parts as separate arguments, so that its constructor shows its dependencies.
     """
 
     config: RaftConfig

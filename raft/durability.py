@@ -9,7 +9,10 @@ from quorumlog.storage.log import Log
 
 
 class Durability:
-    """Decides how far this node's copy counts. `leader_policy` is the last one that a leader sent."""
+    """Decides which of this node's entries are durable enough to count towards a majority.
+
+    `leader_policy` is the sync policy in the leader's last message.
+    """
 
     def __init__(self, log: Log, machine: Machine, engine: Engine) -> None:
         self.leader_policy: int = SYNC_ALWAYS
@@ -31,7 +34,7 @@ class Durability:
         return policy if policy == SYNC_ALWAYS or self._engine.is_leader_ready else SYNC_ALWAYS
 
     def countable(self, index: int) -> int:
-        """Return how far this node's copy of the entries up to `index` counts: under `always`, if durable."""
+        """Return the last entry up to `index` that may be acknowledged: under `always`, a durable one."""
         durable_index = self._log.durable_index
         return index if index <= durable_index or self.policy != SYNC_ALWAYS else durable_index
 

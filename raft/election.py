@@ -83,7 +83,7 @@ class Election:
         self._engine.hasten_election(*LOST_S)
 
     def majority_found(self) -> None:
-        """Shorten the timeout after reaching a majority: its leader, if any, sends a message at once."""
+        """Shorten the election timeout once a majority is connected: a live leader would be heard at once."""
         if self._heard_leader_at == -math.inf and not self._engine.is_leader:
             self._engine.hasten_election(*FOUND_S)
 
@@ -98,7 +98,7 @@ class Election:
                 self._network.send(peer_id, PeerMessage(term=self._engine.term, pre_vote=request))
 
     def rechecks(self, now: float) -> bool:
-        """Return whether to wait RECHECK_S for unread messages. There are none after a closed session."""
+        """Return whether to delay the PreVote by RECHECK_S, since a message from the leader may be unread."""
         if self._heard_leader_at == -math.inf:
             return False
         until, self._recheck_at = self._recheck_at, None
@@ -185,12 +185,12 @@ POLL_S: Final = 0.05  # how often a non-voting directory checks whether it may v
 
 
 class Voting:
-    """Filters the votes and vote requests that reach the engine, and grants this directory its vote."""
+    """Filters the votes and vote requests that reach the engine, and decides when this node may vote."""
 
     def __init__(
         self, context: ReplicaContext, election: Election, transfer: Transfer, may_save: Callable[[int], bool]
     ) -> None:
-        """`may_save` says whether the disk can take that many saves of term and vote."""
+        """`may_save(n)` returns whether the term and vote can be written to disk n more times."""
         self._engine = context.engine
         self._raft_log = context.raft_log
         self._peers = context.peers
@@ -233,11 +233,11 @@ class Voting:
             self._network.send(peer_id, PeerMessage(term=term, vote=Vote()))
 
     def deadline(self) -> float:
-        """Return when to check whether this directory may vote now."""
+        """Return when to check whether this node may become a voter."""
         return math.inf if self._hard_state.voter else self._poll_at
 
     def tick(self, now: float) -> None:
-        """Check whether this directory may vote now."""
+        """Make this node a voter if it may be one now."""
         self._poll_at = now + POLL_S
         self.become_voter()
 

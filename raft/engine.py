@@ -100,13 +100,13 @@ class EngineDelegate(Protocol):
 
 
 class PeerNode(int, Node):  # type: ignore[misc]
-    """A member as the engine knows it: one object per peer.
+    """A member as pysyncobj sees it: one object per peer.
 
-    It is a number, so that the order of sets, and with it a simulated run, repeats.
+    It is an int, so that sets of peers have a deterministic order and simulated runs are reproducible.
     """
 
     def __new__(cls, _node_id: str, number: int) -> Self:
-        """`number`: from 1, another for each peer."""
+        """`number` starts at 1, and is unique for each peer."""
         return super().__new__(cls, number)
 
     def __init__(self, node_id: str, _number: int) -> None:
@@ -134,7 +134,7 @@ class _NoPoller:
     """The engine's poller: there are no sockets to poll."""
 
     def subscribe(self, descr: int, callback: Callable[..., None], eventMask: int) -> None:
-        raise AssertionError("the engine owns no sockets here")
+        raise AssertionError("pysyncobj must not open sockets")
 
     def unsubscribe(self, descr: int) -> None:
         pass
@@ -352,7 +352,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         self._SyncObj__conf.leaderFallbackTimeout = self._check_quorum_s + extension_s
 
     def discount_stall(self, late_s: float) -> None:
-        """Exclude a stall of this leader from its followers' silence: their replies are unread."""
+        """Extend the check-quorum deadline by a stall of this leader, in which it read no replies."""
         now, answered_at = syncobj_module.monotonicTime(), self._SyncObj__lastResponseTime
         for node, moment in answered_at.items():
             answered_at[node] = min(moment + late_s, now)
@@ -424,13 +424,13 @@ class Engine(SyncObj):  # type: ignore[misc]
         raise AssertionError(f"the engine wants to truncate from {fromIDx}: only RaftLog may")
 
     def _SyncObj__doApplyCommand(self, command: Any) -> None:
-        raise AssertionError("the engine wants to apply: that is the replica's")
+        raise AssertionError("pysyncobj tried to apply an entry, which only Applier may do")
 
     def _SyncObj__parseChangeClusterRequest(self, command: Any) -> None:
         return None
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:
-        raise AssertionError("the engine wants to load a dump: snapshots are the replica's")
+        raise AssertionError("pysyncobj tried to load a dump, but it must not handle snapshots")
 
     def _SyncObj__generateRaftTimeout(self) -> float:
         self._timeout_s = float(super()._SyncObj__generateRaftTimeout())

@@ -33,7 +33,7 @@ class Ticker:
         self._timer_at = math.inf
 
     def wake(self) -> None:
-        """Tick with the loop's next turn."""
+        """Call the function in the event loop's next iteration."""
         if not self.is_scheduled and not self.is_stopped:
             self.is_scheduled = True
             self._loop.call_soon(self._begin)
@@ -128,7 +128,7 @@ CALM_S: Final = 30.0
 
 
 class RaisesAlarms(Protocol):
-    """See raft/base/alarms.py."""
+    """The part of Alarms that LoopWatch needs."""
 
     def raise_(self, alarm: str, why: str) -> None:
         """Raise an alarm, and log why."""

@@ -176,7 +176,8 @@ class Follower:
 def frames_of(previous_index: int, count: int, attachment: Buffer | None) -> list[Frame]:
     """Return the verified frames of a message. Raises BadFrame.
 
-    Each must continue the chain of the one before. The log checks the first one's link when it appends it.
+    The chained checksums must link each frame to the one before. The log checks the first one's link when it
+    appends it.
     """
     frames: list[Frame] = []
     for frame in iterate_frames(attachment or b"", previous_index + 1):

@@ -74,10 +74,11 @@ class Handshake:
         )
 
     def _logged_birth_id(self) -> bytes:
-        """Return the birth id even before the log is applied, as after a start; empty: there is none.
+        """Return the cluster's unique id from the log, even before that is applied; empty if there is none.
 
-        A voter's log may hold acknowledged records and no readable first configuration. It cannot prove its
-        history, so it gets an id that no cluster has, and only a cluster that has it as a voter takes it.
+        A voter's log may hold acknowledged records but no readable first membership. It cannot prove which
+        cluster it belongs to, so it gets an id that matches none. Only a cluster that already has it as a
+        voter accepts it.
         """
         context, machine = self._context, self._context.machine
         if machine.birth_id:
@@ -94,9 +95,10 @@ class Handshake:
         return machine.origin
 
     def _has_other_log(self, peer_id: str, identity: PeerIdentity) -> bool:
-        """Return whether the peer's log has another origin than ours. Replication would erase one.
+        """Return whether the peer's log comes from another cluster. Replication would then erase one of them.
 
-        A voter's may differ: a new cluster's first leader can fail before its first membership is committed.
+        A voter's first entries may differ: a new cluster's first leader can fail before its first membership
+        is committed.
         """
         machine, theirs = self._context.machine, identity.logged_birth_id
         member = self._context.members.current.members.get(peer_id)
@@ -109,10 +111,10 @@ class Handshake:
         return is_known and not may_be_same(theirs, self._logged_birth_id())
 
     def _is_unproved_voter(self, peer_id: str, identity: PeerIdentity) -> bool:
-        """May this leader's learner be a voter by its own log, with no birth ids to compare?
+        """Return whether a learner may be a voter of another cluster, if there are no ids to compare.
 
-        A cluster that the first release founded may have none below feature level 4. An older release does
-        not say whether it is a voter, and sends a birth id only after it has applied its log.
+        A cluster created by release 0.1.0 may have no id below feature level 4. An older release does not say
+        whether it is a voter, and sends its cluster's id only after it has applied its log.
         """
         context = self._context
         if not (context.engine.is_leader and context.members.is_learner(peer_id)):

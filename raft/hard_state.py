@@ -1,4 +1,4 @@
-"""HardState: the term and the vote, which a node must never forget, in a small file of their own.
+"""The file that holds the current term and vote (Raft's hard state), which must survive every crash.
 
     0   8  magic "QLTERM\\0\\0"
     8   2  u16 format version, 3
@@ -21,8 +21,8 @@ Each save replaces the whole file: temporary file, fsync, rename, directory fsyn
 since it is rare (about 0.8 ms per election) and no message may go out before. If the file cannot be read the
 node does not begin at term 0: it refuses to start, because it could vote twice.
 
-A full disk must neither lose a vote nor end the process. So `prepare` keeps files ready that have their space
-already: `term.spare-N.tmp`. If it cannot make even those, the replica takes no message that needs one.
+A full disk must neither lose a vote nor end the process. So `prepare` preallocates spare files,
+`term.spare-N.tmp`. If even that fails, the replica drops messages that would need a save.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ class Saved:
         flags = 0 if version == 1 else 1
         if len(body) != start + size + flags:
             raise CorruptHardState(
-                f"{path}: {len(body)} bytes, expected {start + size + flags} before the sum"
+                f"{path}: {len(body)} bytes before the checksum, expected {start + size + flags}"
             )
         try:
             vote = body[start : start + size].decode() or None
@@ -115,7 +115,7 @@ class HardState:
     """
 
     def __init__(self, files: FileSystem, path: Path, directory_id: bytes, *, is_new: bool) -> None:
-        """Read `path`; a new directory's is written.
+        """Read the file at `path`, or create it if the data directory is new.
 
         Raises CorruptHardState if it is unreadable, another directory's, or missing and not new. Also raises
         StaleDirectory, NoSpace or SyncFailed.
@@ -140,7 +140,7 @@ class HardState:
             self.incarnation = saved.incarnation
             found = files.open(path, writable=False).stamp()
             if saved.stamp.differs(found):
-                self.copied = f"{path.name} is {found}; it says that it is {saved.stamp}"
+                self.copied = f"{path.name} is now {found}, but was written as {saved.stamp}"
         if saved is None or saved.directory_id != directory_id:
             self._write(self.term, self.vote, self.voter)
 
@@ -165,9 +165,9 @@ class HardState:
         self._write(self.term, self.vote, self.voter)
 
     def begin_life(self, drawn: int) -> None:
-        """Give a starting process a new incarnation, from 32 random bits. Raises SyncFailed.
+        """Save a new incarnation number, which lets peers tell this process from earlier ones.
 
-        On a completely full disk it keeps the previous one, and peers cannot tell the two processes apart.
+        On a completely full disk it keeps the previous number. Raises SyncFailed.
         """
         before, self.incarnation = self.incarnation, ((self.incarnation >> 32) + 1 << 32) | drawn
         try:
@@ -234,7 +234,7 @@ class HardState:
             raise self._translated(error) from error
 
     def _use_spare(self, spare: Path, content: Callable[[Stamp], bytes]) -> None:
-        """Like replace_file, but in a file that has its space."""
+        """Replace the file atomically through a preallocated spare, so that it works on a full disk."""
         file = self.files.open(spare)
         data = content(file.stamp())
         write_all(file, data, 0)
@@ -253,9 +253,9 @@ class HardState:
 
 
 def load(files: FileSystem, path: Path, directory_id: bytes, *, is_new: bool) -> Saved | None:
-    """Return the content of a directory's file (NO_DIRECTORY: of any); None: a new one has none yet.
+    """Read a data directory's term file. Return None if the directory is new and has none yet.
 
-    Raises CorruptHardState.
+    With NO_DIRECTORY, the file's directory id is not checked. Raises CorruptHardState.
     """
     content = read_file(files, path)
     if content is None:
@@ -267,6 +267,6 @@ def load(files: FileSystem, path: Path, directory_id: bytes, *, is_new: bool) ->
     saved = Saved.decode(path, content)
     if directory_id != NO_DIRECTORY and saved.directory_id not in (NO_DIRECTORY, directory_id):
         raise CorruptHardState(
-            f"{path}: of directory {saved.directory_id.hex()}, this is directory {directory_id.hex()}"
+            f"{path}: belongs to directory {saved.directory_id.hex()}, not to {directory_id.hex()}"
         )
     return saved

@@ -123,7 +123,7 @@ class Leader:
     # The peers' progress ---------------------------------------------------------------------
 
     def counts(self, peer_id: str) -> bool:
-        """Return whether a peer is a voter, and its session comes from that voter's directory."""
+        """Return whether a peer counts towards majorities: it is a voter with its known data directory."""
         progress = self.progress.get(peer_id)
         return progress is not None and self._peers.count(
             peer_id, progress.voter, self._raft_log.commit_index
@@ -196,7 +196,7 @@ class Leader:
         return [name for name, progress in self.progress.items() if self.counts(name) and condition(progress)]
 
     def policy_applied(self, index: int, policy: int) -> None:
-        """Entry `index` was applied: later entries of this node are committed under that policy."""
+        """Record the sync policy that is in effect after entry `index`, for `strict_commit`."""
         if index < self._engine.no_op_index:
             return
         is_strict = policy == entry_pb2.SYNC_ALWAYS
@@ -212,7 +212,7 @@ class Leader:
         return self._strict_commit
 
     def confirmed(self, synced: int) -> tuple[int, int]:
-        """Return the last entry up to `synced` that is committed under `always`, and under any policy."""
+        """Return the last entry up to `synced` that survives a power failure, and the last committed one."""
         weak = min(synced, self._raft_log.commit_index)
         return min(weak, self.strict_commit), weak
 
@@ -280,7 +280,7 @@ class Leader:
                 self._count(progress)
 
     def has_news(self) -> bool:
-        """Return whether a peer's counted entries go beyond the commit index."""
+        """Return whether a peer has acknowledged entries beyond the commit index."""
         commit_index = self._raft_log.commit_index
         for progress in self.progress.values():  # noqa: SIM110 - a generator costs twice as much, per reply
             if progress.counted > commit_index:
@@ -288,7 +288,7 @@ class Leader:
         return False
 
     def _count(self, progress: Progress) -> None:
-        """Count the copies of a voter, as far as the entries are durable here."""
+        """Count a voter's acknowledged entries towards the majority, as far as they are durable here too."""
         index = self._durability.countable(progress.match)
         if index > progress.counted:
             progress.counted = index

@@ -76,7 +76,7 @@ class RecentFrames:
             self.cost -= cost_of(self._frames.pop())
 
     def clear(self) -> None:
-        """Forget all."""
+        """Evict all frames."""
         self._frames.clear()
         self.cost = 0
 
@@ -106,7 +106,7 @@ class Rejected:
 
 @dataclass(slots=True, eq=False)
 class Draft:
-    """An entry that a leader is about to append, still without index, chain and segment flag."""
+    """The payload of an entry that a leader is about to append, before it gets an index and a checksum."""
 
     kind: int
     parts: Sequence[Buffer]
@@ -136,7 +136,7 @@ class RaftLog:
         self._callbacks = {index: each for index, each in self._callbacks.items() if index >= base}
 
     def find_members(self, base: int, state: bytes) -> None:
-        """Load the membership in a snapshot, then all from entry `base` on, committed or not."""
+        """Load the snapshot's membership, then all membership entries from `base` on, committed or not."""
         self.members.restore(base, state)
         for index in self.log.indexes_of_kind(base, layout.KIND_MEMBERSHIP):
             self.members.appended(index, bytes(self.log.read(index).payload()))

@@ -173,9 +173,10 @@ class MemberChanges:
                 return
 
     def _lacks_binding(self, name: str, member: Member) -> bool:
-        """Return whether a member's directory id is missing, or outdated in a copied single node.
+        """Return whether the log needs an entry that records a member's data directory id.
 
-        Only a single node may be bound again, since no peer knows it by its old directory.
+        That is so if it has none, or if a single node runs on a copied directory. Only a single node may
+        change its directory this way, since no peer knows the old one.
         """
         is_alone = set(self._current.members) == {self._node_id}
         return not member.directory_id or (

@@ -1,4 +1,4 @@
-"""Members: the configurations in the log, and whose votes and copies count. No I/O, no clock.
+"""The cluster's membership as the log records it, and which nodes count towards majorities. No I/O.
 
 A configuration is an entry of kind MEMBERSHIP. It holds from the moment it is appended, committed or not; if
 the log is truncated the one before holds again. Changes go one node at a time, so
@@ -42,7 +42,7 @@ class Configuration:
 
     @property
     def is_settled(self) -> bool:
-        """Whether every member is bound to its directory, and none is a learner."""
+        """Whether every member is a voter whose data directory id is recorded."""
         return all(each.directory_id and not each.learner for each in self.members.values())
 
     def with_member(self, member: Member) -> dict[str, Member]:
@@ -86,7 +86,7 @@ class Members:
 
     @property
     def addresses(self) -> dict[str, str]:
-        """Peer address of each node in any of these configurations, by the newest that names it."""
+        """The peer address of every current or recent member, from the newest membership that has it."""
         return {
             name: member.peer_address
             for configuration in self._configurations
@@ -132,13 +132,13 @@ class Members:
         return member is not None and member.learner
 
     def is_settled_voter(self, node_id: str, directory_id: bytes) -> bool:
-        """Return whether this directory is that voter, by a promotion that cannot be undone."""
+        """Return whether this data directory is that voter, by a promotion that cannot be truncated."""
         kept = [each.members[node_id] for each in self._configurations if node_id in each.members]
         is_bound = self.is_voter(node_id) and kept[-1].directory_id == directory_id
         return is_bound and not any(member.learner for member in kept)
 
     def binds(self, node_id: str, directory_id: bytes, commit_index: int) -> bool:
-        """Return whether the log has made this directory the voter with that id."""
+        """Return whether the log has recorded this data directory as the voter with that node id."""
         bound_since: Configuration | None = None
         for configuration in reversed(self._configurations):
             member = configuration.members.get(node_id)
@@ -155,12 +155,12 @@ class Members:
     def why_not(
         self, node_id: str, identity: PeerIdentity, commit_index: int, *, leads: bool = False
     ) -> str | None:
-        """Why a peer of that name may not have a session; None: it may.
+        """Return why a peer is refused a session; None if it is accepted.
 
-        A node that was away must follow a leader that it does not know yet, and a deposed leader the node
-        that it was about to remove. So a configuration that is not committed refuses no peer, nor does a node
-        that may lack what the peer knows. A leader lacks nothing: if a peer knows more, it belongs to another
-        cluster.
+        A node that was offline must follow a leader that it does not know yet, and a deposed leader must
+        follow a node that it was about to remove. So a peer is refused only by a committed membership, and
+        not by a node whose log may be behind the peer's. A leader's log is never behind: a peer that is ahead
+        of it belongs to another cluster.
         """
         if identity.configuration > commit_index and not leads:
             return None
@@ -176,14 +176,14 @@ class Members:
 
 
 def encode(members: Iterable[Member], next_number: int = 1) -> bytes:
-    """Return an entry's payload. `next_number`: as of the configuration before."""
+    """Return the payload of a membership entry. `next_number` is the previous one's next member number."""
     ordered = sorted(members, key=lambda member: member.node_id)
     next_number = max([next_number, *(member.number + 1 for member in ordered)])
     return Membership(members=ordered, next_number=next_number).SerializeToString(deterministic=True)
 
 
 def decode(index: int, payload: bytes) -> Configuration:
-    """Read an entry's payload. In one from before there were numbers, members get theirs by their order."""
+    """Parse a membership entry. In an old one without member numbers, they are assigned in order."""
     membership = Membership.FromString(payload)
     if not membership.next_number:
         return Configuration(index, _numbered(membership.members), len(membership.members) + 1)

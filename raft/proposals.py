@@ -206,9 +206,9 @@ class ProposalSet:
                     heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
 
     def forget_beyond(self, index: int) -> None:
-        """Give up the entries after `index`, where this log ends as a new leadership begins.
+        """Fail the commands in entries after `index`, where this log ends as this node becomes the leader.
 
-        Another node may still hold them, so their outcome is unknown.
+        Another node may still hold those entries, so their outcome is unknown.
         """
         for key in [key for key in self._in_flight if key[0] > index]:
             for pending in self._take_in_flight(*key)[0]:

@@ -35,7 +35,7 @@ POLL_S: Final = 0.01
 
 
 class Schedule:
-    """Deadlines by name, so that a test can leave one out.
+    """Computes the next tick from the deadlines of the replica's parts, which are kept by name for tests.
 
     - `replication`: the work of every tick.
     - `parts`: a full tick calls those that are due.
@@ -52,7 +52,7 @@ class Schedule:
         self._announced_at = math.inf  # the deadline that was returned last
 
     def deadline(self, only: Sequence[str] = ()) -> float:
-        """Return when the next tick is due, if nothing happens before. `only`: no other part may work now."""
+        """Return when the next tick is due, unless an event comes first. `only` limits it to those parts."""
         if only:
             return min(self.parts[name].deadline() for name in only)
         deadline = min([deadline() for deadline in self.replication.values()])
@@ -76,7 +76,7 @@ class Schedule:
         return not self._is_busy
 
     def tick_parts(self, names: Sequence[str], now: float) -> None:
-        """Call those of them that are due."""
+        """Tick those of the named parts that are due."""
         tick_due([self.parts[name] for name in names], now)
 
     def end_full_tick(self, names: Sequence[str], now: float) -> None:

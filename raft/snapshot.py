@@ -41,7 +41,7 @@ CHUNK_BYTES: Final = 256 << 10
 
 
 class SnapshotSender:
-    """The leader's side. Each peer's Progress has the position of its transfer."""
+    """Sends snapshots to peers. Each peer's Progress holds the position of its transfer."""
 
     def __init__(self, context: ReplicaContext) -> None:
         self.begun = 0  # transfers since the node started
@@ -58,7 +58,7 @@ class SnapshotSender:
         return progress.next < first or (progress.next == 1 and self._base_for(peer_id, progress) > first)
 
     def _base_for(self, peer_id: str, progress: Progress) -> int:
-        """Return the segment that the peer's log is to begin with."""
+        """Return the first index of the segment whose snapshot the peer should get."""
         first, newest = self._log.first_index, self._log.newest_snapshot
         is_new = progress.next == 1 and self._members.is_learner(peer_id)
         return newest if is_new and newest > first and self._log.size_bytes >= self._long_bytes else first
@@ -97,7 +97,7 @@ class SnapshotSender:
         if snapshot is None or reply.base != snapshot.header.base:
             return
         if reply.installed:
-            logger.info("%s installed the snapshot before entry %d", peer_id, reply.base)
+            logger.info("%s installed the snapshot of the entries before %d", peer_id, reply.base)
             progress.installed()
         else:
             snapshot.answered(reply.position)
@@ -151,7 +151,7 @@ class Incoming:
 
 
 class SnapshotReceiver:
-    """The follower's side.
+    """Receives a snapshot from the leader, and installs it.
 
     - At most one snapshot is being received or installed.
     - During an installation nothing is appended, synced or sealed here.
@@ -229,7 +229,7 @@ class SnapshotReceiver:
             self._finish()
 
     def _keep_log(self, incoming: Incoming) -> None:
-        """Put the snapshot before this log's entries, which are kept because they may be acknowledged.
+        """Install the snapshot, but keep this log's later entries, because they may have been acknowledged.
 
         It runs on the event loop, which has nothing else to do without a snapshot.
         """
@@ -272,7 +272,7 @@ class SnapshotReceiver:
         assert incoming.header.base - 1 > self._raft_log.commit_index, "would take back committed entries"
         base, first_index, last_index = incoming.header.base, self._log.first_index, self._log.last_index
         if last_index < first_index:
-            logger.info("installing the leader's snapshot before entry %d on this new node", base)
+            logger.info("new node: installing the leader's snapshot of the entries before %d", base)
         else:
             logger.warning(
                 "the leader has deleted the entries before %d: its snapshot replaces entries %d to %d",
@@ -338,7 +338,7 @@ def _incoming_of(peer_id: str, session: int, term: int, message: InstallSnapshot
     if message.size > SNAPSHOT_BYTES_MAX:
         raise BadFrame(0, "snapshot size", SNAPSHOT_BYTES_MAX, message.size)
     if not 0 < message.previous_base < message.base:
-        raise BadFrame(0, "base of the segment before", message.base - 1, message.previous_base)
+        raise BadFrame(0, "first index of the previous segment", message.base - 1, message.previous_base)
     header = SegmentHeader(
         message.base, message.previous_term, message.previous_chain, message.previous_base, message.ordinal
     )

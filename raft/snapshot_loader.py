@@ -57,7 +57,7 @@ class SnapshotLoader:
         self._raft_log.find_members(self.base, self._machine.membership)
 
     def find(self) -> tuple[int, bytes | None] | None:
-        """Return the newest snapshot and its base; None if all are lost."""
+        """Return the index after the newest snapshot, and that snapshot; None if all snapshots are lost."""
         try:
             return self._log.load_snapshot()
         except SnapshotLost as lost:
@@ -82,10 +82,10 @@ class SnapshotLoader:
                 "restore that one file: it never changes"
             )
             raise SnapshotLost(lost.file, lost.position, lost.entry, reason)
-        logger.error("%s: inactive until %s can send a copy", self._lost, ", ".join(peers))
+        logger.error("%s: this node is inactive until it gets a copy from %s", self._lost, ", ".join(peers))
 
     def _find_members(self) -> None:
-        """Add the members in the log's end to those of the configuration file: their addresses matter."""
+        """Add the members in the log's last segments to the configured ones, to learn their addresses."""
         log = self._log
         try:
             for index in log.indexes_of_kind(log.bases[-SEARCHED_SEGMENTS:][0], KIND_MEMBERSHIP):

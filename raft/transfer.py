@@ -23,7 +23,7 @@ TransferOutcome = str | RaftError  # the new leader's id
 
 @dataclass(slots=True)
 class Attempt:
-    """One transfer."""
+    """A leadership transfer in progress."""
 
     target: str
     term: int

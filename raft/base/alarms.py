@@ -21,7 +21,7 @@ FREE_BYTES_MIN: Final = 1 << 20  # beyond the reserve; with less, the alarm woul
 
 
 class Alarm(enum.StrEnum):
-    """The kind of an alarm. The status shows it as text; the name of the file follows DAMAGE."""
+    """The kind of an alarm, as the status shows it. A corruption alarm is followed by the file's name."""
 
     DISK_FULL = "DISK_FULL"  # the node refuses writes until space is freed
     DAMAGE = "DAMAGE"  # a file failed a check: its entries are not served until it is repaired

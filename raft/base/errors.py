@@ -60,7 +60,7 @@ class NotLeader(NotProposed):
 
 
 class Dropped(NotProposed):
-    """A new leader put another entry in its place."""
+    """A new leader replaced the command's entry, so the command was not applied."""
 
 
 class Busy(NotProposed):

@@ -40,11 +40,11 @@ class FairQueue(Generic[_Item]):
             yield from queue
 
     def held_by(self, owner: str) -> int:
-        """Return how many bytes of an owner are in it."""
+        """Return how many bytes an owner has in the queue."""
         return self._sizes.get(owner, 0)
 
     def append(self, owner: str, item: _Item) -> None:
-        """Put an item in."""
+        """Add an item to the end of its owner's queue."""
         queue = self._queues.get(owner)
         if queue is None:
             queue = self._queues[owner] = deque()

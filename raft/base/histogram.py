@@ -26,7 +26,7 @@ class Histogram:
         self.sum_s += duration_s
 
     def cumulative(self) -> list[tuple[str, int]]:
-        """Return (upper end, number of durations up to it), as Prometheus has it."""
+        """Return (upper bound, count of durations up to it) for each bucket, as Prometheus expects."""
         total = 0
         buckets = []
         for bound, count in zip((*map(str, BOUNDS_S), "+Inf"), self.counts, strict=True):
@@ -35,9 +35,9 @@ class Histogram:
         return buckets
 
     def quantile_s(self, part: float) -> float:
-        """Return the upper end of the bucket that reaches that part (0 to 1) of the durations.
+        """Return the upper bound of the bucket that contains that quantile (0 to 1).
 
-        0 if there is none; the last bound also stands for longer ones.
+        Returns 0 if the histogram is empty. Durations beyond the last bound count as that bound.
         """
         wanted = part * sum(self.counts)
         total = 0

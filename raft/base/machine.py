@@ -17,7 +17,7 @@ class Machine(Protocol):
     """
 
     def restore(self, base: int, state: bytes | None) -> None:
-        """Load the snapshot as of `base - 1`; None means an empty state. Entry `base` comes next."""
+        """Load the snapshot of the entries before index `base`. None means an empty state."""
 
     def load(self, base: int, state: bytes) -> Callable[[], None]:
         """Parse a snapshot, and return a function that restores it.
@@ -39,7 +39,7 @@ class Machine(Protocol):
 
     @property
     def time_ms(self) -> int:
-        """The time of the newest entry that was applied: only a rewind lowers it."""
+        """The timestamp of the newest applied entry. Only an operator's `rewind-time` lowers it."""
 
     @property
     def feature_level(self) -> int:
@@ -55,10 +55,10 @@ class Machine(Protocol):
 
     @property
     def log_start(self) -> int:
-        """The base of the first segment that retention keeps; 0 keeps all. Replicated."""
+        """The first index of the oldest segment that retention keeps; 0 keeps all. Replicated."""
 
     def may_archive(self, origin: tuple[int, int]) -> bool:
-        """Return whether a future entry can still refer to an archive file with that origin."""
+        """Return whether a future entry can still adopt an archive file that replaces those files."""
 
     @property
     def membership(self) -> bytes:
@@ -70,4 +70,4 @@ class Machine(Protocol):
 
     @property
     def origin(self) -> bytes:
-        """How the birth id of a restored cluster will begin, while it is not known; otherwise empty."""
+        """The prefix of a restored cluster's unique id, until the full id is known; otherwise empty."""

@@ -24,7 +24,7 @@ _MATCHED: Final = AppendReply.MATCHED
 
 
 def short_append(term: int, previous_index: int, commit_index: int) -> Short:
-    """Return AppendEntries with at most one entry, after an entry of the same term, under `always`."""
+    """Return a short AppendEntries: at most one entry, within one term, under the sync policy `always`."""
     return True, False, term, previous_index, commit_index, 0
 
 

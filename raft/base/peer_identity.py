@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class PeerIdentity:
-    """A process, its data directory, and how far that directory's log and term reach."""
+    """Identifies a node's process and data directory, with that directory's term and last durable index."""
 
     directory_id: bytes
     term: int  # 0: no election has reached it, and its log is empty

@@ -1,4 +1,4 @@
-"""Stages: notes when each entry of this leader is appended, held by a node, committed and applied.
+"""Records when each entry of this leader is appended, stored by each node, committed and applied.
 
 Metrics, traces and the detection of a slow disk use these times. The stages of a write are
 
@@ -7,8 +7,8 @@ Metrics, traces and the detection of a slow disk use these times. The stages of 
     replicate  it waits for the disks of others, until a majority has it
     apply      it is committed, and waits until the leader has applied it
 
-They follow each other, so together they are the whole time: an entry that the leader's disk does not have is
-never committed, unless the sync policy lets it.
+The stages are consecutive and add up to the whole latency, because under the sync policy `always` no entry is
+committed before it is on the leader's disk.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Stage(enum.StrEnum):
 
 @dataclass(slots=True, eq=False)
 class EntryTimes:
-    """When an entry reached each stage, in seconds of the leader's monotonic clock; 0: that was not seen."""
+    """When an entry reached each stage, in seconds of the leader's monotonic clock; 0 if not observed."""
 
     appended_s: float = 0.0  # it is in the leader's log, on its way to the disk and to the peers
     # By node, the leader included: when it held the entry as durably as the sync policy requires.
@@ -51,7 +51,7 @@ class Stages:
     """The timestamps of this leadership's entries, and histograms of their stages."""
 
     def __init__(self, clock: Callable[[], float], node_id: str) -> None:
-        """`node_id`: this node's."""
+        """`node_id` is the id of this node."""
         self.newest: EntryTimes | None = None  # of this leadership
         self._histograms = {stage: Histogram() for stage in Stage}
         self._total = Histogram()
@@ -82,14 +82,14 @@ class Stages:
         self._appended[index] = self.newest = EntryTimes(now, {}, 0.0, 0.0, queued_s)
 
     def held(self, node_id: str, index: int, now: float) -> None:
-        """A node has the entries up to `index`."""
+        """Record that a node has stored the entries up to `index`."""
         for each, times in self._appended.items():
             if each > index:
                 break
             times.held_s.setdefault(node_id, now)
 
     def committed(self, index: int) -> None:
-        """The entries up to `index` are committed."""
+        """Record that the entries up to `index` are committed."""
         for each, times in self._appended.items():
             if each > index:
                 break
@@ -102,7 +102,7 @@ class Stages:
         return times
 
     def count(self, times: EntryTimes, appended_s: float) -> None:
-        """Count an entry of this node that was applied; its leadership may have ended since the append."""
+        """Add an applied entry to the histograms, even if this node has lost leadership since its append."""
         if not times.appended_s:
             self._total.add(times.applied_s - appended_s)
             return

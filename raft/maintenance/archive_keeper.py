@@ -77,12 +77,12 @@ class ArchiveKeeper:
         self._network.send(peer_id, PeerMessage(term=self._engine.term, files_held=held))
 
     def on_held(self, message: FilesHeld) -> None:
-        """Note a node's unpublished files."""
+        """Record the unpublished files that a peer reports."""
         for topic_id, replaces in zip(message.unpublished_topics, message.unpublished_replaces, strict=False):
             self._unpublished[topic_id] = max(replaces, self._unpublished.get(topic_id, 0))
 
     def take_unpublished(self) -> dict[int, int]:
-        """Return and clear the reported topics, each with the newest entry that its files replace."""
+        """Return and clear the topics with unpublished files, each with the newest entry they replace."""
         taken, self._unpublished = self._unpublished, {}
         return taken
 

@@ -93,7 +93,7 @@ class ArchiveReplicator:
             self._poll_now()
 
     def on_fetch(self, peer_id: str, request: FetchSegment) -> None:
-        """A peer requests a chunk, so it has received the earlier ones."""
+        """Count a peer's request for a chunk as progress, since it has received the earlier chunks."""
         if self._replication is not None and request.base in self._replication.files:
             self._advance(self._replication, peer_id, request.base, request.position)
 

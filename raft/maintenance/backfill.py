@@ -76,7 +76,7 @@ class Backfiller:
     # The script ------------------------------------------------------------------------------
 
     def _complete(self) -> Script:
-        """Fetch a run of segments, and let the log begin with it."""
+        """Fetch a run of older segments, and prepend them to the log."""
         backfill = self._backfill
         # Retention may have passed the oldest one; then no node has the segments before it.
         is_late = backfill is not None and backfill.oldest.base < self._context.machine.log_start
@@ -132,7 +132,7 @@ class Backfiller:
     def _copied(
         self, backfill: Backfill, peer_id: str, file: SealedFile, following: SealedFile | None = None
     ) -> Generator[Any, Any, Copy | None]:
-        """Return a peer's file, checked and durable, under another name; None: the peer cannot help."""
+        """Copy a peer's file to a temporary name, verify and fsync it. Return None if that fails."""
 
         def fits(chunk: SegmentChunk) -> bool:
             oldest = backfill.oldest

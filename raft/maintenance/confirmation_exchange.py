@@ -1,7 +1,8 @@
-"""Shares what each data directory has confirmed, so that any node can detect a stale one.
+"""Shares which term and entries each node has acknowledged, so that any node can detect a stale peer.
 
-Every node records this at handshakes. The leader also records it from replies, and broadcasts it once a
-second, since a member may meet a peer whose history only the leader knows.
+A peer is stale if its data directory was rolled back to an older copy. Every node records this history at
+handshakes. The leader also records it from replies, and broadcasts it once a second, since a member may meet
+a peer whose history only the leader knows.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ class ConfirmationExchange:
             self._network.send(peer_id, PeerMessage(term=self._engine.term, confirmations=message))
 
     def record_progress(self) -> list[Confirmed]:
-        """On the leader, record the peers' progress. Return all records, with this node's own."""
+        """Record the peers' progress if this node leads. Return the acknowledged history of all nodes."""
         if not self._engine.is_leader:
             return []
         term, leader = self._engine.term, self._leader

@@ -1,4 +1,4 @@
-"""The file `confirmed`, beside `term`: what the data directories of peers have confirmed.
+"""The file `confirmed`: the highest term and entry that each peer's data directory has acknowledged.
 
     0   8  magic "QLCONF\\0\\0"
     8   2  u16 format version, 1
@@ -13,8 +13,8 @@ again.
 
 ConfirmationWriter: keeps what the data directories of peers have confirmed in a file.
 
-It replaces the file when a segment begins here and when a peer comes with another directory or process. So
-the file trails by a segment at most, and costs little.
+It is rewritten when a segment begins here, and when a peer connects with another directory or process. So it
+lags by one segment at most, and costs little.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def restamp(files: FileSystem, path: Path) -> None:
 
 
 def why_copied(files: FileSystem, path: Path) -> str:
-    """Return why the file is a copy of the one that was written; empty: it is not, or cannot be read."""
+    """Return evidence that the file was copied since it was written; empty if there is none."""
     content = read_file(files, path)
     if content is None:
         return ""
@@ -76,7 +76,7 @@ def why_copied(files: FileSystem, path: Path) -> str:
     except ValueError:
         return ""
     found = files.open(path, writable=False).stamp()
-    return f"{path.name} is {found}; it says that it is {said}" if said.differs(found) else ""
+    return f"{path.name} is now {found}, but was written as {said}" if said.differs(found) else ""
 
 
 def encode(confirmed: list[Confirmed], stamp: Stamp = NO_STAMP) -> bytes:
@@ -87,7 +87,7 @@ def encode(confirmed: list[Confirmed], stamp: Stamp = NO_STAMP) -> bytes:
 
 
 def decode(content: bytes) -> tuple[list[Confirmed], Stamp]:
-    """Read the file's bytes: the records, and which file they were written to. Raises ValueError."""
+    """Parse the file: the peers' records, and the inode and birth time that it had. Raises ValueError."""
     if len(content) < _HEAD.size + _CRC.size:
         raise ValueError(f"{len(content)} bytes, at least {_HEAD.size + _CRC.size} expected")
     (stated,) = _CRC.unpack(content[-_CRC.size :])
@@ -149,7 +149,7 @@ class ConfirmationWriter:
         self.busy = False
         if isinstance(error, NoSpace):
             if not self._lacks_space:  # it tries again and again
-                logger.warning("cannot write the file of peers' confirmations yet: %s", error)
+                logger.warning("cannot save the history of peers' acknowledgements, will retry: %s", error)
             self._lacks_space = True
             self._confirmations.is_urgent = True
             self._retry_at = self._clock() + RETRY_S

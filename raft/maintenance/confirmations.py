@@ -1,4 +1,4 @@
-"""What the peers' data directories have confirmed, for detecting stale ones. No I/O, no clock.
+"""Tracks what each peer's data directory has acknowledged, to detect a rolled-back one. No I/O, no clock.
 
 Raft relies on a node remembering its term and its acknowledged entries. A directory that was restored to an
 older state does not, and cannot tell. So its peers record what it has confirmed. If its handshake reports
@@ -8,8 +8,8 @@ An entry counts as confirmed if the directory has fsynced it, and it was committ
 `always`. Under `interval` and `os`, a power failure can remove committed entries from a majority, and a node
 that still has them must discard them. That loss is logged, and the node remains a member.
 
-A running process loses nothing, so its Hello is compared only with earlier processes on the directory. The
-incarnation tells them apart, and also reveals a copy that has been started since.
+A running process loses nothing, so its Hello is compared only with earlier processes on the directory. Each
+start has a new incarnation number, which also reveals a copy of the directory that has been started since.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from quorumlog.raft.base.peer_identity import PeerIdentity
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """What one directory has confirmed."""
+    """The highest term and entry that one data directory has acknowledged."""
 
     node_id: str
     incarnation: int  # the newest that was met
@@ -33,7 +33,7 @@ class Record:
     weak_index: int = 0  # synced there and committed, under any policy
 
     def is_copy(self, identity: PeerIdentity) -> bool:
-        """Return whether a process differs from the last known one without having started later."""
+        """Return whether a process runs on a copied directory: it is new, but its start count is not."""
         return identity.incarnation != self.incarnation and _starts(identity.incarnation) <= _starts(
             self.incarnation
         )
@@ -139,7 +139,7 @@ class Confirmations:
         return None if has_original else verdict.why
 
     def take_loss(self, identity: PeerIdentity) -> tuple[int, int] | None:
-        """Return the first and last entry that a node has lost under a weak policy, once; None: none."""
+        """Return the range of entries that a node has lost under a weak sync policy, only once; else None."""
         known = self._records.get(identity.directory_id)
         if known is None or known.incarnation == identity.incarnation:
             return None
@@ -201,5 +201,5 @@ def _stale_message(node_id: str, why: str) -> str:
 
 
 def _starts(incarnation: int) -> int:
-    """How often a process was started on the directory."""
+    """Return how often a node was started on the directory, from its incarnation number."""
     return incarnation >> 32

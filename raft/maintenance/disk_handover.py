@@ -39,10 +39,10 @@ SAMPLE_S_MAX: Final = 1.0  # one long fsync is never enough
 
 
 class SyncComparison:
-    """Samples one entry at a time, from the timestamps that the leader keeps for its metrics.
+    """Compares this leader's fsync latency with its followers', by sampling one entry at a time.
 
-    A sample is slow if a majority without the leader acknowledged the entry SLOW_FACTOR times sooner than
-    the leader synced it. A slow sample adds its delay to a total, and any other sample halves the total.
+    A sample is slow if a majority without the leader acknowledged the entry SLOW_FACTOR times sooner than the
+    leader synced it. A slow sample adds its delay to a total, and any other sample halves the total.
     """
 
     def __init__(self, context: ReplicaContext) -> None:
@@ -86,7 +86,7 @@ BLOCKING_S: Final = 0.2
 
 
 class DiskHandover:
-    """Decides at each heartbeat whether another voter should lead."""
+    """Decides at each heartbeat whether to transfer leadership to a voter with a healthier disk."""
 
     def __init__(self, context: ReplicaContext, leader: Leader, transfer: Transfer, syncer: Syncer) -> None:
         self._context = context
@@ -104,7 +104,7 @@ class DiskHandover:
         self.start()
 
     def start(self) -> None:
-        """Begin a leadership, without the evidence of an earlier one."""
+        """Reset the disk measurements, because this node has become the leader."""
         self._comparison.reset()
         self._full_count = self._context.alarms.full_count
         self._has_space_until: dict[str, float] = {}
@@ -113,17 +113,17 @@ class DiskHandover:
 
     @property
     def is_unhealthy(self) -> bool:
-        """Whether the disk is full, or has cost this node its leadership and is still slow."""
+        """Whether the disk is full, or is still slow after this node gave up leadership because of it."""
         is_slow = self._was_slow and self._syncer.last_s >= SLOW_S
         return is_slow or not self._has_space(FREE_BYTES_MIN)
 
     @property
     def is_redirecting(self) -> bool:
-        """Whether clients are still leaving this node, so that it must not block on its slow disk."""
+        """Whether clients are still switching to the new leader, so this node must not block on disk."""
         return self._clock() < self._redirects_until
 
     def on_heartbeat(self) -> None:
-        """Collect evidence, and start a transfer if it suffices."""
+        """Check this leader's disk, and transfer leadership if it stays full or slow."""
         now, alarms = self._clock(), self._context.alarms
         # The alarm alone is not enough: each small write that still fits clears it.
         if alarms.full_count != self._full_count or Alarm.DISK_FULL in alarms.raised:
@@ -144,7 +144,7 @@ class DiskHandover:
         )
 
     def on_reply(self, peer_id: str, reply: CheckSpaceReply) -> None:
-        """Record a follower's report."""
+        """Record a follower's report of its free disk space."""
         self._has_space_until[peer_id] = self._clock() + self._timeout_s if reply.has_space else -math.inf
 
     def _has_space(self, size: int) -> bool:

@@ -44,7 +44,7 @@ class Repairer:
     def __init__(
         self, context: ReplicaContext, repaired: Callable[[], None], leader_commit: Callable[[], int]
     ) -> None:
-        """`repaired` is called after each fence that was lifted.
+        """`repaired` is called whenever a file leaves quarantine.
 
         `leader_commit` returns the highest commit index that a leader has sent.
         """
@@ -123,7 +123,7 @@ class Repairer:
             self._not_before[file] = self._clock() + RETRY_S
 
     def _is_still_needed(self, file: SealedFile) -> bool:
-        """Rule out an archive file that the peers have deleted for an entry not yet applied here."""
+        """Return False for an archive file that the peers deleted because of an entry not applied here."""
         if file in self._log.quarantined:
             return True
         if self._engine.leader_id is None or file.base not in self._log.archive.differences.lacking:
@@ -202,14 +202,19 @@ class Repairer:
         return True
 
     def _fits(self, peer_id: str, file: SealedFile, chunk: SegmentChunk) -> bool:
-        """Return whether a peer's snapshot follows the same entry as here. The file has only its index."""
+        """Return whether the last entry in a peer's snapshot has the same term and checksum as ours."""
         if file.suffix != "state":
             return True
         header = self._log.header_of(file.base)
         expected = (header.previous_term, header.previous_chain)
         if (chunk.previous_term, chunk.previous_chain) == expected:
             return True
-        logger.error("%s: the copy from %s follows a different entry %d", file.name, peer_id, file.base - 1)
+        logger.error(
+            "%s: rejecting the copy from %s: its log differs from ours at entry %d",
+            file.name,
+            peer_id,
+            file.base - 1,
+        )
         return False
 
 

@@ -50,7 +50,7 @@ class RetentionClock:
         wall_clock_ms: Callable[[], int],
         voters_ms: Callable[[], int | None],
     ) -> None:
-        """`voters_ms`: see ClusterClock.reached_ms."""
+        """`voters_ms` returns the latest time that a majority of the voters' clocks has reached."""
         self._monotonic = monotonic
         self._wall_clock_ms = wall_clock_ms
         self._voters_ms = voters_ms
@@ -58,15 +58,15 @@ class RetentionClock:
         self._reached_ms: float = wall_clock_ms()  # up to this time the wall clock is believed
 
     def advance_to(self, time_ms: int) -> None:
-        """Accept a time as reached, in case this node's clock was far behind at its start."""
+        """Jump forward to that time at once, in case this node's clock was far behind when it started."""
         self._reached_ms = max(self._reached_ms, time_ms)
 
     def rewind(self) -> None:
-        """The log's time was set back, so the later times that the wall clock has shown were wrong."""
+        """Discard the later times seen so far, because an operator has set the log's time back."""
         self._reached_ms = min(self._reached_ms, self._wall_clock_ms())
 
     def now_ms(self) -> int:
-        """Return milliseconds since the epoch; 0, at which nothing is old, if the voters are not heard."""
+        """Return milliseconds since the epoch; 0 without replies from the voters, so nothing expires."""
         read_at = self._monotonic()
         passed_ms = (read_at - self._read_at) * 1000
         self._read_at = read_at
@@ -135,7 +135,7 @@ class Retention:
         return self._leader.has_majority(lambda each: min(each.match, each.synced) >= named)
 
     def _waits_for_follower(self, base: int) -> bool:
-        """Return whether a connected peer still needs entries before `base`, and may get them."""
+        """Return whether to keep the entries before `base` for now, since a connected peer needs them."""
         now = self._clock()
         if not any(
             each.state is not State.SNAPSHOT and each.heard_at > now - HEARD_S and each.match + 1 < base

@@ -177,7 +177,7 @@ class ScriptRunner:
         fits: Callable[[SegmentChunk], bool] = lambda _: True,
         following: SealedFile | None = None,
     ) -> Script:
-        """Fill a copy with a peer's file. Return False if the peer lacks it, or does not respond.
+        """Download a peer's file into `copy`. Return False if the peer lacks it, or does not respond.
 
         `fits` checks that the first chunk belongs to the right file. `following` is the file that will
         probably be next; its first chunk is prefetched.

@@ -66,11 +66,10 @@ BYTES_PER_S_MAX: Final = 32 * 10**6  # with tiny entries, a third of the interpr
 
 
 class Scrubber:
-    """Starts a walk every `scrub_period_s`, and resumes it after a restart.
+    """Verifies all sealed files once per `scrub_period_s`, and resumes an unfinished pass after a restart.
 
-    It reads at `scrub_bytes_per_s`, or by default at the rate that ends the walk in time.
-
-    A step is at most STEP_COST, so that a seal does not wait for long.
+    It reads at `scrub_bytes_per_s`, or by default at the rate that ends the pass in time. Each step is small
+    (STEP_COST), because it shares its thread with the sealing of segments.
     """
 
     def __init__(self, context: ReplicaContext) -> None:

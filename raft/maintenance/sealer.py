@@ -40,11 +40,11 @@ class Sealer:
             self._next()
 
     def deadline(self) -> float:
-        """Return when to write the next one: at once, or a while after the disk was full."""
+        """Return when to seal the next segment: at once, or after a delay if the disk was full."""
         return self._retry_at if self._queue and not self.busy else math.inf
 
     def tick(self, now: float) -> None:
-        """Write the next one."""
+        """Start to seal the next segment."""
         self._next()
 
     def clear(self) -> None:

@@ -1,1 +1,1 @@
-"""Sessions between members, and the frame around their messages."""
+"""Connections between cluster members, and the framing of their messages."""

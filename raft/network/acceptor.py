@@ -1,4 +1,4 @@
-"""Acceptor: accepts connections, and bounds the cost of unauthenticated ones.
+"""Accepts connections, and limits the resources that unauthenticated ones can hold.
 
 Each accepted connection is a task here until its TLS handshake is over. HANDSHAKES_MAX of them may be under
 way, each for HANDSHAKE_TIMEOUT_S, and one more ends the oldest. A member's handshake takes a few
@@ -88,7 +88,7 @@ class Acceptor:
             self._loop.call_later(_PAUSE_S, self._listen, listening)
             return
         if _is_among_last(accepted):
-            logger.debug("a connection is closed: few file descriptors are left")
+            logger.debug("closing a new connection: few file descriptors are left")
             accepted.close()
             return
         self._begin(accepted)

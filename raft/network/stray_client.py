@@ -1,7 +1,7 @@
-"""StrayClient: tells a client at the peer port where clients go, in its own protocol (gRPC over HTTP/2).
+"""Sends a gRPC error with the right address to a client that connected to the peer port by mistake.
 
-It knows only as much of HTTP/2 as that takes: the server's settings, and a response without a body to each
-request. The connection stays until the client leaves, or until the transport ends it as a silent one.
+It implements only the necessary part of HTTP/2: the server's settings, and a response without a body to each
+request. The connection stays open until the client leaves, or the transport's timeout closes it.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class StrayClient:
             elif kind == _HEADERS:
                 self._write(_frame(_HEADERS, _END_STREAM_AND_HEADERS, stream, self._answer))
         if len(self._pending) > _BYTES_MAX:
-            raise ValueError("a client at the peer port sends too much")
+            raise ValueError("a client at the peer port sent too much data")
 
 
 def _frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
@@ -57,7 +57,7 @@ def _frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
 
 
 def _string(text: str) -> bytes:
-    """Return a string as HPACK has it, without Huffman's code."""
+    """Encode a string in HPACK, without Huffman coding."""
     data = text.encode("ascii", "replace")
     if len(data) < 0x7F:
         return bytes((len(data),)) + data

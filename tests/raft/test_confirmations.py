@@ -327,7 +327,7 @@ def test_a_full_disk_only_puts_the_file_off_and_is_said_once(caplog: pytest.LogC
         5.0,
     )
     assert leader.disk.faults[0].times == 0
-    assert caplog.text.count("cannot write the file of peers") == 1
+    assert caplog.text.count("cannot save the history of peers") == 1
 
 
 class Forgetful(Node):

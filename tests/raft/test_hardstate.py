@@ -55,7 +55,7 @@ def test_a_new_directory_has_its_file_from_the_beginning(tmp_path: Path) -> None
 
 def test_a_file_of_another_directory_is_no_file_of_this_one(tmp_path: Path) -> None:
     opened(tmp_path / "term", is_new=True)
-    with pytest.raises(CorruptHardState, match="of directory 0001"):
+    with pytest.raises(CorruptHardState, match="belongs to directory 0001"):
         opened(tmp_path / "term", directory=b"another's dir id")
 
 
@@ -66,7 +66,7 @@ def test_a_file_of_version_2_is_anybodys_and_becomes_this_directorys(tmp_path: P
     path.write_bytes(body + struct.pack("<I", masked(crc32c(body))))
     state = opened(path)
     assert (state.term, state.vote, state.voter) == (9, "n3", voter)
-    with pytest.raises(CorruptHardState, match="of directory"):
+    with pytest.raises(CorruptHardState, match="belongs to directory"):
         opened(path, directory=b"another's dir id")
 
 

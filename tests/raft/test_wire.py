@@ -79,13 +79,13 @@ def test_every_byte_of_its_own() -> None:
     ],
 )
 def test_sizes_are_bounded_before_anything_is_allocated(header_size: int, attachment_size: int) -> None:
-    with pytest.raises(WireError, match="announced"):
+    with pytest.raises(WireError, match="too large"):
         feed(Decoder(), wire.PREFIX.pack(header_size, attachment_size, 0) + b"x", [])
 
 
 def test_a_stranger_may_announce_no_attachment() -> None:
     """Row 63: 18 MiB for twelve bytes, sixty times over, would be a gigabyte."""
-    with pytest.raises(WireError, match="announced"):
+    with pytest.raises(WireError, match="too large"):
         feed(Decoder(0), wire.PREFIX.pack(1, 1, 0) + b"x", [])
 
 
