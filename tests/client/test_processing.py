@@ -114,14 +114,14 @@ async def test_a_partition_that_is_given_again_goes_on_behind_the_transaction(
     async with log.consumer("one", group="billing", commit="manual") as consumer:
         holdings: Any = consumer._membership.holdings  # type: ignore[union-attr]
         assert len(await consumer.getmany(5_000, 4)) == 4
-        given = service_pb2.PartitionsGiven(partitions=holdings.grants)
+        given = service_pb2.PartitionsGiven(partitions=holdings.assignments)
         commit = holdings.for_transaction()
         if is_answered:
-            holdings.landed(commit)
+            holdings.on_committed(commit)
         await holdings.lose()
         await holdings.take(given)
         if not is_answered:
-            holdings.landed(commit)
+            holdings.on_committed(commit)
         assert [record.offset for record in await consumer.getmany(5_000, 1)] == [4]
 
 

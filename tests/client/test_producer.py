@@ -375,7 +375,7 @@ async def full(cluster: FakeCluster, client: AsyncClient) -> AsyncProducer:
 async def waiting(producer: AsyncProducer, *values: bytes) -> list[asyncio.Task[Delivery]]:
     """Return tasks that wait for room, in this order."""
     tasks = [asyncio.create_task(producer.submit("one", value)) for value in values]
-    while len(producer._room._waiting) < len(tasks):  # noqa: ASYNC110 - it has no event of its own
+    while len(producer._waiters._waiting) < len(tasks):  # noqa: ASYNC110 - it has no event of its own
         await asyncio.sleep(0)
     return tasks
 
@@ -434,12 +434,12 @@ async def test_what_was_accepted_is_known_when_sending_many_is_cancelled(cluster
         many: list[BatchDelivery] = []
         values = [b"%d" % number for number in range(1000)]
         sending = asyncio.create_task(producer.submit_many("one", values, accepted=many))
-        while not producer._room._waiting:  # noqa: ASYNC110 - it has no event of its own
+        while not producer._waiters._waiting:  # noqa: ASYNC110 - it has no event of its own
             await asyncio.sleep(0)
         one_by_one: list[Delivery] = []
         records = [ProducerRecord(value) for value in values]
         after = asyncio.create_task(producer.submit_records("one", records, accepted=one_by_one))
-        while len(producer._room._waiting) < 2:  # noqa: ASYNC110 - it has no event of its own
+        while len(producer._waiters._waiting) < 2:  # noqa: ASYNC110 - it has no event of its own
             await asyncio.sleep(0)
         sending.cancel()
         after.cancel()

@@ -88,7 +88,7 @@ def test_an_outbox_row_joins_a_gathering_group_with_its_mark_or_not_at_all(plain
 def test_a_serializer_that_calls_the_client_does_not_deadlock_the_loop(
     plain: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(loop_thread, "_LOOK_AGAIN_S", 0.01)
+    monkeypatch.setattr(loop_thread, "_RECHECK_S", 0.01)
 
     def serialize(value: str) -> bytes:
         if value == "outer":  # the loop partitions a topic's first record, under the lock that is held here

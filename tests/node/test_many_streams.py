@@ -33,7 +33,7 @@ def test_streams_share_connections_up_to_a_bound_and_reuse_free_ones() -> None:
         1,
     ]
     assert places.take("b") == 1
-    places.give_back("a", 2)
+    places.release("a", 2)
     assert [places.take("a") for _ in range(2)] == [2, 3]
 
 

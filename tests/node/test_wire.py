@@ -300,7 +300,7 @@ async def is_closed_soon(descriptor, status):
 
 async def test_a_client_that_gives_up_a_dial_ends_its_connection_at_once(guarded, authority, monkeypatch):
     """uvloop answers a cancelled dial with a TLS shutdown, which outlasts the loop of a short command."""
-    greeted, greet = [], ClientConnection.greet
+    greeted, greet = [], ClientConnection.send_hello
     node_loop, may_answer = asyncio.get_running_loop(), threading.Event()
 
     async def program():

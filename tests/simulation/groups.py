@@ -127,7 +127,7 @@ class Workers:
         async def assigned(_: object) -> None:
             while consumer._membership is None:  # noqa: ASYNC110
                 await asyncio.sleep(0)
-            self._history.granted(consumer._membership.holdings.grants)
+            self._history.granted(consumer._membership.holdings.assignments)
 
         consumer: AsyncConsumer[bytes, bytes] = program.client.consumer(
             self._topic,
