@@ -180,7 +180,7 @@ KIND_MEMBERSHIP = 0x11  # payload: entry.proto's Membership
 STARTS_SEGMENT = 1  # flag: the entry is the first of a segment, on every node
 CLEANED = 2  # flag: the payload was rewritten; crc is of the new one, chain of the original
 
-FRAME = struct.Struct("<IHHQQIIQI")  # covered by the header's own sum
+FRAME = struct.Struct("<IHHQQIIQI")  # covered by the header's own checksum
 FRAME_START = struct.Struct("<IH")  # its length and kind
 FRAME_SUM = struct.Struct("<I")
 FRAME_SUMMED_BYTES = FRAME.size

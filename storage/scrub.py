@@ -22,7 +22,7 @@ class ScrubPosition(NamedTuple):
     """The last archive file or segment that a pass has finished. Positions ascend during a pass."""
 
     stage: int
-    number: int  # an archive file's sum, or a segment's base
+    number: int  # an archive file's content hash, or a segment's base
 
 
 START: Final = ScrubPosition(0, 0)

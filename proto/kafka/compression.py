@@ -20,7 +20,7 @@ ZSTD: Final = 4
 NAMES: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 
 _GZIP_WBITS: Final = 31
-# Java clients split snappy data into blocks with a size each, behind this magic number and two versions.
+# Java clients split snappy data into blocks with a size each, after this magic number and two versions.
 _XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
 _XERIAL_HEADER_BYTES: Final = 16
 _STEP_BYTES: Final = 1 << 20

@@ -15,7 +15,7 @@ from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.segment_directory import SegmentDirectory
 
 Batch: TypeAlias = tuple[BatchRow, bytes]  # a row and its body
-Place: TypeAlias = tuple[int, str]  # a file: its base or sum, and its suffix
+Place: TypeAlias = tuple[int, str]  # a file: its base or content hash, and its suffix
 
 _READ_BYTES: Final = 1 << 20  # of bodies, at once
 _READ_BATCHES: Final = 4_096

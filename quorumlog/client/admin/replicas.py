@@ -124,5 +124,5 @@ async def _next_of(stream: ResponseStream, connection: Connection, address: str)
 
 
 async def _check_awake(connection: Connection, address: str) -> None:
-    """Raise QuorumlogError if a node does not answer."""
+    """Raise QuorumlogError if a node does not respond."""
     await connection.call(service_pb2.StatusRequest(local=True), node=address)

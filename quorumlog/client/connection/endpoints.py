@@ -58,7 +58,7 @@ class Endpoint:
     failed_s: float = float("-inf")  # when it last failed
     reached: bool = False  # ever
     silent: bool = False  # its last failure was a timeout, so a retry may be as slow
-    silences: int = 0  # in a row: another node has answered while this one was silent
+    silences: int = 0  # consecutive times that a hedged request to another node won
     quiet_until_s: float = 0.0  # reads ask others first until then
 
 

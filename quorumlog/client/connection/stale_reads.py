@@ -30,7 +30,7 @@ READS: Final = frozenset(
 )
 _POLL_S: Final = 0.5  # also before the first poll: nodes recover from a common pause sooner
 _POLL_TIMEOUT_S: Final = 2.0
-_IDLE_S: Final = 15.0  # the watch ends so long after the last read, or it would keep a dropped client alive
+_IDLE_S: Final = 15.0  # the watch ends this long after the last read, or it would keep a dropped client alive
 _WARN_S: Final = 60.0
 
 

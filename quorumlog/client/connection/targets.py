@@ -15,7 +15,7 @@ from quorumlog.client.connection.stale_reads import is_stale_refusal
 
 _Answer = TypeVar("_Answer")
 
-# A healthy node answers look-ups within a few milliseconds.
+# The hedging delay. A healthy node responds to lookups within a few milliseconds.
 SILENCE_S = 0.3
 
 
@@ -38,7 +38,7 @@ class Targets:
         self._waiting_since_s: dict[str, float] = {}
 
     async def first_answer(self, attempt: Callable[[Target], Coroutine[Any, Any, _Answer]]) -> _Answer:
-        """Return the first answer to `attempt`. Raises QuorumlogError when all have failed."""
+        """Return the first response to `attempt`. Raises QuorumlogError if all nodes fail."""
 
         def begin() -> Coroutine[Any, Any, _Answer] | None:
             target = self._next()

@@ -163,7 +163,7 @@ class Topics:
             self.forget(next(iter(self._described_at)))
 
     def check_record(self, topic: str, size: int) -> None:
-        """Raise RecordTooLarge if a record of so many bytes is beyond its topic's limit."""
+        """Raise RecordTooLarge if a record of `size` bytes exceeds its topic's limit."""
         limit = self.record_limits.get(topic, size)
         if size > limit:
             self.forget(topic)  # the limit may have been raised since

@@ -155,7 +155,7 @@ class Reading(Generic[K, V]):
         elif isinstance(effect, StartReader):
             self._has_begun()
             self._readers.start(effect.cursor)
-        elif self._options.group is not None:  # the leader gives out the partitions of the new topic
+        elif self._options.group is not None:  # the leader assigns the partitions of the new topic
             self._core.revoke([each for each in self._core.cursors if each.topic == effect.topic])
         else:
             task = asyncio.get_running_loop().create_task(self._replace(effect.topic))

@@ -44,7 +44,7 @@ class StartAt:
         return [earliest]
 
     def resolve(self, answers: list[int]) -> int:
-        """Return the offset, given the answers to `queries`."""
+        """Return the offset, given the results of `queries`."""
         if self.offset is not None:
             return self.offset
         if self.from_end:

@@ -265,7 +265,7 @@ class ProducerCore:
         return batch
 
     def failed_batch(self, topic: str, cause: Exception) -> Batch:
-        """Return a failed batch that stands for an accepted record which could not be added."""
+        """Return a failed batch for an accepted record that could not be added."""
         batch = self._counted(Batch(topic, 0, 0.0, self._codec))
         batch.count = 1
         error = errors.OutcomeUnknown(f"the producer failed on a record for {topic}: {cause!r}")

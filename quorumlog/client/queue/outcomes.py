@@ -86,7 +86,7 @@ class Outcomes:
         self._timeout_s = timeout_s
         self._is_over = False
         self._gathered: _Message | None = None
-        self._sent: _Message | None = None  # its answer is awaited
+        self._sent: _Message | None = None  # awaits its response
         self._heard: asyncio.Future[service_pb2.MemberSettled] | None = None
         self._number = 0
         self._task: asyncio.Task[None] | None = None

@@ -27,7 +27,7 @@ from quorumlog.client.transaction.processor import STEP_BYTES, AsyncProcessor, f
 
 log = logging.getLogger("quorumlog.client")
 
-STEP_S: Final = 1.0  # between two commits: about so much work is repeated after a crash
+STEP_S: Final = 1.0  # between two commits: about this much work is repeated after a crash
 _LOOK_S: Final = 0.01  # between two checks for due work, so that fast handlers do not each pay for one
 _GRACE_S: Final = 1.0  # for the handlers in flight at a shutdown
 _LAST_STEP_S: Final = 5.0  # for the commit at a shutdown

@@ -176,7 +176,7 @@ async def _all_ended(tasks: list[asyncio.Task[None]], stop: Stop) -> bool:
 
 
 async def _until(time_s: float) -> None:
-    """Wait for a time of the clock. Event loops are exact to 1 ms, threads to 0.1 ms."""
+    """Sleep until `time_s`. Event loop timers are accurate to 1 ms, threads to 0.1 ms."""
     if time_s > clock():
         await asyncio.to_thread(_sleep_until, time_s)
 

@@ -42,7 +42,7 @@ class Histogram:
         self.max_s = max(self.max_s, duration_s)
 
     def percentile_s(self, percent: float) -> float | None:
-        """Return a percentile; None: nothing was recorded."""
+        """Return a percentile, or None if nothing was recorded."""
         wanted, total = percent / 100 * self.count, 0
         for bucket in sorted(self._counts):
             total += self._counts[bucket]
@@ -63,7 +63,10 @@ def _upper_us(bucket: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """The size of a load. It ends at `records` or `duration_s`, whichever comes first; None: no limit."""
+    """The size of a load.
+
+    It ends at `records` or `duration_s`, whichever comes first; None means no limit.
+    """
 
     records: int | None
     duration_s: float | None
@@ -75,7 +78,7 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class Ticket:
-    """Send `count` records at `intended_s`; None: now."""
+    """One operation of a load: send `count` records at `intended_s`, or immediately if that is None."""
 
     count: int
     intended_s: float | None
@@ -90,7 +93,7 @@ class Tickets:
         self.given = 0  # records
 
     def take(self, now_s: float) -> Ticket | None:
-        """Return the next operation; None: the load is complete."""
+        """Return the next operation, or None if the load is complete."""
         load = self._load
         count = load.batch if load.records is None else min(load.batch, load.records - self.given)
         intended_s = None if load.rate is None else self._began_s + self.given / load.rate
@@ -161,7 +164,7 @@ class Values:
     """Values to send: random hexadecimal digits, which compress to about half their size."""
 
     def __init__(self, size: int, random: Random, run: bytes = b"") -> None:
-        """`run`: 8 bytes at the start of each value, followed by the time; empty: neither."""
+        """Each value begins with the 8 bytes of `run` and its send time, unless `run` is empty."""
         self._run = run
         rest = size - STAMP_BYTES if run else size
         self._pool = [random.randbytes((rest + 1) // 2).hex().encode()[:rest] for _ in range(_POOL)]
@@ -178,7 +181,7 @@ class Values:
 
 
 def sent_s(value: bytes | None, run: bytes) -> float | None:
-    """Return the planned time of sending; None: the value is from another run."""
+    """Return a value's planned send time, or None if it is from another run."""
     if value is None or not value.startswith(run) or len(value) < STAMP_BYTES:
         return None
     return int.from_bytes(value[len(run) : STAMP_BYTES], "big") / _MICROSECONDS

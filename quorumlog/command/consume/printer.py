@@ -112,7 +112,7 @@ def _length(content: bytes | None) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """Regular expressions for key and value; None: everything matches, also null."""
+    """Regular expressions that filter keys and values. None matches everything, including null."""
 
     key: re.Pattern[bytes] | None = None
     value: re.Pattern[bytes] | None = None

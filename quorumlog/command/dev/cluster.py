@@ -39,7 +39,7 @@ _NODES = 3
 
 @dataclass(frozen=True, slots=True)
 class DevNode:
-    """One node. `pid`: 0 if it does not run."""
+    """One node of a background cluster. `pid` is 0 if it is not running."""
 
     node_id: str
     addresses: Addresses
@@ -48,7 +48,7 @@ class DevNode:
 
 @dataclass(frozen=True, slots=True)
 class DevState:
-    """The cluster. `supervisor`: the id of the process that runs the nodes; 0: none."""
+    """The saved state of a background cluster. `supervisor` is the pid of its supervisor, or 0."""
 
     nodes: tuple[DevNode, ...]
     restarts: bool = True
@@ -61,7 +61,7 @@ class DevState:
 
     @property
     def kafka_port(self) -> int | None:
-        """The Kafka port of n1; None: the nodes have no Kafka listener."""
+        """The Kafka port of n1, or None if the nodes have no Kafka listener."""
         address = self.nodes[0].addresses.kafka
         return int(address.rpartition(":")[2]) if address else None
 
@@ -71,7 +71,7 @@ class DevState:
         return replace(self, nodes=tuple(nodes))
 
     def write(self, directory: Path) -> None:
-        """Replace the file; readers see the old or the new one. Raises OSError."""
+        """Replace the state file atomically. Raises OSError."""
         temporary = directory / f".{FILE}-{secrets.token_hex(4)}"
         with temporary.open("w", encoding="utf-8") as file:
             file.write(json.dumps({"format": _FORMAT, **asdict(self)}, indent=2) + "\n")
@@ -81,7 +81,10 @@ class DevState:
 
 
 def read_state(directory: Path) -> DevState | None:
-    """Read the file; None: there is none. Raises ValueError, with a message for the user."""
+    """Read the state file, or return None if there is none.
+
+    Raises ValueError, with a message for the user.
+    """
     try:
         content = json.loads((directory / FILE).read_text("utf-8"))
     except (FileNotFoundError, NotADirectoryError):
@@ -127,7 +130,7 @@ class DevCluster:
         return False
 
     def state(self) -> DevState | None:
-        """Return the state of the cluster; None: there is none. Raises UnknownOption."""
+        """Return the state of the cluster, or None if there is no cluster. Raises UnknownOption."""
         try:
             return read_state(self.directory)
         except ValueError as error:
@@ -142,7 +145,7 @@ class DevCluster:
         kafka: bool | None = None,
         kafka_port: int | None = None,
     ) -> DevState:
-        """Start the cluster, and wait until it serves. None means: as in the previous run.
+        """Start the cluster, and wait until it serves. Arguments that are None keep their previous values.
 
         Raises UnknownOption, MissingExtra, PortInUse, DevFailed.
         """
@@ -169,7 +172,7 @@ class DevCluster:
         return state
 
     def stop(self) -> bool:
-        """Stop the cluster; False: it was not running. Raises DevFailed."""
+        """Stop the cluster, and return whether it was running. Raises DevFailed."""
         state = self.state()
         if state is None or not self.is_running:
             return False
@@ -232,7 +235,7 @@ class DevCluster:
 
 
 def take_lock(directory: Path) -> int | None:
-    """Take the lock. Closing the returned descriptor releases it; None: another process has the lock."""
+    """Take the lock and return its descriptor, or None if another process holds it. Close it to unlock."""
     try:
         descriptor = os.open(directory / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except (FileNotFoundError, NotADirectoryError):

@@ -33,7 +33,7 @@ _TOO_OLD = "the node's version does not report it"
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """The result of a check. `subject`: a node or an address; empty: the cluster."""
+    """The result of a check. `subject` is a node or an address, or empty for the whole cluster."""
 
     name: str
     subject: str
@@ -222,7 +222,7 @@ def _feature_level(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]
 
 
 def _kafka(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
-    """Kafka clients write to the leader only, at the address that it advertises."""
+    """Check the Kafka listeners. Kafka clients write only to the leader, at its advertised address."""
     nodes = [node for node in evidence.nodes if node.reachable]
     if not any(node.kafka_addresses for node in nodes):
         return

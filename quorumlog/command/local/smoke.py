@@ -49,7 +49,7 @@ _TOPICS_MAX = 10_000  # runs in one directory
 
 
 class Input:
-    """Invariant: lines() always returns the same lines, even if the file grows."""
+    """The test's input file. lines() always returns the same lines, even if the file grows."""
 
     def __init__(self, path: Path, max_line_size: int = RECORD_BYTES_MAX) -> None:
         self.path = path
@@ -108,7 +108,7 @@ def _usable(path: Path) -> bool:
 
 @dataclass(slots=True)
 class Report:
-    """The result; with --once, the JSON line."""
+    """The result of the smoke test, which --once prints as JSON."""
 
     input: str = ""
     topic: str = ""
@@ -371,7 +371,7 @@ class Acknowledgements:
 
     @asynccontextmanager
     async def counted(self) -> AsyncIterator[None]:
-        """Count while the block runs, then wait for the rest."""
+        """Count acknowledgements while the block runs, then wait for the rest."""
         task = asyncio.create_task(self._count())
         try:
             yield

@@ -22,7 +22,7 @@ class CsvFormat:
     """Takes the lines of a file one by one, and holds at most one row."""
 
     def __init__(self, delimiter: str | None, key_field: str | None, row_size_max: int) -> None:
-        """`delimiter`: None: detect it in each file."""
+        """If `delimiter` is None, it is detected in each file."""
         self._given, self._key_field, self._row_size_max = delimiter, key_field, row_size_max
         self._delimiter = delimiter
         self._names: list[str] = []

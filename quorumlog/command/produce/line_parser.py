@@ -237,7 +237,7 @@ class LineParser:
         return LineSplitter(most, None if self._options.whole else self._delimiter or b"\n")
 
     def text_stream(self) -> TextStream | None:
-        """Return the decoder for the next file; None: its bytes stay as they are."""
+        """Return the decoder for the next file, or None if its bytes are not converted."""
         if self._options.raw or self._options.whole:
             return None
         if self._delimiter is not None:
@@ -245,7 +245,7 @@ class LineParser:
         return LineEnds(is_structured=isinstance(self._format, CsvFormat | JsonFormat | KeyedJson))
 
     def parse(self, line: bytes) -> ProducerRecord | None:
-        """Parse a line; None: it is not a record. Raises ValueError for a bad line, BadTable."""
+        """Parse a line, or return None if it is not a record. Raises ValueError for a bad line, BadTable."""
         if isinstance(self._format, JsonFormat | KeyedJson) and not line.strip():
             return None
         record = ProducerRecord(line) if self._format is None else self._format.parse(line)

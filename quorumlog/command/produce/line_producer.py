@@ -151,7 +151,7 @@ class LineProducer:
         self._deliveries.put_nowait(None)
 
     async def _send_file(self, path: str | None, producer: AsyncProducer, splitter: LineSplitter) -> bool:
-        """Send a file or stdin; False: a delivery failed, and the rest would fail, too.
+        """Send a file or stdin. Return False after a failed delivery, since the rest would fail too.
 
         Raises BadText, BadTable.
         """
@@ -335,7 +335,7 @@ def check_input(path: str) -> None:
 
 
 def size_of(paths: Sequence[str]) -> int:
-    """Return the size of the input; 0: unknown, as for a pipe."""
+    """Return the size of the input, or 0 if it is unknown, as for a pipe."""
     found = [os.stat(path) for path in paths] or [os.fstat(sys.stdin.fileno())]
     are_files = all(stat.S_ISREG(each.st_mode) for each in found)
     return sum(each.st_size for each in found) if are_files else 0

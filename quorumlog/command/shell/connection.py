@@ -86,7 +86,7 @@ def servers_of(options: Options) -> str:
 
 
 def tls_of(options: Options) -> Tls | None:
-    """Return the files for TLS; None: connect without it. Raises UnknownOption if one is missing."""
+    """Return the TLS settings, or None for plaintext. Raises UnknownOption if a file is missing."""
     settings = settings_of(options)
     way = _auth_method(settings)
     if way != "user":

@@ -41,5 +41,5 @@ def level_warning(feature_level: int) -> str:
 
 
 def bootstrap_servers(addresses: Iterable[Addresses]) -> str:
-    """Return the value of `bootstrap.servers`; empty: the nodes have no Kafka listener."""
+    """Return the value of `bootstrap.servers`, which is empty if the nodes have no Kafka listener."""
     return ",".join(each.kafka for each in addresses if each.kafka)

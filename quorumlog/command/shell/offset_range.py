@@ -32,7 +32,10 @@ _DATE_WITH_ZONE = re.compile(r"@\d{4}-?\d\d-?\d\d[+-]")
 
 @dataclass(frozen=True, slots=True)
 class OffsetRange:
-    """Records from `start` up to `end`, which is excluded; None: follow."""
+    """The records from `start` up to, but excluding, `end`.
+
+    Without an end, the consumer follows the topic.
+    """
 
     start: Bound = "earliest"
     end: Bound | None = None
@@ -107,7 +110,7 @@ def _end(text: str, start: Bound, now: dt.datetime) -> Bound | None:
 
 
 def _moment(text: str, now: dt.datetime) -> dt.datetime | None:
-    """Parse a time; None: it is not one."""
+    """Parse a time, or return None if the text is not one."""
     try:
         if text.isascii() and text.isdecimal() and len(text) >= _SECONDS_DIGITS:
             seconds = int(text) / 1000 if len(text) >= _MILLISECONDS_DIGITS else int(text)

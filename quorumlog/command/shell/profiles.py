@@ -43,7 +43,7 @@ class Profile:
 
 @dataclass(frozen=True, slots=True)
 class Profiles:
-    """All profiles. `in_use`: the name of one, or empty."""
+    """All profiles. `in_use` is the name of the active one, or empty."""
 
     by_name: Mapping[str, Profile] = field(default_factory=dict)
     in_use: str = ""
@@ -60,7 +60,7 @@ class Profiles:
         )
 
     def with_one(self, name: str, profile: Profile) -> Profiles:
-        """Add or replace a profile; the first one is in use at once. Raises UnknownOption."""
+        """Return a copy with a profile added or replaced. The first becomes active. Raises UnknownOption."""
         if not _NAME.fullmatch(name):
             raise UnknownOption(
                 f"profile: expected a name of 1 to 64 letters, digits, '.', '_' or '-'; got {name!r}"
@@ -68,13 +68,13 @@ class Profiles:
         return Profiles({**self.by_name, name: profile}, self.in_use if self.by_name else name)
 
     def without(self, name: str) -> Profiles:
-        """Remove a profile; if it was in use, none is. Raises UnknownOption."""
+        """Return a copy without a profile. If it was active, none is afterwards. Raises UnknownOption."""
         self.get(name)
         left = {each: profile for each, profile in self.by_name.items() if each != name}
         return Profiles(left, "" if self.in_use == name else self.in_use)
 
     def using(self, name: str) -> Profiles:
-        """Use another profile; an empty name: none. Raises UnknownOption."""
+        """Return a copy with another active profile, or none if `name` is empty. Raises UnknownOption."""
         if name:
             self.get(name)
         return replace(self, in_use=name)

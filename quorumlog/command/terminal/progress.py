@@ -17,7 +17,7 @@ LINE_EVERY_S = 5.0
 
 
 class Progress:
-    """The acknowledged part of `total` bytes. `start_s`: the start, on the clock of update()."""
+    """Shows how much of `total` bytes is acknowledged. `start_s` is the start time on update()'s clock."""
 
     def __init__(self, total: int, start_s: float) -> None:
         self._total = total

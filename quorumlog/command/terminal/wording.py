@@ -72,7 +72,7 @@ def _option_for(argument: str) -> str:
 
 
 def hint_of(error: QuorumlogError) -> str:
-    """Return the advice; empty: there is none."""
+    """Return the error's hint for CLI users, or "" if there is none."""
     if error.code == "CONNECTION_FAILED":
         advices = {advice_on(attempt.cause) for attempt in error.attempts}
         if len(advices) == 1 and (advice := advices.pop()):

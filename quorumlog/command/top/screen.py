@@ -21,7 +21,7 @@ _FRAME_LINES = 9  # headline, titles, blank lines, "and 3 more", keys
 
 
 def screen(view: View, height: int | None = None, keys: str = "") -> RenderableType:
-    """Render a view, with as many topics as fit the height in lines; None: the 20 that grow fastest."""
+    """Render a view with as many topics as fit `height` lines, or by default the 20 fastest-growing."""
     notes = [(row.node_id, note) for row in view.nodes for note in row.notes]
     events = view.events[-_EVENTS_SHOWN:]
     room = _TOPICS_SHOWN

@@ -64,7 +64,7 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class NodeRow:
-    """One node; None: not known."""
+    """One node's row. Unknown values are None."""
 
     node_id: str
     role: str
@@ -79,7 +79,7 @@ class NodeRow:
 
 @dataclass(frozen=True, slots=True)
 class TopicRow:
-    """One topic."""
+    """One topic's row."""
 
     name: str
     partitions: int

@@ -303,7 +303,7 @@ class Membership(Generic[H]):
                     if progress != before:
                         self._asked_s = now_s
                     await self._stream.heartbeat(0.0 if self._is_waiting else now_s - self._asked_s)
-                if now_s > next_s + LATE_S:  # the answer that renews the lease may be unread
+                if now_s > next_s + LATE_S:  # the response that renews the lease may be unread
                     await asyncio.sleep(_READ_S)
                 self.check()
                 if now_s >= committed_s + interval_s:

@@ -72,7 +72,8 @@ class MemberPartitions:
         self._wake = wake
         self._assignments: dict[TopicPartition, _Assignment] = {}  # currently owned
         self._committed: dict[TopicPartition, int] = {}
-        self._landed: dict[tuple[int, int], tuple[int, int]] = {}  # by transactions: place -> grant, offset
+        # By transactions: place -> assignment, offset.
+        self._landed: dict[tuple[int, int], tuple[int, int]] = {}
         self._returning: dict[TopicPartition, _Assignment] = {}  # being released
         self._abandoned: set[TopicPartition] = set()  # lost, with records that the user did not commit
         self._outcome: Callable[[], Awaitable[bool]] | None = None  # of a transaction: see failed()

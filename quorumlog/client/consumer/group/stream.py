@@ -33,7 +33,7 @@ class MemberStream:
         self.welcome = asyncio.Event()  # set when the leader first accepts the member
         self.group_id = self.member_id = 0
         self.heartbeat_s = lease_s / 3
-        self.alive_s = time.monotonic()  # when the last heartbeat that was answered was sent
+        self.alive_s = time.monotonic()  # the send time of the last acknowledged heartbeat
         self.joins = 0  # streams that the leader has accepted
         self.joined_s = 0.0  # when it accepted the last one, by the event loop's clock
         self._connection = connection
