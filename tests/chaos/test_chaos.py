@@ -54,7 +54,7 @@ def test_a_short_round_on_processes_breaks_no_promise(tmp_path: Path, request: p
 
 @pytest.mark.cluster
 @pytest.mark.docker
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1200)  # it includes building the image
 @pytest.mark.slow
 def test_a_short_round_on_containers_breaks_no_promise(
     tmp_path: Path, request: pytest.FixtureRequest, docker_engine: docker.DockerClient, image: str

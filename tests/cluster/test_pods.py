@@ -46,6 +46,13 @@ def shell(pods: Pods, tmp_path: Path) -> Iterator[Shell]:
             yield shell
 
 
+@pytest.fixture
+def three_pods(pods: Pods, shell: Shell) -> None:
+    """Start the other two pods, unless the first test has done so."""
+    if pods.names != FIRST:
+        run_section("Start", shell)
+
+
 def run_section(heading: str, shell: Shell) -> None:
     """Run the page's first commands below a heading."""
     block = page_section(heading)
@@ -63,6 +70,7 @@ def test_the_first_pod_waits_for_the_names_of_the_others(pods: Pods, shell: Shel
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("three_pods")
 def test_a_leader_that_moves_hands_over_and_is_found_at_its_new_address(pods: Pods) -> None:
     leader = pods.wait_for_leader()
     pods.replica(leader).create_topic("moved")
@@ -97,6 +105,7 @@ def test_the_certificates_that_volumes_ask_for_let_nodes_and_people_in(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("three_pods")
 def test_three_become_five_become_three_and_a_lost_volume_is_replaced(pods: Pods, shell: Shell) -> None:
     """As the page says, command by command, while records are written."""
     pods.replica("quorumlog-0").create_topic("scaled")
