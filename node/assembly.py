@@ -106,7 +106,7 @@ def make_consensus(
     """
     hard_state = directory.open_hard_state(log, refuse_copies=fatal is None)
     if fatal is None and (unnoticed := why_copies_go_unnoticed(directory.path)):
-        logger.warning("cannot detect if %s is replaced by an old copy: %s", directory.path, unnoticed)
+        logger.warning("replacing %s with an old copy would go undetected: %s", directory.path, unnoticed)
     raft_config = RaftConfig(
         node_id=config.node_id,
         members={node_id: str(address) for node_id, address in config.members.items()},

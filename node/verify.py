@@ -258,9 +258,11 @@ class Verifier:
         size = source.file.size()
         slots = ReadSlots(source.read(0, SEGMENT_HEADER_BYTES), base)
         if slots.bad_count == 2:
-            self.report.add_finding(Corrupt(source.name, 1024, None, "both sync slots are corrupt"))
+            self.report.add_finding(
+                Corrupt(source.name, 1024, None, "both copies of the segment's fsync position are corrupt")
+            )
         if slots.is_followed:
-            reason = "the next segment is missing, although this segment's sync slots refer to it"
+            reason = "the next segment is missing, although this segment's header says that it exists"
             self.report.add_finding(Corrupt(source.name, 1024, None, reason))
         found = scan(source.file, source.name, header, size, synced_end=slots.position)
         for corruption in found.corruptions:

@@ -124,7 +124,7 @@ class _Term:
         blockers += self._lag.problems(0 if is_paused else plan.due_bytes, began_s)
         if plan.drop is not None and not self._consensus.may_start_at(plan.drop.base):
             blockers.append(
-                "segments cannot be deleted until a majority has synced and this node has all archive files"
+                "deleting segments must wait until a majority has fsynced and this node has all archive files"
             )
             plan.drop = None
         await self._carry_out(plan, facts)

@@ -424,7 +424,7 @@ def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
             if is_purged:
                 advice = "run `quorumlog cluster upgrade`"
                 result.blockers.append(
-                    f"topic {name}: its undo files still contain redacted or deleted records: {advice}"
+                    f"topic {name}: files kept to undo a compaction hold redacted or deleted data: {advice}"
                 )
             break
         segments += group

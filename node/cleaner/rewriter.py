@@ -82,7 +82,7 @@ class Rewriter:
             archived = self._machine.archives.topics.get(topic_id, NOT_ARCHIVED)
             topic = self._machine.topics.with_id(topic_id)
             if topic is not None and archived.raft_index == replaces and self._can_abandon:
-                logger.info("%s: deleting the archive files of an abandoned attempt", topic.name)
+                logger.info("%s: deleting the archive files of an abandoned rewrite", topic.name)
                 change = entry_pb2.ArchiveTopic(topic_id=topic_id, replaces=replaces, keeps_undo=True)
                 _fill(change, unchanged(archived), iter(()))
                 operations.append(entry_pb2.Operation(archive_topic=change))

@@ -173,7 +173,7 @@ class NodeDirectory:
         if said == NEW and (log.last_index or state.term):
             file = self.path / _NAME
             raise DirectoryCorrupt(
-                f"{file}: marks the directory as new, but it has data; the file is an old copy"
+                f"{file}: this file is an old copy: it says that the directory is new, but there is data"
             )
         records = self.group / recorder.NAME
         self.copied = state.copied or log.recovery.copied or recorder.why_copied(self.files, records)

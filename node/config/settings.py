@@ -61,7 +61,7 @@ _TABLE = (
         "client.external",
         parse_address,
         None,
-        "address of the same port for clients outside the cluster's network, such as a published port",
+        "gRPC address for clients outside the cluster's network, such as a published port",
     ),
     Setting("peer.listen", parse_address, "127.0.0.1:9651", "address of the port for other nodes"),
     Setting(

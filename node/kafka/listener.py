@@ -75,7 +75,7 @@ class KafkaListener(TcpListener[KafkaConnection]):
 
     def register(self, connection: KafkaConnection) -> bool:
         if 0 < (level := self.context.raft_group.machine.feature_level) < KAFKA_LEVEL:
-            self._warn(f"the cluster is at feature level {level}; run `quorumlog cluster upgrade`")
+            self._warn(f"feature level {level} is too low for Kafka clients; run `quorumlog cluster upgrade`")
             return False
         return super().register(connection) and self._is_open
 

@@ -44,7 +44,7 @@ class Retention(Part):
     def _check_move(self, move: entry_pb2.MoveLogStart, context: Context) -> Refused | None:
         active = context.offset_index.base
         if move.HasField("archived_at") and move.archived_at != self._archives.changed_at:
-            return Refused(Reason.BAD_REQUEST, "log start: an archive changed in the meantime; retry")
+            return Refused(Reason.BAD_REQUEST, "log start not advanced: archive files changed; retry")
         if self.log_start < move.raft_index <= active:
             return None
         problem = f"log start: expected {self.log_start + 1} to {active}, got {move.raft_index}"

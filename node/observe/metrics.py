@@ -178,7 +178,7 @@ class Metrics:
         encryptions = self._machine.current_key.encryptions
         yield gauge(
             "key_encryptions",
-            "Upper bound of the batches encrypted with the current key.",
+            "Upper bound on the number of batches encrypted with the current key.",
             [({}, encryptions)],
         )
         yield gauge(

@@ -162,5 +162,5 @@ class _Relay:
         if self._is_stopped:
             return not_leader(self._consensus)
         return Refusal(
-            Reason.NO_LEADER, "the connection to the leader closed; all requests sent on it were answered"
+            Reason.NO_LEADER, "the connection to the leader closed; no request was left unanswered"
         )

@@ -53,7 +53,9 @@ class Encryption:
         if key_id is None:
             if self.why_not_first:
                 raise Refusal(Reason.KEY_MISSING, self.why_not_first)
-            raise Refusal(Reason.BUSY, "the leader is checking that every member has the encryption key")
+            raise Refusal(
+                Reason.BUSY, "the leader is checking that every member has the encryption key; retry"
+            )
         if key_id:
             body = self.keyring.encrypt_body(key_id, body, header.body_crc32c)
             header.key_id, header.body_size, header.body_crc32c = key_id, len(body), crc32c(body)

@@ -92,7 +92,7 @@ class Access:
         permission = self._permission
         self.check_fresh()
         if permission is None:
-            self.deny("this method cannot be granted")
+            self.deny("no role allows calling this method")
         elif self.identity.is_node:
             if not permission.nodes:
                 self.deny("a node may call this method only on behalf of a client")

@@ -37,7 +37,9 @@ def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
         caller.require(topic)
         return
     if int(number) >> STAMP_BITS > machine.applied_index:
-        raise Refusal(Reason.NOT_CAUGHT_UP, f"topic {topic}: this node does not know its queue yet")
+        raise Refusal(
+            Reason.NOT_CAUGHT_UP, f"topic {topic}: this node does not know the queue that owns this topic yet"
+        )
     group = machine.groups.find(int(number))
     if isinstance(group, Refused):  # the sender has to find the queue of that name again
         raise Refusal(Reason.UNKNOWN_TOPIC, f"topic {topic}: its queue was deleted", topic=topic)

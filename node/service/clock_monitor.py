@@ -50,7 +50,7 @@ class ClockMonitor:
         while True:
             if now_ms := self._consensus.cluster_time_ms:
                 ahead_ms = self._machine.time_ms - now_ms
-                problem = f"the log's time is {ahead_ms // 1000:,} s ahead of the cluster's clock"
+                problem = f"the newest append time is {ahead_ms // 1000:,} s ahead of the nodes' clocks"
                 self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, problem if ahead_ms > AHEAD_MS_MAX else "")
                 present_ms = now_ms - monotonic_ms()
                 if present_ms - offset_ms < STEP_MS_MIN or await self._record(int(present_ms - offset_ms)):
@@ -63,7 +63,7 @@ class ClockMonitor:
             try:
                 await self._consensus.propose(_proposal(entry_pb2.EntryHeader(step_ms=step_ms)), PROPOSAL_S)
             except RaftError as error:
-                logger.debug("failed to record a clock step: %s", error)
+                logger.debug("failed to record a forward jump of the clocks: %s", error)
                 return False
         logger.warning("the cluster's clock has stepped forward by up to %d s", step_ms // 1000)
         return True
@@ -73,7 +73,7 @@ async def rewind(raft_group: RaftGroup, timeout_s: float) -> Committed:
     """Set the log's time back to the cluster's clock, if it is ahead. Raises Refusal, raft.errors."""
     consensus, level = raft_group.consensus, raft_group.machine.feature_level
     if 0 < level < CLOCK_LEVEL:
-        problem = f"a rewind requires feature level {CLOCK_LEVEL}, but the log is at level {level}"
+        problem = f"rewind-time requires feature level {CLOCK_LEVEL}, but the log is at level {level}"
         advice = "run `quorumlog cluster upgrade`; for an embedded log, call log.upgrade()"
         raise Refusal(Reason.UNSUPPORTED, f"{problem}: {advice}")
     if not consensus.cluster_time_ms:

@@ -167,7 +167,7 @@ class ClusterService:
         async def apply(left_s: float) -> bytes:
             await self._check_known(node_id, left_s / 4)
             configured = (await self._configured_addresses(left_s / 4)).get(node_id, address)
-            problem = f"it is configured with {configured}" if configured != address else ""
+            problem = f"its configured address is {configured}" if configured != address else ""
             if not problem and self._probe_address is not None:
                 problem = await self._probe_address(address, min(_NEWCOMER_S, left_s / 4))
             if problem:

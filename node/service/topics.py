@@ -81,7 +81,7 @@ class TopicService:
 
         def change(topic: Topic) -> entry_pb2.Operation:
             if topic.name == AUDIT_TOPIC and request.settings.retention_bytes:
-                problem = "a size limit would mark it as the audit topic; use another limit"
+                problem = "with a size limit, this topic would be mistaken for the audit topic; limit its age"
                 raise Refusal(Reason.BAD_REQUEST, f"topic {topic.name}: retention_bytes: {problem}")
             if request.undo_compaction:
                 undone = entry_pb2.SettleArchive(topic_id=topic.topic_id, undo=True)

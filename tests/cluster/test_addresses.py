@@ -37,7 +37,7 @@ def test_a_moved_node_is_reported_until_its_address_is_set(cluster: NodeCluster)
     with Client(cluster.bootstrap_servers) as client:
         eventually(lambda: remedy in client.check_stop("n2").reason, "check-stop names the remedy")
         assert not client.check_stop("n2").safe
-        with pytest.raises(errors.MembershipRefused, match=f"configured with {new}"):
+        with pytest.raises(errors.MembershipRefused, match=f"configured address is {new}"):
             client.set_member_address("n1", old)
         with pytest.raises(errors.UnknownNode):
             client.set_member_address("n9", new)

@@ -57,8 +57,8 @@ def test_each_change_follows_the_one_before(node: MachineOnLog) -> None:
 def test_what_is_archived_does_not_go_back(node: MachineOnLog) -> None:
     node.one(archive(0, 9, 7))
     replaces = archived(node).raft_index
-    assert "next base: expected 9 to" in refusal(node, archive(replaces, 5, 8))
-    assert "next base: expected 9 to" in refusal(node, archive(replaces, 10_000, 8))
+    assert "archive end: expected 9 to" in refusal(node, archive(replaces, 5, 8))
+    assert "archive end: expected 9 to" in refusal(node, archive(replaces, 10_000, 8))
 
 
 def test_bad_lists_are_refused(node: MachineOnLog) -> None:

@@ -121,7 +121,7 @@ def _redirect_error(call: KafkaCall) -> Exception | None:
         return NotConfirmed("this node is still fetching its data")
     if context.raft_group.readiness.is_stale and context.raft_group.consensus.role is not Role.LEADER:
         # The client falls back to the leader, which always serves it.
-        return NotConfirmed("this node is stale")
+        return NotConfirmed("this node is stale: it may lack recent writes")
     return None
 
 

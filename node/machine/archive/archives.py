@@ -113,7 +113,7 @@ class Archives(Part):
             return Refused(Reason.BAD_REQUEST, f"{topic.name}: its archive files changed in entry {replaces}")
         if not next_base <= change.next_base <= context.offset_index.base:
             expected = f"{next_base} to {context.offset_index.base}"
-            return Refused(Reason.BAD_REQUEST, f"next base: expected {expected}, got {change.next_base}")
+            return Refused(Reason.BAD_REQUEST, f"archive end: expected {expected}, got {change.next_base}")
         if len(change.files) != len(change.sizes):
             return Refused(Reason.BAD_REQUEST, f"{len(change.files)} files, {len(change.sizes)} sizes")
         others = self._file_count - len((present or NOT_ARCHIVED).files)

@@ -57,14 +57,14 @@ class Assignments(Part):
             return unknown_id(moves.topic_id)
         stopped = group.topics[moves.topic_id].stopped_at if moves.topic_id in group.topics else {}
         if len(moves.members) != len(moves.partitions) or len(moves.offsets) not in (0, len(moves.members)):
-            return Refused(Reason.BAD_REQUEST, "moves: expected one member for each partition")
+            return Refused(Reason.BAD_REQUEST, "assignment: expected one member for each partition")
         for partition, member_id in zip(moves.partitions, moves.members, strict=True):
             if partition >= len(topic.partitions):
                 return unknown_partition(topic, partition)
             if member_id and member_id not in group.members:
                 return unknown_member(group, member_id)
             if member_id and partition in stopped:
-                problem = f"{topic.name}/{partition} is stopped: unread records are gone; seek to resume"
+                problem = f"{topic.name}/{partition} is stopped: unread records were deleted; seek to resume"
                 return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
         return None
 

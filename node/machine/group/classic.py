@@ -39,7 +39,10 @@ class Generations(Part):
         if not is_open_to_kafka(group):
             return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name}: native consumers are using it")
         if group.classic is not None and sync.generation.number < group.classic.number:
-            return Refused(Reason.STALE_EPOCH, f"group {group.name} is in generation {group.classic.number}")
+            return Refused(
+                Reason.STALE_EPOCH,
+                f"group {group.name} is already in a later generation, {group.classic.number}",
+            )
         return group
 
     def _sync(self, sync: entry_pb2.SyncGroup, group: Group, context: Context) -> GroupConfigured:

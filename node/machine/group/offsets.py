@@ -72,7 +72,10 @@ class GroupOffsets(Part):
             return refused or self._check(group, commit.topics, context)
         for each in commit.topics:
             if len(each.granted_at) != (len(each.partitions) if commit.member_id else 0):
-                return Refused(Reason.BAD_REQUEST, "offsets: a member must set granted_at for each partition")
+                return Refused(
+                    Reason.BAD_REQUEST,
+                    "offsets: a member must send each partition's assignment generation (granted_at)",
+                )
         owner = partial(_why_not_owner, group, commit.member_id)
         return self._check(group, commit.topics, context, owner)
 

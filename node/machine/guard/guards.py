@@ -53,7 +53,7 @@ class Guards(Part):
         elif window.start <= guard.since <= end:
             return None
         elif guard.since > end:
-            problem = f"the partition ends at offset {end}, before {guard.since}"
+            problem = f"the partition ends at offset {end}, before the guard's offset {guard.since}"
         else:
             why = "are forgotten" if topic.settings.key_guards else "are unknown without key_guards"
             problem = f"the key may have changed: keys before offset {window.start} {why}"

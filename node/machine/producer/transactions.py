@@ -61,13 +61,13 @@ class Transactions(Part):
         if isinstance(producer, Refused) or not transaction.mark:
             return producer
         if not producer.name:
-            return Refused(Reason.BAD_REQUEST, "mark: only a named producer can store a mark")
+            return Refused(Reason.BAD_REQUEST, "mark: only a named producer can store an outbox position")
         if transaction.mark > producer.mark:
             return producer
-        problem = f"producer {producer.name!r}: mark {transaction.mark} is not above {producer.mark}"
+        problem = f"producer {producer.name!r}: outbox mark {transaction.mark} is not above {producer.mark}"
         metadata = (("mark", str(producer.mark)),)
         return Refused(
-            Reason.ALREADY_DONE, f"{problem}: an earlier transaction has already covered it", metadata
+            Reason.ALREADY_DONE, f"{problem}: an earlier transaction has already written this row", metadata
         )
 
     def _apply(self, transaction: entry_pb2.Transaction, producer: Producer, context: Context) -> Transacted:

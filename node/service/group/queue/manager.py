@@ -283,7 +283,7 @@ class QueueManager:
             gaps = await self._gaps.find(place, offsets.start, offsets.stop)
         except Exception:  # the member reads from any replica, and reports what it cannot read
             logger.debug(
-                "queue %s: failed to look up offsets without records", dispatcher.group.name, exc_info=True
+                "queue %s: failed to check for removed records", dispatcher.group.name, exc_info=True
             )
             gaps = Settled()
         partition = dispatcher.partitions.get(job.place)
