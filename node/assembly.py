@@ -102,7 +102,8 @@ def make_consensus(
 ) -> Consensus:
     """Create this node's consensus without starting it.
 
-    `fatal` is for an embedded node, which calls it instead of exiting the process, and has no peer port.
+    An embedded node passes `fatal`, a callback for errors that would otherwise exit the process. Such a node
+    has no peer port.
     """
     hard_state = directory.open_hard_state(log, refuse_copies=fatal is None)
     if fatal is None and (unnoticed := why_copies_go_unnoticed(directory.path)):

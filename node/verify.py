@@ -391,8 +391,8 @@ class _Replay:
 def _from_first_release(file: bytes, base: int, expected: bytes) -> bytes | None:
     """Return the snapshot in a file if it equals `expected`, ignoring fields that the first release lacks.
 
-    A node that started from a snapshot of that release has no birth id, and counts the other fields from
-    there.
+    A node that started from a snapshot of that release lacks the cluster's unique id, and its other new
+    fields cover only the entries since that snapshot.
     """
     try:
         state = decode_snapshot(file, base, file_name(base, "state"))

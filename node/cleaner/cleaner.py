@@ -108,7 +108,7 @@ class _Term:
                 timer.cancel()
 
     async def _pass(self) -> list[str]:
-        """Run one pass, and return what blocks the cleaner."""
+        """Run one cleaning pass, and return the problems that block the cleaner."""
         if self._config.clean_bytes_per_s and not self._busy:
             await self._rewriter.abandon_unpublished()
         facts = await self._collect()
@@ -183,14 +183,14 @@ class _Term:
         return ""
 
     def _is_outdated(self, facts: Facts) -> bool:
-        """Return whether a limit changed during the survey, in which case the plan must be discarded."""
+        """Return whether a limit or topic setting changed during the survey, which invalidates the plan."""
         if facts.limits != self._config.retention.agreed(self._machine.log_limits):
             return True
         topics = ((self._machine.topics.with_id(each.topic_id), each) for each in facts.topics.values())
         return any(topic is not None and topic.settings is not known.settings for topic, known in topics)
 
     def _finished_redactions(self) -> Iterator[entry_pb2.Operation]:
-        """Report redacted bytes as erased once the log says so and this node has deleted its files."""
+        """Yield operations that mark redactions as done, once no file on this node holds their bytes."""
         redactions = self._machine.redactions
         unremoved = self._survey.unremoved() if redactions.topics else {}
         for topic_id, hidden in redactions.topics.items():
@@ -231,7 +231,7 @@ class _Term:
     def _report(self, blockers: Sequence[str]) -> None:
         """Raise the alarm with the first cause, once the cleaner has been blocked for a while.
 
-        A long gap between two passes counts only as the longest pause, because the process may have been
+        A long gap between two passes counts only up to a limit, because the process may have been
         suspended.
         """
         now_s = self._loop.time()

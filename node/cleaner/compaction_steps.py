@@ -1,8 +1,9 @@
 """Divides a compaction into steps. A part of the planner, used from feature level 4.
 
 A compaction starts by listing the dirty partitions. Each step rewrites some groups of consecutive partitions,
-each into its own files, and publishes them with the remaining list. Those partitions are then read from the
-archive beyond the topic's `next_base`, which only the last step advances.
+each into its own files, and publishes them with the remaining list. Only the last step advances the topic's
+`next_base` (the first log entry not yet archived). Until then, the archive files of the rewritten partitions
+extend beyond it.
 
 Groups that share a file must be rewritten together. If they exceed a step, the shared files are split first.
 """
@@ -27,7 +28,7 @@ GROUPS_MAX: Final = 64  # per topic, which bounds its number of small files
 def next_step(
     topic: TopicFacts, files: Sequence[File], compaction: Compaction, step_bytes: int
 ) -> tuple[Rewrite, int]:
-    """Return the next step and its input size. Only a single group or file may exceed the limit.
+    """Return a compaction's next step and its input size. Only a single group or file may exceed a step.
 
     `files` are the topic's untrimmed files, in order.
     """
@@ -78,7 +79,7 @@ def _start(topic: TopicFacts, files: Sequence[File], compaction: Compaction) -> 
 
 
 def _groups_by_file(topic: TopicFacts, files: Sequence[File], group_size: int) -> list[set[int]]:
-    """Return the partition groups that each file covers, with records (even trimmed ones) or with a gap."""
+    """Return the partition groups whose offsets each file covers, even if those have no readable record."""
     groups, begins = [], topic.starts
     for file in files:
         held = layout.beyond(file.ends, begins) | {number for number, size in enumerate(file.sizes) if size}
@@ -96,7 +97,7 @@ def _sizes_by_group(topic: TopicFacts, files: Sequence[File], group_size: int) -
 
 
 def _linked(group: int, shared: Set[frozenset[int]]) -> set[int]:
-    """Return the groups that are connected to this one through shared files."""
+    """Return the partition groups that share files with this one, directly or through other groups."""
     linked = {group}
     while more := [each for each in shared if each & linked and not each <= linked]:
         linked.update(*more)
@@ -106,7 +107,7 @@ def _linked(group: int, shared: Set[frozenset[int]]) -> set[int]:
 def _shared_run(
     files: Sequence[File], groups: Sequence[Set[int]], linked: Set[int], step_bytes: int
 ) -> tuple[int, int]:
-    """Return the range of the first consecutive files that these groups share, limited to one step's size."""
+    """Return the index range of the first run of files that these groups share, up to `step_bytes`."""
     is_shared = [len(each) > 1 and each <= linked for each in groups]
     first = is_shared.index(True)
     end, size = first + 1, files[first].size

@@ -34,7 +34,7 @@ class Segment(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """How much of a sealed segment is live. The estimate may be stale, so it never decides a deletion."""
+    """How much of a sealed segment is still needed. The estimate may be stale, so it decides no deletion."""
 
     next_base: int
     size: int
@@ -55,7 +55,7 @@ class File(NamedTuple):
 
 
 class Backlog(NamedTuple):
-    """The sealed records of a compacted topic that are only in the log, and older than its minimum lag."""
+    """A compacted topic's records in sealed segments that are not archived yet, and old enough to compact."""
 
     next_base: int  # they are in segments before this one
     size: int = 0
@@ -82,7 +82,7 @@ class TopicFacts:
     sized_from: Sequence[int] = ()
 
     def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
-        """Return whether the topic still reads a run from segment `base`, given these archive files."""
+        """Return whether the run, in the segment starting at entry `base`, is unarchived and untrimmed."""
         return archived is not None and archived.next_base <= base and run.end > self.starts[run.partition]
 
 
@@ -116,5 +116,5 @@ class Facts:
     moved_at: int = 0
 
     def runs_of(self, segment: Segment) -> Iterator[tuple[TopicFacts, Run]]:
-        """Yield the runs of a segment whose topics still exist."""
+        """Yield the segment's records as one Run per partition, with its topic. Skip deleted topics."""
         return ((self.topics[run.topic_id], run) for run in segment.runs if run.topic_id in self.topics)

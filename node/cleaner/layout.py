@@ -24,7 +24,7 @@ _EAGER_BYTES: Final = 1 << 20
 
 
 class LoggedRecords(NamedTuple):
-    """Records of a topic that move out of the segments before `next_base`."""
+    """A topic's records that move to archive files from the segments before entry `next_base`."""
 
     next_base: int
     size: int
@@ -35,7 +35,7 @@ class LoggedRecords(NamedTuple):
 def has_gap(topic: TopicFacts, files: Mapping[int, File]) -> bool:
     """Return whether some offsets are covered by neither the archive files nor the log.
 
-    This can happen because release 35a39b7 deleted files without records.
+    This can happen because release 35a39b7 deleted archive files that covered offsets but held no records.
     """
     last = files.get(topic.archived.files[-1]) if topic.archived.files else None
     if (last is None and topic.archived.files) or topic.archived.progress:  # a compaction closes gaps
@@ -44,7 +44,7 @@ def has_gap(topic: TopicFacts, files: Mapping[int, File]) -> bool:
 
 
 def released(topic: TopicFacts, files: Mapping[int, File]) -> Layout | None:
-    """Return the layout without the fully trimmed files, or None if there are none."""
+    """Return the topic's file layout without its fully trimmed files, or None if no file is fully trimmed."""
     archived = topic.archived
     candidates = archived.files if archived.progress and any(topic.starts) else archived.files[:1]
     if all(file is not None and not _covers(topic.starts, file.ends) for file in map(files.get, candidates)):
@@ -65,10 +65,10 @@ def moved(
     logged: LoggedRecords | None,
     step_bytes: int,
 ) -> Layout | None:
-    """Return the layout with logged records added and redacted ones removed; None if a file is corrupt.
+    """Return the file layout after archiving `logged` and erasing redactions; None if a file is corrupt.
 
-    `archived` is the topic's files, or those of its undo. Redacted files beyond `step_bytes` are left as they
-    are.
+    `archived` is the topic's files, or those kept to undo a compaction. About `step_bytes` of files with
+    redacted records are rewritten; the rest wait.
     """
     kept = _kept(topic, archived, files)
     running = archived.running_compaction
@@ -110,25 +110,25 @@ def untrimmed(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:
 
 
 def compacted(topic: TopicFacts, kept: Sequence[File], next_base: int) -> Layout:
-    """Return the layout in which all records before a segment are rewritten."""
+    """Return the file layout for compacting all of a topic's records before entry `next_base`."""
     piece = Piece(kept, topic.starts, takes_log=True)
     through = topic.hidden.raft_index if topic.hidden else topic.archived.redacted_through
     return Layout([piece], max(next_base, topic.archived.next_base), through)
 
 
 def by_group(piece: Piece, ends: Sequence[int], progress: CompactionProgress) -> list[Piece]:
-    """Split a piece with these end offsets into one piece per partition group."""
+    """Split a piece (records to be written) into one per partition group. `ends` are its end offsets."""
     groups = {number // progress.group_size for number in beyond(ends, piece.starts)}
     return [piece._replace(partitions=progress.partitions_of(group)) for group in sorted(groups)]
 
 
 def beyond(offsets: Sequence[int], others: Sequence[int]) -> set[int]:
-    """Return the partitions in which the first offset is higher than the second."""
+    """Return the partitions whose offset in `offsets` is higher than in `others`."""
     return set(compress(count(), map(gt, offsets, others)))
 
 
 def reached(offsets: Sequence[int], files: Sequence[File]) -> list[int]:
-    """Return each partition's offset, raised to its highest end offset in these files."""
+    """Return for each partition the maximum of its offset in `offsets` and its end offsets in `files`."""
     return list(map(max, zip_longest(offsets, *(file.ends for file in files), fillvalue=0)))
 
 
@@ -147,10 +147,10 @@ def _unchanged(archived: ArchivedTopic, parts: Sequence[tuple[int, int] | Piece]
 
 
 def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File]) -> list[tuple[int, int]]:
-    """Return the checksum and size of the files that cover offsets from the topic's starts on.
+    """Return the checksum and size of each archive file that still covers untrimmed offsets.
 
     A file without records counts too, because only it marks its offsets as a gap. A corrupt file is retained
-    until the starts have passed the whole archive, or a later file that has the ends of all partitions.
+    until the start offsets have passed the whole archive, or a later file that covers all partitions.
     """
     if archived is topic.archived and topic.logged_from and _covers(topic.starts, topic.logged_from):
         return []
@@ -167,7 +167,10 @@ def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File])
 
 
 def _merge_count(kept: Sequence[File], clean: Sequence[int], size: int, *, is_eager: bool) -> int:
-    """Return how many last files to merge with `size` new bytes. Compacted files end within `clean`."""
+    """Return how many of the newest files to merge with `size` new bytes.
+
+    Compacted files are not merged. They are those that end at or before the offsets in `clean`.
+    """
     merged = largest = 0
     for number, file in enumerate(reversed(kept), start=1):
         if _covers(clean, file.ends) or file.size >= SMALL_BYTES:
@@ -184,7 +187,7 @@ def _merge_count(kept: Sequence[File], clean: Sequence[int], size: int, *, is_ea
 def _cleaned(
     topic: TopicFacts, archived: ArchivedTopic, kept: Sequence[File], step_bytes: int
 ) -> tuple[list[tuple[int, int] | Piece], bool]:
-    """Return parts that rewrite files with redacted records or an old key, and whether more files remain."""
+    """Plan rewrites of files with redacted records or an old key. Also return whether more must follow."""
     parts: list[tuple[int, int] | Piece] = [(file.sum, file.size) for file in kept]
     hidden = topic.hidden
     if hidden is None or archived.redacted_through >= hidden.raft_index:

@@ -20,7 +20,7 @@ class Piece(NamedTuple):
 
 
 class Layout(NamedTuple):
-    """A topic's archive files after a rewrite. The other fields are those of ArchivedTopic."""
+    """The list of a topic's archive files after a rewrite. Most fields are those of ArchivedTopic."""
 
     parts: Sequence[tuple[int, int] | Piece]  # a retained file's checksum and size, or a piece to write
     next_base: int
@@ -31,12 +31,12 @@ class Layout(NamedTuple):
 
     @property
     def log_end(self) -> int:
-        """The base of the first segment that the pieces do not read."""
+        """The first entry index of the first segment that this rewrite does not read."""
         return max(self.next_base, self.progress.next_base if self.progress else 0)
 
     @property
     def pieces(self) -> list[Piece]:
-        """The parts that have to be written."""
+        """The parts of the layout that must be written as new files, instead of being kept."""
         return [part for part in self.parts if isinstance(part, Piece)]
 
 
@@ -57,7 +57,7 @@ class Rewrite(NamedTuple):
 
 
 class Drop(NamedTuple):
-    """Deletes the segments before `base`."""
+    """The decision to delete the segments before the entry index `base`."""
 
     base: int
     starts: Mapping[int, Sequence[int]]  # new start offsets of the topics that lose records to a log limit

@@ -1,11 +1,13 @@
 """The planner: decides what is deleted. It does no I/O, and keeps no state between calls.
 
-- A record is deleted only by a trim, a limit of the log, or a due compaction. A move retains all records.
-- The limits of the log apply to segments and archive files alike, but never to compacted topics or an undo.
+- A record is deleted only by a trim, a retention limit of the whole log, or a due compaction. A move (from
+  the log to archive files) retains all records.
+- The log's limits apply to segments and archive files alike. They never apply to compacted topics, or to an
+  *undo*: the files kept so that a compaction can be reverted.
 - Redacted bytes wait for at most one round of compactions. Other data in their segments is moved out.
 - Moves free the log in steps, oldest segments first, so that they need little disk space.
 
-Below feature level 3 an undo cannot move: it holds its segments until it ends, or a limit of the log ends it.
+Below feature level 3 an undo keeps its segments from being deleted, until it expires or a log limit ends it.
 """
 
 from __future__ import annotations
@@ -78,7 +80,7 @@ def _last_boundary(facts: Facts) -> int:
 
 
 def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[Rewrite]) -> None:
-    """Choose the next rewrites. Compactions and moves alternate; a purge waits for at most one round."""
+    """Choose the next rewrites. Compacting and archiving alternate; erasing waits for at most one round."""
     has_turn = facts.compacted_at <= facts.moved_at and all(
         facts.compacted_at < each for each in facts.purges
     )
@@ -96,7 +98,7 @@ def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[
 
 
 def _after(facts: Facts, result: Plan) -> Facts:
-    """Return the facts as they will be after the planned trims and drops."""
+    """Return the facts as they will be after the planned trims and segment deletions."""
     trimmed = {each: replace(facts.topics[each], starts=starts) for each, starts in result.trims.items()}
     facts, drop = replace(facts, topics={**facts.topics, **trimmed}), result.drop
     if drop is None:
@@ -110,7 +112,10 @@ def _after(facts: Facts, result: Plan) -> Facts:
 
 
 def uses_segments(facts: Facts) -> bool:
-    """Return whether any segment could be deleted. Otherwise `oldest_segments` and `usage` may be empty."""
+    """Return whether planning needs the segments' details, because some segment could be deleted.
+
+    If it does not, `oldest_segments` and `usage` may be empty.
+    """
     return facts.limits.any or bool(facts.purges) or facts.log_bytes >= _replay_bytes(facts)
 
 
@@ -123,7 +128,7 @@ def _keep_free_bytes(facts: Facts) -> int:
 
 
 def _is_expired(facts: Facts, last_ms: int, newer_bytes: int) -> bool:
-    """Return whether records exceed a limit of the log."""
+    """Return whether records are beyond the age or size limit of the whole log."""
     size_bytes, age_s = facts.limits.size_bytes, facts.limits.age_s
     is_too_old = age_s is not None and last_ms + age_s * 1000 <= facts.now_ms
     return is_too_old or (size_bytes is not None and newer_bytes >= size_bytes)
@@ -142,7 +147,7 @@ def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
 
 
 def _drop(facts: Facts, result: Plan, *, is_held: bool) -> bool:
-    """Drop the oldest deletable segments. Return whether only protected records keep the next ones alive."""
+    """Plan to delete the oldest segments. Return whether retention-exempt records block the next ones."""
     rest, starts = facts.log_bytes, dict[int, list[int]]()
     last_purge, overhead = max(facts.purges, default=0), facts.overhead_bytes
     for group in _groups(facts.oldest_segments):
@@ -171,7 +176,7 @@ def _is_needed(facts: Facts, segment: Segment) -> bool:
 
 
 def _pinning(facts: Facts, segment: Segment) -> str:
-    """Return the name of a topic whose undo needs the segment. Applies only below feature level 3."""
+    """Return a topic that needs the segment to undo a compaction. Applies only below feature level 3."""
     for topic in facts.topics.values() if facts.feature_level < 3 else ():
         if topic.archived.before is not None and topic.archived.before.next_base < segment.next_base:
             return topic.name
@@ -179,7 +184,7 @@ def _pinning(facts: Facts, segment: Segment) -> str:
 
 
 def _protected(facts: Facts, segment: Segment) -> set[int]:
-    """Return the topics that need a segment and are exempt from the limits of the log."""
+    """Return the topics that need a segment and are exempt from the log's retention limits."""
     return {
         topic.topic_id
         for topic, run in facts.runs_of(segment)
@@ -226,7 +231,7 @@ def _if_worthwhile(new: int, start: int, end: int) -> int:
 
 
 def _starts_by_log_limits(facts: Facts, topic: TopicFacts, cutoff_ms: float) -> Sequence[int]:
-    """Return start offsets that trim the archived records beyond a limit of the log."""
+    """Return new start offsets that delete the archived records beyond the log's age or size limit."""
     starts: Sequence[int] = [
         _if_worthwhile(min(young, end), start, end)
         for young, start, end in zip(topic.log_young_from, topic.starts, topic.logged_from, strict=False)
@@ -261,7 +266,7 @@ def _size_cutoff_ms(facts: Facts) -> float:
 
 
 def _tidy(facts: Facts, topic: TopicFacts, result: Plan) -> None:
-    """Delete an expired undo, or release the archive files that are fully trimmed."""
+    """Plan to delete the files of a compaction that can no longer be undone, or fully trimmed files."""
     undo, is_level_3 = topic.archived.before, facts.feature_level >= 3
     if undo is not None and (
         undo.archived_ms + facts.limits.clean_undo_s * 1000 <= facts.now_ms
@@ -315,7 +320,7 @@ def _compactions(facts: Facts, result: Plan) -> list[Rewrite]:
 
 
 def _compaction_step(facts: Facts, topic: TopicFacts, compaction: Compaction) -> tuple[Rewrite, int]:
-    """Return the next step and the size of its input."""
+    """Return the next step of a topic's compaction, and the size of its input."""
     assert topic.backlog is not None
     files, size = layout.untrimmed(topic, facts.files), topic.archived.size_bytes + topic.backlog.size
     if facts.feature_level < CLEANER_LEVEL:
@@ -354,7 +359,7 @@ def _may_compact(facts: Facts, topic: TopicFacts, young_after_ms: int) -> bool:
 
 
 def _is_free(facts: Facts, topic: TopicFacts, result: Plan) -> bool:
-    """Return whether a rewrite may start. After a release the topic's facts are outdated."""
+    """Return whether a topic may be rewritten: it is not backing off, and this plan deletes no file of it."""
     return topic.topic_id not in facts.resting and topic.topic_id not in result.releases
 
 
@@ -366,7 +371,7 @@ def _corrupt(topic: TopicFacts) -> str:
 
 
 def _moves(facts: Facts, result: Plan, *, is_limit_waiting: bool) -> list[Rewrite]:
-    """Return one round of moves: for a purge, for disk space, or so that a limit of the log can apply."""
+    """Plan one round of archiving: to erase deleted data, free disk space, or let log retention proceed."""
     if facts.purges and facts.active_base <= min(facts.purges):
         return []  # the segment must be sealed first; then one round covers all
     segments = _to_empty(facts, result)
@@ -413,7 +418,7 @@ def _move(
 
 
 def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
-    """Return the oldest segments that hold data to purge, or mostly unneeded bytes."""
+    """Return the oldest segments that hold data that must be erased, or mostly unneeded bytes."""
     last_purge, worthwhile_base = max(facts.purges, default=0), _worthwhile_base(facts)
     segments: list[Segment] = []
     for group in _groups(facts.oldest_segments):
@@ -432,7 +437,7 @@ def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
 
 
 def _worthwhile_base(facts: Facts) -> int:
-    """Return the segment up to which moving the live records is worthwhile, or 0."""
+    """Return the entry index before which archiving the needed records frees enough space, or 0."""
     least_bytes = FREED_BYTES if facts.free_bytes >= LOW_BYTES else 1
     most_bytes = facts.log_bytes - _replay_bytes(facts)
     found = size = freed = 0
@@ -447,7 +452,7 @@ def _worthwhile_base(facts: Facts) -> int:
 
 
 def _fitting(facts: Facts, segments: Sequence[Segment], result: Plan) -> Sequence[Segment]:
-    """Return the first of these segments whose records fit into the free space."""
+    """Return as many of these segments, from the first on, as can be archived in the free disk space."""
     room = facts.free_bytes - _keep_free_bytes(facts)
     count = 0
     for group in _groups(segments):
@@ -466,7 +471,7 @@ def _fitting(facts: Facts, segments: Sequence[Segment], result: Plan) -> Sequenc
 def _logged(
     facts: Facts, segments: Sequence[Segment]
 ) -> tuple[dict[int, LoggedRecords], dict[int, LoggedRecords]]:
-    """Return the records in these segments that each topic still needs, and those that its undo needs."""
+    """Return by topic the records in these segments that it needs: to be read, and to undo a compaction."""
     logged, undo_logged = dict[int, LoggedRecords](), dict[int, LoggedRecords]()
     for segment in segments:
         for topic, run in facts.runs_of(segment):

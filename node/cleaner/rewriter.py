@@ -43,7 +43,7 @@ _Written: TypeAlias = tuple[Rewrite, list[RewriteResult]]
 
 
 async def run_each(raft_group: RaftGroup, operations: Sequence[entry_pb2.Operation]) -> list[Refusal | None]:
-    """Replicate each operation as a command of its own; return why each was refused. Raises raft.errors."""
+    """Replicate each operation as its own command; return each one's refusal or None. Raises raft.errors."""
     refusals: list[Refusal | None] = []
     for first in range(0, len(operations), _AT_ONCE):
         proposals = [proposal_of(raft_group, [each]) for each in operations[first : first + _AT_ONCE]]
@@ -74,8 +74,8 @@ class Rewriter:
     async def abandon_unpublished(self) -> None:
         """Make all nodes delete the unpublished files of earlier attempts. Raises raft.errors.
 
-        No rewrite may be running. An entry repeats the topic's file list, after which the state machine
-        refuses anything planned before it.
+        No rewrite may be running. This commits the topic's unchanged file list again. The state machine then
+        refuses every rewrite that was planned earlier.
         """
         operations = []
         for topic_id, replaces in sorted(self._raft_group.consensus.take_unpublished().items()):
@@ -90,7 +90,10 @@ class Rewriter:
 
     @property
     def _can_abandon(self) -> bool:
-        """Whether abandoning is safe. Below level 3 it ends the undo and resets the tombstones' age."""
+        """Whether abandon_unpublished() is safe.
+
+        Below feature level 3 it would make the last compaction irreversible, and reset the tombstones' age.
+        """
         return self._machine.feature_level >= 3
 
     async def rewrite(self, rewrites: Sequence[Rewrite], keep_free_bytes: int = 0) -> dict[int, str]:
@@ -155,7 +158,7 @@ class Rewriter:
         return bases[bisect_left(bases, first) : bisect_left(bases, layout.log_end)]
 
     def _ends(self, rewrite: Rewrite, layout: Layout, piece: Piece) -> Sequence[int]:
-        """Return a piece's end offset by partition; 0 for partitions that it does not cover."""
+        """Return the end offset by partition of the records to write; 0 for partitions that are left out."""
         ends, offset_indexes = [0] * len(piece.starts), self._log.offset_indexes
         for number in _partitions(piece):
             ends[number] = max(
@@ -273,7 +276,7 @@ def _add_results(change: entry_pb2.ArchiveTopic, rewritten: Sequence[RewriteResu
 def _add_step(
     change: entry_pb2.ArchiveTopic, pieces: Sequence[Piece], rewritten: Sequence[RewriteResult]
 ) -> None:
-    """Record the rewritten partitions in the progress, and extend the entry's totals to the whole topic."""
+    """Add a compaction step's results to its progress, and make the entry's totals cover the whole topic."""
     progress = change.progress
     young = set(progress.young)
     for piece, result in zip(pieces, rewritten, strict=True):
@@ -301,6 +304,6 @@ def _partitions(piece: Piece) -> Sequence[int]:
 
 
 def _within(hidden: Iterable[tuple[int, Sequence[int]]], ends: Sequence[int]) -> Iterator[tuple[int, int]]:
-    """Yield partition and offset of the redacted records before these ends."""
+    """Yield (partition, offset) of each redacted record before its partition's offset in `ends`."""
     for partition, offsets in hidden:
         yield from ((partition, offset) for offset in offsets[: bisect_left(offsets, ends[partition])])

@@ -1,7 +1,7 @@
 """Reads the log and the replicated state into the planner's Facts.
 
-Other requests continue meanwhile, so facts may be outdated when they are used. This is safe because starts
-only increase, and the entries that execute a plan are refused if an archive has changed since.
+Other requests continue meanwhile, so facts may be outdated when they are used. This is safe because start
+offsets only increase, and the entries that execute a plan are refused if an archive has changed since.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ class Survey:
         return facts
 
     def unremoved(self) -> dict[int, int]:
-        """Return how far each topic's redactions are erased from replaced files that are still on disk."""
+        """Return by topic the last redaction entry applied to its replaced files that still exist."""
         through: dict[int, int] = {}
         for sum_ in self._log.archive.differences.unlisted & self._origins.keys():
             topic_id, index = self._origins[sum_]
@@ -121,7 +121,10 @@ class Survey:
             yield redactions.deleted_before
 
     def _times(self, offset_index: SealedOffsetIndex | FileSummary | SegmentTimes) -> tuple[int, int]:
-        """Return the first and last append time of a file. One that spans a rewind was written after it."""
+        """Return a file's first and last append time, corrected for later rewinds of the cluster's time.
+
+        A file that spans a rewind counts as written after it.
+        """
         first_ms, last_ms, index = (
             offset_index.first_append_time_ms,
             offset_index.last_append_time_ms,
@@ -205,7 +208,7 @@ class Survey:
         return usage
 
     def _copies_of(self, run: Run, base: int) -> int:
-        """Return how many copies of the run a move would write, for its topic and for the topic's undo."""
+        """Return how many copies of these records archiving would write: for reads, and for an undo."""
         topic = self._machine.topics.with_id(run.topic_id)
         if topic is None or run.end <= topic.partitions[run.partition].start_offset:
             return 0
@@ -304,7 +307,7 @@ class Survey:
             self._backlogs[topic.topic_id] = _depends_on(topic), backlog
 
     def _extended(self, backlog: Backlog, topic: TopicFacts, now_ms: int) -> Backlog:
-        """Add the sealed segments that are old enough, up to the first unreadable one."""
+        """Extend a compaction backlog by the sealed segments that are old enough, until one is unreadable."""
         self._log.offset_indexes.load_catalogue()
         catalogue, end = self._log.offset_indexes.catalogue, backlog.next_base
         until_ms = now_ms - topic.settings.min_compaction_lag_ms
@@ -357,7 +360,8 @@ class Overhead:
 class LimitSurvey:
     """Finds the offsets at which the age and size limits trim each partition.
 
-    It uses the catalogue, and reads a file only when a partition's oldest record has expired.
+    It uses the in-memory summaries of the files (the catalogue), and reads a file only when a partition's
+    oldest record has expired.
     """
 
     def __init__(self, raft_group: RaftGroup) -> None:

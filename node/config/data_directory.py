@@ -164,7 +164,7 @@ class NodeDirectory:
     ) -> HardState:
         """Open the term and vote that belong to the open log. This completes a new directory.
 
-        `draw` gives random bytes. Raises DirectoryCopied, DirectoryCorrupt, raft's CorruptHardState (or
+        `draw` returns random bytes. Raises DirectoryCopied, DirectoryCorrupt, raft's CorruptHardState (or
         StaleDirectory), storage's NoSpace or SyncFailed, OSError.
         """
         said = self.identity.files
@@ -188,7 +188,7 @@ class NodeDirectory:
         return state
 
     def accept(self, log: Log) -> None:
-        """Accept a copy as the original directory: keep its id, and restamp its files.
+        """Accept a copy as the original directory: keep its id, and record its files' new identities.
 
         Raises OSError, storage's NoSpace or SyncFailed.
         """

@@ -38,7 +38,8 @@ class Grant:
     """Roles for some topics. If `topics` is None, for all topics and for cluster-wide calls.
 
     If `groups` is None, the grant covers all consumer groups if it covers all topics, and otherwise none. The
-    same holds for `producers`. A client granted a producer name there may open it after another client.
+    same holds for `producers`. A client whose grant covers a producer name may open it even if another client
+    opened it first.
     """
 
     roles: frozenset[str]
@@ -100,7 +101,7 @@ class GrantTable:
 
     @classmethod
     def agreed(cls, grants: Iterable[entry_pb2.Grant], roles: Iterable[entry_pb2.NamedRole]) -> GrantTable:
-        """Return the table of the replicated grants."""
+        """Return the table of the grants that are stored in the replicated log."""
         named = {role.name: role.rights for role in roles}
         entries = []
         for grant in grants:
@@ -117,7 +118,7 @@ class GrantTable:
 
 
 def granted(client: Identity, in_file: Sequence[Grant] | None, in_log: GrantTable) -> Sequence[Grant]:
-    """Return a client's effective grants. `in_file` has those of the node's file, or None without a file."""
+    """Return a client's effective grants. `in_file` are those in the node's grants file, if it has one."""
     if in_file is None and not in_log.entries and not client.user_version:
         if client.roles:
             return (Grant(client.roles, source="the roles in its certificate"),)

@@ -213,7 +213,7 @@ def gather(arguments: argparse.Namespace, environment: Mapping[str, str]) -> dic
 
 
 def known(values: Mapping[str, object], source: str) -> dict[str, RawSetting]:
-    """Return the values that `source` gives, by key. Raises ConfigError for an unknown key."""
+    """Check that all keys from `source` are known settings, and return the values. Raises ConfigError."""
     return {_known(key, source).key: RawSetting(value, source) for key, value in values.items()}
 
 

@@ -1,4 +1,4 @@
-"""The limits of the whole log, which the cleaner enforces."""
+"""The retention limits of the whole log, as opposed to those of a topic. The cleaner enforces them."""
 
 from __future__ import annotations
 

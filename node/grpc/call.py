@@ -94,7 +94,7 @@ class GrpcCall:
         self._runner.admit(self.cluster, self.cluster_id)
 
     async def respond(self, response: bytes | None) -> None:
-        """Finish the call. The response counts against the budget until gRPC has sent it."""
+        """Finish the call. The response counts against the node's buffer limit until gRPC has sent it."""
         if response is not None:
             slot, self._slot = self._slot or self._budget.hold(len(response)), None
             slot.sent_to(self.context.peer)

@@ -37,7 +37,8 @@ class TopicSizes:
     """Measures the stored bytes of topics, only while viewers ask for them.
 
     There may be thousands of partitions, so it measures in the background, and a response has the sizes known
-    so far. At most two rounds run: one for the visible rows, and one for a whole list that is sorted by size.
+    so far. At most two rounds of measurements run at once: one for the visible rows, and one for a whole list
+    that is sorted by size.
     """
 
     def __init__(self, raft_group: RaftGroup) -> None:

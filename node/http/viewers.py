@@ -24,7 +24,7 @@ _SHARE_BYTES: Final = 256 * 1024
 
 
 class Unauthenticated:
-    """The Caller for a request without a certificate. It has access to no topic or group."""
+    """Represents the caller of a request without a certificate. It has access to no topic or group."""
 
     identity: Final = None
 

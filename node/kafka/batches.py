@@ -68,7 +68,7 @@ def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, b
 
 
 def is_compressed(body: bytes) -> bool:
-    """Return True if the records of a body from `checked` are compressed."""
+    """Return whether the records are compressed, in a batch body that `checked` returned."""
     return records.head_of(body).attributes != compression.NONE
 
 
@@ -122,7 +122,7 @@ def framed(batches: Batches, offset: int, next_offset: int, is_end: bool, max_by
 
 
 def _ending_at_last_record(row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]:
-    """Drop the empty offsets at the end of a filtered batch: librdkafka's position() would not pass them."""
+    """End a filtered batch at its last record: librdkafka's position() would not pass removed offsets."""
     last = decode_checked_batch(row.header(), body).offset_deltas[-1]
     body = (
         records.HEAD.pack(*records.head_of(body)._replace(last_offset_delta=last)) + body[records.HEAD.size :]
@@ -131,10 +131,10 @@ def _ending_at_last_record(row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]
 
 
 def _translated(row: BatchRow, body: bytes, offset: int, bytes_left: int) -> tuple[int, int, bytes, bool]:
-    """Translate a columnar batch from `offset` on: up to `bytes_left`, but at least one record.
+    """Translate a native (columnar) batch to Kafka's format, from `offset` on.
 
-    Return the result's offset range, its body (empty if no record remains), and whether the batch is
-    complete.
+    It takes up to `bytes_left`, but at least one record. Return the result's offset range, its body (empty if
+    no record remains), and whether the batch is complete.
     """
     parsed = ParsedBatch(row.header(), body)
     deltas = parsed.offset_deltas

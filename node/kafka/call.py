@@ -60,7 +60,7 @@ class Positions:
             self._last.clear()
 
     def forget(self, place: TopicPartition) -> None:
-        """Accept the next fetch at any offset."""
+        """Forget a partition's fetch position, so that the next fetch is accepted at any offset."""
         self._last.pop((place.topic.name, place.number), None)
 
 
@@ -89,14 +89,14 @@ class Client(Protocol):
     evicted: tuple[str, float]  # the group that last rejected it as a member, and when
 
     def charge(self, owner: str, kind: str, size: int) -> int:
-        """Charge a quota, and return for how many milliseconds the connection is muted."""
+        """Charge a quota, and return for how many milliseconds the connection is throttled."""
 
     async def reserve(self, size: int) -> None:
         """Wait for buffer space for a response of this size. Raises Refusal (BUSY)."""
 
 
 class IdleRequest(Protocol):
-    """An empty long poll. While nothing changes, an identical request needs no parsing and no task."""
+    """A long poll that found nothing. Until something changes, an identical request is not parsed again."""
 
     response: list[bytes]
 

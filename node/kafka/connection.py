@@ -125,7 +125,7 @@ class KafkaConnection(asyncio.Protocol):
         self._is_draining = self._skips_acks and not self._is_full
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Drain or end the connection. Writes that were already proposed may still be applied."""
+        """Run the remaining acks=0 requests, or end the connection. Proposed writes may still be applied."""
         if self._is_draining:
             self.advance()
         else:

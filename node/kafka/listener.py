@@ -105,9 +105,10 @@ class KafkaListener(TcpListener[KafkaConnection]):
         self._resumed = None
 
     def record_buffered(self, connection: KafkaConnection, size: int) -> None:
-        """Record a connection's buffered request bytes. Above HELD_BYTES_MAX, close the oldest holders.
+        """Record a connection's buffered request bytes. Above HELD_BYTES_MAX in all, close connections.
 
-        Only bytes that have arrived count, so announcing a large frame blocks no other client.
+        Those that have buffered the longest are closed first. Only bytes that have arrived count, so
+        announcing a large frame blocks no other client.
         """
         before = self._held.get(connection, 0)
         if size < before:  # it makes progress, so it is not the next to be closed

@@ -1,7 +1,7 @@
 """Finds records by their producer timestamps, which are not ordered.
 
-A search skips files by their largest timestamps in the catalogue, scans the index of one file, and decodes
-one batch. A columnar batch is selected only by its first and last timestamp.
+A search skips files by their largest timestamps, which are kept in memory, scans the index of one file, and
+decodes one batch. A native (columnar) batch is selected only by its first and last timestamp.
 """
 
 from __future__ import annotations

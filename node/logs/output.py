@@ -1,4 +1,4 @@
-"""The node's log on stderr, as text or JSON lines. Repeated messages are folded into one line."""
+"""The node's log on stderr, as text or JSON lines. Repeats of a message are counted, not printed."""
 
 from __future__ import annotations
 

@@ -79,7 +79,7 @@ def begin_request(metadata: Iterable[Any] | None = None) -> None:
 
 
 def note_message(message: bytes) -> None:
-    """Record a message from the caller in this task's request."""
+    """Record the trace context of a message that the caller sent in the current task's request."""
     if (request := _current.get()) is not None:
         request.received(message)
 

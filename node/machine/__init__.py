@@ -31,7 +31,7 @@ How the parts fit
 
 Terms: an *operation* is one change, a message in entry.proto; a *finding* is the result of an operation's
 check, for its application; a *repeat* is a batch that its producer retried, which gets its first result; a
-*stamp* is an increasing number that identifies a command, used as an id or a generation.
+*stamp* is a command's sequence number (Raft index and position in the entry), used as an id or a generation.
 
 The life of a command
 ---------------------

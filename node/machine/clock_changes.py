@@ -1,4 +1,4 @@
-"""Rewinds of the log's time, and forward steps of the cluster's clock."""
+"""Tracks when an operator set the cluster's append time back, and when its clock jumped forward."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class ClockChanges(Part):
         self.steps: _Pairs = ()  # the log's time after each step, and its size in ms; oldest first
 
     def after_steps_ms(self, time_ms: int) -> int:
-        """Return an upper bound of `time_ms` adjusted for the forward clock steps since then."""
+        """Return `time_ms` plus the clock's forward jumps since then. The result is an upper bound."""
         moved_ms = time_ms
         for at_ms, size_ms in self.steps:
             if at_ms >= time_ms:

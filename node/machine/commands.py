@@ -1,6 +1,7 @@
 """Commands: the operations of a command take effect together, or not at all.
 
-1. If the command is a repeat, return its first results: a retry must not be refused by its own success.
+1. If the command is a repeat (a retry of an applied one), return its original results: a retry must not be
+   refused by its own success.
 2. Check every operation, as if those before it had been applied. The first refusal fails the whole command.
 3. Apply every operation.
 
@@ -89,7 +90,7 @@ class Commands:
         return tuple(results)
 
     def _step(self, operation: entry_pb2.Operation, context: Context) -> _Step:
-        """Look up the handler. Every body is assigned its position here, even if the command is refused."""
+        """Find an operation's handler, and give its batch a file position even if the command fails."""
         name = operation.WhichOneof("operation")
         handler = self._handlers.get(name)
         if handler is None or handler.level > self._level.newest:
@@ -115,7 +116,7 @@ def _check_positions(steps: Sequence[_Step], context: Context) -> None:
 
 
 def _first_results(steps: Sequence[_Step], context: Context) -> CommandResult | None:
-    """Return the first results of a repeat, why the transaction is refused, or None for a new command."""
+    """Return a retried command's original results, a transaction's refusal, or None for a new command."""
     results: list[Any] = [handler.first_result(operation, context) for handler, operation, _ in steps]
     for number, (handler, _, _) in enumerate(steps):
         if handler.place is _TRANSACTION:
@@ -131,7 +132,7 @@ def _first_results(steps: Sequence[_Step], context: Context) -> CommandResult | 
 
 
 def _check(steps: Sequence[_Step], context: Context) -> list[Any] | Refused:
-    """Return the checks' findings, or why the command is refused. The order of checks is decided here."""
+    """Check all operations, in the order decided here. Return what each check found, or a refusal."""
     context.staged = {}
     findings = []
     for number, (handler, operation, _) in enumerate(steps):

@@ -37,9 +37,10 @@ class CurrentKey(Part):
 
     @property
     def encryptions(self) -> int:
-        """Return an upper bound of the batches, in the log and in archive files, that the key encrypted.
+        """Return an upper bound on how many batches the current key encrypted, in the log and archives.
 
-        A key from before COUNTING_LEVEL starts with one for each offset of the existing topics.
+        For a key in use before feature level COUNTING_LEVEL, each offset of the existing topics counts as
+        one.
         """
         if not self.key_id:
             return 0

@@ -7,13 +7,13 @@ is raised by a dedicated entry, and only after every member supports it.
     level 2   guards, transactions, producers with names
     level 3   undo and compaction state survive moves, redactions finish in rounds; topics note their
               last compaction, and where they ended when they were restored; encryptions are counted;
-              rewinds of the log's time, and steps of the cluster's clock; Kafka's batches, producers, groups
+              rewinds of the append time, and jumps of the cluster's clock; Kafka's batches, producers, groups
               and topic configs
     level 4   the entry that raises the level carries the cluster's id, which the first release did not store;
               compaction in steps; topics note their last batch; the size limit counts derived files;
               merged batches; timestamps in views; more groups and their expiry; recent producers are kept
 
-What a level brings is in one release at least; a new field of a known operation is a level, too.
+A level's features are in at least one release. A new field of a known operation needs a new level, too.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class FeatureLevel(Part):
         self.on_birth_id: Callable[[bytes], None] = lambda birth_id: None
 
     def begin(self, level: int) -> None:
-        """Handle the level of an entry with commands. The first such entry sets the log's level."""
+        """Check the feature level of an entry with commands. The first such entry sets the log's level."""
         if not self.level:
             self.level = level or 1
 

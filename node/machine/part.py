@@ -74,9 +74,9 @@ class Handler(Generic[Operation, Finding]):
     """How to check and apply one operation. A command's operations are all checked before any is applied.
 
     `check` changes only `Context.staged`. It returns a refusal, or a finding that is passed to `apply`, such
-    as the operation's target or the first result of a repeat.
+    as the operation's target or the original result of a retried operation.
 
-    `first_result` finds repeats before anything is checked; see commands.py.
+    `first_result` detects retries before anything is checked; see commands.py.
     """
 
     check: Callable[[Operation, Context], Finding | Refused]
@@ -121,13 +121,13 @@ class Part:
         """Drop the state below the new start offsets of these topics' partitions."""
 
     def rewind_time(self, context: Context) -> None:
-        """Lower the stored times that decide an expiry, after a rewind to `context.time_ms`."""
+        """Lower the stored times that decide an expiry, after the time was set back to `context.time_ms`."""
 
     def end_command(self) -> None:
         """Enforce the limits after a command. Within a command, checked state must not be evicted."""
 
     def save(self) -> Saved:
-        """Freeze the state as it is now. This runs on the event loop: copy little, encode nothing."""
+        """Capture the state for a snapshot. This runs on the event loop: copy little, encode nothing."""
         return _save_nothing
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:

@@ -28,7 +28,7 @@ class Refused:
 
 
 def table_full(table: str, problem: str, reason: Reason = Reason.BAD_REQUEST) -> Refused:
-    """Return the refusal for a table of capacity.py. `problem` states the limit."""
+    """Return the refusal for a full table (see capacity.py). `problem` states the limit."""
     return Refused(reason, problem, (("full", table),))
 
 
@@ -123,7 +123,7 @@ class ProducersForgotten:
 
 @dataclass(frozen=True, slots=True)
 class GuardHeld:
-    """The condition held just before the command."""
+    """A guard's condition was true just before the command."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,7 +199,7 @@ class GroupSought:
 
 @dataclass(frozen=True, slots=True)
 class RecordsSettled:
-    """All records of the partition below `offset` are done."""
+    """Job outcomes were recorded. All of the queue's jobs in the partition below `offset` are done."""
 
     offset: int
 
@@ -234,7 +234,7 @@ class KeyChosen:
 
 @dataclass(frozen=True, slots=True)
 class LogLimitSet:
-    """A limit of the whole log, an entry_pb2.LogLimit, has changed."""
+    """A retention limit of the whole log, an entry_pb2.LogLimit, has changed."""
 
     limit: int
 

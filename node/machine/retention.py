@@ -18,7 +18,7 @@ from quorumlog.proto.reason import Reason
 class Retention(Part):
     """Advances the start of the log and the start offsets of partitions.
 
-    - The log start only increases, and is the base of a sealed segment's successor.
+    - The log start only increases, and is the first entry of a segment that follows a sealed one.
     - The operation carries the partitions' new start offsets, so applying it reads no file.
     """
 

@@ -21,8 +21,8 @@ class SnapshotCapture:
     """The state as of one entry, frozen on the event loop and encoded in another thread.
 
     With 20,000 partitions and 30,000 producer streams, encoding takes half a second, which is too long for
-    the loop that handles heartbeats. A capture therefore shares immutable objects with the machine (a stream,
-    a producer's bytes), and copies the rest.
+    the loop that handles heartbeats. A capture therefore shares immutable objects with the machine (such as a
+    producer's encoded state), and copies the rest.
 
     The bytes are the same on every node, whatever the machine has applied meanwhile.
     """
@@ -70,7 +70,7 @@ class SnapshotInterval:
         self._segments = 0
 
     def start(self, previous_bytes: int, newest_bytes: int) -> None:
-        """Start from a snapshot of that size, and the size that it records for its predecessor."""
+        """Start from a loaded snapshot, given its size and the size of the snapshot before it."""
         self._previous_bytes, self._newest = previous_bytes, newest_bytes
         self._log_bytes = self._segments = 0
 
@@ -91,6 +91,6 @@ class SnapshotInterval:
         self._newest = capture
 
     def sealed(self) -> None:
-        """Release the newest snapshot if it is among the segment's files that were just written."""
+        """Free the newest snapshot's memory if it was just written to disk with a sealed segment."""
         if isinstance(self._newest, SnapshotCapture) and self._newest.is_encoded:
             self._newest = self.newest_bytes

@@ -267,7 +267,7 @@ class Topics(Part):
         }
 
     def save(self) -> Saved:
-        """Freeze the topics, which takes 0.1 us per partition."""
+        """Capture the topics for a snapshot, which takes 0.1 us per partition."""
         frozen = [
             FrozenTopic(
                 topic.topic_id,

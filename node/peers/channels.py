@@ -61,7 +61,7 @@ class ChannelLease:
         lease[channel] += 1
 
     def release(self) -> None:
-        """Return the channel after the stream has ended or failed to start."""
+        """Give the channel back after the stream has ended or failed to start."""
         assert self._lent[self.channel] > 0, "it was given back before"
         self._lent[self.channel] -= 1
         if not self._lent[self.channel]:

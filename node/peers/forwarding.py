@@ -26,7 +26,7 @@ _FORWARDED: Final[Metadata] = ((NO_FORWARD, "1"),)
 
 
 def forwarded(call: Call) -> Metadata:
-    """Return the metadata of the same request on its way to the leader."""
+    """Return the metadata to send with a request that is forwarded to the leader."""
     identity = call.caller.identity
     if identity is None:  # fair scheduling and quotas apply to the client, not to the forwarding node
         return *_FORWARDED, (OWNER, call.owner), *current_metadata()
@@ -34,7 +34,7 @@ def forwarded(call: Call) -> Metadata:
 
 
 def encode_caller(identity: Identity) -> bytes:
-    """Encode the CALLER header: the client's name, then its certificate's roles or its user version."""
+    """Encode the CALLER header: the client's name, then its certificate's roles or its account's version."""
     if identity.user_version:
         return f"{identity.name}\n{identity.user_version}".encode()
     return "\n".join((identity.name, *sorted(identity.roles))).encode()

@@ -148,7 +148,7 @@ class _Relay:
                 raise
 
     async def _read(self) -> bytes | None:
-        """Return the caller's next message; None at the end, also if reading fails (`_failure`)."""
+        """Return the caller's next message, or None at the end. A read error is kept in `_failure`."""
         try:
             return await self._call.read()
         except Exception as failure:  # noqa: BLE001 - an expired certificate, a caller that is gone: run() raises it
@@ -156,7 +156,7 @@ class _Relay:
             return None
 
     def _translate_error(self, refusal: Refusal) -> Exception:
-        """Translate a stream error. If every request has its response, no outcome is unknown."""
+        """Translate a stream error. If every request was answered, do not report an unknown outcome."""
         if refusal.refused.reason is not Reason.OUTCOME_UNKNOWN or self._sent != self._responded:
             return refusal
         if self._is_stopped:

@@ -129,7 +129,7 @@ class Router:
             await self._changed.wait(seen, min(_PAUSE_S, deadline - loop.time()))
 
     async def _execute(self, apply: Apply, left_s: float) -> bytes:
-        """Execute the write here. Confirm a refusal that depends on this node's state, or raise NotLeader."""
+        """Execute the write here. Before refusing because something is missing, confirm the leadership."""
         leadership = Leadership(self._consensus)
         try:
             return await apply(left_s)

@@ -19,7 +19,7 @@ LEASES_MAX: Final = 64
 class BackupLeases:
     """Tracks the leases, and limits how long they hold up the cleaner.
 
-    - However backups overlap, a hold admits new leases only for HOLD_S_MAX.
+    - A *hold* is a period in which leases pause the cleaner. It admits new leases only for HOLD_S_MAX.
     - After that, a lease lasts until HOLD_S_MAX after its backup's last progress.
     - A hold ends only after REST_S without any lease. Shorter gaps count towards its length.
     """

@@ -1,7 +1,7 @@
 """Converts stored batches for readers that need another form.
 
 Kafka batches are translated for native readers that cannot decode them, such as those of release 0.1.0.
-Merged batches are split for readers that need the original batches, or their append times.
+Merged batches (several stored as one) are split for readers that need the originals or their append times.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def can_run_inline(batches: Sequence[_Batch]) -> bool:
 
 
 def as_columnar(batches: Sequence[_Batch], offset: int) -> tuple[list[_Batch], int]:
-    """Translate batches to the columnar format from `offset` on.
+    """Translate Kafka batches to the native (columnar) format from `offset` on.
 
     Also return the offset at which a size limit cut them off, or 0.
     """
@@ -107,7 +107,7 @@ def _with_body(row: BatchRow, body: bytes) -> _Batch:
 def as_produced(
     batches: Sequence[Batch], offset: int, max_bytes: int, max_batches: int, keyring: Keyring
 ) -> tuple[list[Batch], int]:
-    """Split the merged batches from `offset` on. The parts of an encrypted batch are encrypted too.
+    """Split merged batches into the original ones, from `offset` on. Encrypted ones stay encrypted.
 
     Returns at least one batch if there is any, and the offset at which a limit cut them off, or 0.
     """
@@ -131,7 +131,7 @@ def _parts(row: BatchRow, body: bytes, offset: int, keyring: Keyring) -> Iterato
 
 
 class AppendTimes:
-    """The offsets and append times of the parts of one merged batch, in at most 8 KiB."""
+    """The offsets and append times of the original batches within one merged batch, in at most 8 KiB."""
 
     def __init__(self, row: BatchRow, body: bytes) -> None:
         """Decode a decrypted batch. Raises BadBatch, MissingExtra."""
@@ -142,14 +142,14 @@ class AppendTimes:
         self._times_ms = array("q", [part[2] for part in parts])
 
     def first_at(self, offset: int, time_ms: int) -> tuple[int, int] | None:
-        """Return base offset and time of the first part from `offset` on that is not older than `time_ms`."""
+        """Return offset and time of the first original batch from `offset` on, at `time_ms` or later."""
         number = max(bisect_right(self._ends, offset - self._base), bisect_left(self._times_ms, time_ms))
         if number == len(self._starts):
             return None
         return self._base + self._starts[number], self._times_ms[number]
 
     def near(self, offset: int, *, backwards: bool) -> int:
-        """Return the append time at an offset; in a gap, that of the next part in the given direction."""
+        """Return the append time at an offset; in a gap, that of the next batch in the given direction."""
         if backwards:
             return self._times_ms[max(0, bisect_right(self._starts, offset - self._base) - 1)]
         return self._times_ms[min(bisect_right(self._ends, offset - self._base), len(self._ends) - 1)]

@@ -1,4 +1,4 @@
-"""Lookups of the append times and sizes of partitions, and preloading of the catalogue that they use."""
+"""Looks up the append times and sizes of partitions, and preloads the file summaries that this needs."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _PAUSE_S: Final = 1.0
 
 
 class Lookups:
-    """Serves lookups from the catalogue and the offset indexes.
+    """Serves lookups from the catalogue (in-memory summaries of files) and the offset indexes.
 
     It reads a batch body only to find a time inside a merged batch.
     """
@@ -42,8 +42,8 @@ class Lookups:
     ) -> tuple[int, int]:
         """Return the first retained offset that was appended at that time or later, and its append time.
 
-        Without one, return the end offset and 0. `or_earlier`: if the offset is in a merged batch that cannot
-        be read, return the start of that batch. Raises StorageError, Refusal.
+        If there is none, return the end offset and 0. With `or_earlier`, an offset inside an unreadable
+        merged batch is replaced by the start of that batch. Raises StorageError, Refusal.
         """
         offset_indexes = self._offset_indexes
 
@@ -121,7 +121,7 @@ class Lookups:
         )
 
     def _measure(self, place: TopicPartition) -> tuple[service_pb2.PartitionMeasure, list[Located]]:
-        """Return the sizes, the first batch, and the last one unless its last record was removed."""
+        """Return a partition's sizes, first batch and last batch (unless its last record was removed)."""
         self._reader.check_topic(place)
         measure = service_pb2.PartitionMeasure(partition=place.number)
         offset_indexes, offset, end = (
@@ -139,7 +139,7 @@ class Lookups:
 
 
 async def keep_catalogue_loaded(reader: Reader, offset_indexes: OffsetIndexSet) -> None:
-    """Load new files into the catalogue until cancelled, so that no request has to wait for that."""
+    """Load summaries of new files until cancelled, so that no request has to wait for that."""
     archive, loaded = offset_indexes.archive, dict[int, ArchivedTopic]()
 
     def load_topic(topic_id: int) -> None:

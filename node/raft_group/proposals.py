@@ -60,9 +60,10 @@ async def propose_one(
     solo: bool = False,
     owner: str = "",
 ) -> tuple[Committed, OperationResult]:
-    """Replicate one operation and return its result. With `solo` it gets its own entry. `owner`: see Call.
+    """Replicate one operation and return its result. With `solo` it gets its own entry.
 
-    Raises Refusal if the state machine refuses it, raft.errors if replication fails.
+    `owner` identifies the client, for fair scheduling. Raises Refusal if the state machine refuses it,
+    raft.errors if replication fails.
     """
     proposal = proposal_of(raft_group, [operation], solo=solo, owner=owner)
     committed = await raft_group.consensus.propose(proposal, timeout_s)

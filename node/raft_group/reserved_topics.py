@@ -37,7 +37,7 @@ def visible_lag(group: Group, topic: Topic) -> list[int]:
 def unsubscribed_jobs(group: Group, topics: Topics) -> tuple[int, int]:
     """Count the ready and the delayed jobs in a queue's delay topic, if no worker has subscribed to it yet.
 
-    Until then the topic is not among the group's, so its lag omits them.
+    Until then the queue does not track that topic, so the queue's lag omits these jobs.
     """
     topic = topics.named(topic_of(group.group_id))
     if topic is None or topic.topic_id in group.topics or queue_id_of(topic) is None:

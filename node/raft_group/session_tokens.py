@@ -28,7 +28,7 @@ def _token_head(birth_id: bytes) -> bytes:
 
 
 def raft_index_after(machine: LogMachine, tokens: Collection[bytes]) -> int:
-    """Return the last entry that a node must have applied for these tokens; 0: any will do.
+    """Return the last entry that a node must have applied for these tokens; 0 if they require none.
 
     Raises Refusal (BAD_REQUEST, WRONG_CLUSTER).
     """

@@ -27,7 +27,7 @@ class Signal:
         return bool(self._waiters)
 
     def fire(self) -> None:
-        """Wake all waiters, except those whose work can be done without waking them."""
+        """Wake all waiters, except those whose `serve` callback handles the change and returns True."""
         self.count += 1
         if not self._waiters:
             return

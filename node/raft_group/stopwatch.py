@@ -1,8 +1,8 @@
 """The time that has passed since an entry was appended.
 
 Every node records by its monotonic clock when it applies entries, so neither a wall clock step nor a leader
-change affects a wait. Only entries from before this process caught up with the log are measured by the log's
-time, less the forward steps that leaders have recorded since.
+change affects a wait. Only entries from before this process caught up are measured by their append time,
+minus the forward clock jumps that leaders have recorded since.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ _AGE_PARTS: Final = 100  # a merged run covers at most 1% of its age
 
 @dataclass(slots=True)
 class _Run:
-    """A run of consecutive entries.
+    """Consecutive entries with about the same clock offset.
 
-    An *offset* here is an entry's log time minus its monotonic apply time.
+    The *offset* is an entry's append time minus the monotonic time at which it was applied.
     """
 
     raft_index: int  # the index and both times are those of the run's last entry
@@ -39,9 +39,9 @@ class _Run:
 class ApplyTimes:
     """Records when this process applied each entry, by its monotonic clock.
 
-    While the clocks are right, the log's time and the monotonic clock keep one offset, so one run describes
-    any number of entries. A new run begins when the offset changes: a clock has stepped, the log's time
-    stands still, or this node lags.
+    While the clocks are right, append times and the monotonic clock differ by a constant, so one record
+    describes a whole run of entries. A new run begins when the difference changes: a clock has jumped, the
+    append time stands still, or this node lags.
 
     A returned time is never earlier than the moment at which the entry was applied.
     """
@@ -51,7 +51,7 @@ class ApplyTimes:
 
     @property
     def offset_ms(self) -> float:
-        """The offset of the newest entries; infinite if there are none."""
+        """The newest entries' append time minus their monotonic apply time; infinite if there are none."""
         return self._runs[-1].offset_ms_max if self._runs else math.inf
 
     def add(self, raft_index: int, time_ms: int, now_ms: float) -> None:
@@ -73,7 +73,7 @@ class ApplyTimes:
             self._coalesce(now_ms)
 
     def applied_ms(self, raft_index: int, time_ms: int) -> float:
-        """Return when an entry was applied. `time_ms` is the entry's time, after any rewinds."""
+        """Return when an entry was applied. `time_ms` is its append time, corrected for any rewinds."""
         run = self._runs[bisect_left(self._runs, raft_index, key=lambda each: each.raft_index)]
         return min(time_ms - run.offset_ms_min, run.applied_ms)
 
@@ -123,7 +123,7 @@ class Stopwatch:
         return int(monotonic_ms() - self.apply_times.applied_ms(raft_index, time_ms))
 
     def since_time_ms(self, time_ms: int) -> int:
-        """Return the time elapsed since a log time; 0 if this node does not know the cluster's clock."""
+        """Return the time elapsed since an append time; 0 if this node does not know the cluster's clock."""
         return max(0, self._consensus.steady_time_ms - self._machine.clock_changes.after_steps_ms(time_ms))
 
     def _on_applied(self) -> None:

@@ -68,7 +68,7 @@ async def sliced(items: Iterable[T], each_us: int) -> AsyncIterator[T]:
 
 
 async def paced(items: Iterable[T]) -> AsyncIterator[T]:
-    """Iterate over a copy of `items` with a TimedYieldBudget."""
+    """Iterate over a copy of `items`, pausing for the event loop after every SLICE_US of measured time."""
     budget = TimedYieldBudget()
     for item in list(items):
         if budget.is_due:

@@ -1,8 +1,8 @@
-"""Each client's permissions: from the node's table and the log, or from the roles in its certificate.
+"""Each client's permissions: from the node's grants file and the log, or from the roles in its certificate.
 
-If there is a table or a grant in the log, anything they do not grant is denied, and roles in certificates are
-ignored. Otherwise a certificate has the roles that it names, or all permissions if it names none. A user with
-a password always has only its grants.
+If the node has such a file (its *table*), or the log has a grant, anything they do not grant is denied, and
+roles in certificates are ignored. Otherwise a certificate has the roles that it names, or all permissions if
+it names none. A user with a password always has only its grants.
 
 A node knows the log's grants only once it has applied what was committed before its start. Until then the
 grants in its table apply, and other clients must use another node.
@@ -52,14 +52,14 @@ class Grants:
                 raise ConfigError("configuration", "authorization.grants", f"{file}: {error}") from error
 
     def follow(self, raft_group: RaftGroup) -> None:
-        """Also apply the grants in this log."""
+        """From now on, also use the grants that are replicated in this Raft group's log."""
         self._raft_group, self._knows_log = raft_group, False
         # Between two applies a follower is rarely current while single writes keep coming.
         raft_group.consensus.on_applied.append(self._note_known)
 
     @property
     def are_known(self) -> bool:
-        """Whether this node knows the log's grants as of its start."""
+        """Whether this node has applied the grants that were committed before it started."""
         self._note_known()
         return self._knows_log
 
@@ -85,13 +85,13 @@ class Grants:
         return self._raft_group.machine.access.users.get(name)
 
     def users_secret(self) -> bytes:
-        """Return a secret that all nodes share and that rarely changes: a key of the oldest verifier."""
+        """Return a secret that all nodes share and that rarely changes: a SCRAM key of the oldest user."""
         users = self._raft_group.machine.access.users.values() if self._raft_group is not None else ()
         oldest = min(users, key=lambda user: user.version, default=None)
         return oldest.verifiers[0].server_key if oldest is not None else b""
 
     def in_file(self, client: Identity) -> Sequence[Grant] | None:
-        """Return a client's grants in this node's table, or None if there is no table."""
+        """Return a client's grants in this node's grants file, or None if there is no such file."""
         self._reload_if_changed()
         return self._table.of(client.name) if self._table is not None else None
 

@@ -86,7 +86,7 @@ class LoginRateLimiter:
         return True
 
     def succeeded(self, peer: str, user: str) -> None:
-        """Refund one attempt. Earlier failures still count."""
+        """Take a successful login off the count of attempts. Earlier failures still count."""
         for key, limit in _limits(peer, user).items():
             if key in self._forgiven_s:
                 self._forgiven_s[key] -= limit.pause_s

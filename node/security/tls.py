@@ -129,7 +129,7 @@ class Certificates:
         )
 
     def channel_credentials(self) -> tuple[int, grpc.ChannelCredentials]:
-        """Return the generation, and credentials for calls to other nodes."""
+        """Return the version number of the loaded TLS files, and credentials for calls to other nodes."""
         loaded = self.current()
         credentials = grpc.ssl_channel_credentials(loaded.authority, loaded.key, loaded.certificate)
         return loaded.generation, credentials

@@ -30,7 +30,8 @@ _REQUEST_LENGTH_MAX = 1024
 def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
     """Raise Refusal unless the caller may access the topic now.
 
-    No grant names the topic of a queue's delayed jobs. It requires access to the queue and all its topics.
+    The internal topic of a queue's delayed jobs has no grants of its own. The caller needs access to the
+    queue and all its topics.
     """
     number = topic.removeprefix(PREFIX) if topic.startswith(PREFIX) else ""
     if not number.isdecimal() or is_user_topic(machine.topics.named(topic)):
@@ -51,7 +52,7 @@ def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
 def require_queue_topics(caller: Caller, machine: LogMachine, group: Group | None) -> None:
     """Raise Refusal unless the caller may access every topic of a queue.
 
-    A queue has one topic for delayed jobs and one for dead letters, whichever topic a job was sent to.
+    Access to one is not enough, because jobs from all of them share the queue's delay and dead-letter topics.
     """
     if group is None or group.kind != entry_pb2.GROUP_QUEUE:
         return
@@ -91,11 +92,11 @@ def trusted_subscription(
     join: service_pb2.MemberJoin,
     matching: Callable[[str], Iterable[int]],
 ) -> tuple[list[str], list[str]]:
-    """Return the topic names and patterns that a member may read; `matching`: the topic ids of a pattern.
+    """Return the topic names and patterns that a joining group member may subscribe to.
 
-    Raises Refusal if joining would send a topic's failed jobs to a destination chosen by a client without
-    access to that topic. A pattern that the queue's creator has no grant for is replaced by its present
-    matches, because nothing checks a topic that is created later.
+    A queue's creator chooses its dead-letter topic, and could read failed jobs there. Raises Refusal if the
+    creator has no access to a subscribed topic. A pattern that the creator has no grant for is replaced by
+    the topics that it matches now, because later ones would go unchecked. `matching` returns their ids.
     """
     names, globs = list(join.topics), list(join.globs)
     grants = caller.grants_of(group.creator) if group.settings.dead_letters and group.creator else None

@@ -30,7 +30,7 @@ class Caller(Protocol):
 
     @property
     def identity(self) -> Identity | None:
-        """The caller's name and roles; None: this node does not identify callers."""
+        """The caller's name and roles, or None if this node does not identify callers."""
 
     def require(self, topic: str) -> None:
         """Raise Refusal (PERMISSION_DENIED, UNAUTHENTICATED) unless the request may access the topic now."""
@@ -51,7 +51,7 @@ class Caller(Protocol):
         """
 
     def grants_of(self, client: str) -> Sequence[Grant] | None:
-        """Return the grants of a client, by its name; None: this node does not identify callers."""
+        """Return the grants of the client with this name, or None if this node does not identify callers."""
 
     def grants_in_file(self) -> Sequence[Grant] | None:
         """Return the caller's grants in this node's grants file, or None if there is no such file."""
@@ -63,7 +63,7 @@ class Caller(Protocol):
         """Raise Refusal unless the caller may call the method, regardless of its arguments."""
 
     def calling(self, method: str) -> Caller:
-        """Return this caller with its permissions for another method, whose work this request performs."""
+        """Return this caller as if it had called `method`, to authorize work that belongs to that method."""
 
 
 class CallerGone(asyncio.CancelledError):

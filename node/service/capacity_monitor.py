@@ -22,7 +22,7 @@ _GROUPS_PER_TURN: Final = 16  # about 2 ms
 
 
 class CapacityMonitor:
-    """Applied entries schedule the next check, so an idle node does no work."""
+    """Watches how full the state machine's tables are. Only applied entries trigger a check."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._machine = raft_group.machine

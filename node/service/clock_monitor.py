@@ -1,8 +1,8 @@
-"""ClockMonitor: compares the cluster's clock with the log's time and with elapsed time, at the leader.
+"""ClockMonitor: on the leader, compares the cluster's clock with append times and with elapsed time.
 
-- A forward step is recorded in the log: a process that starts later must not take it for time that passed.
-- If the log's time is ahead, it raises an alarm. Only an operator rewinds the log, since the clocks may be
-  the ones that are wrong, and a rewind would then make every record look old.
+- A forward jump is recorded in the log, so that a process that starts later does not count it as elapsed.
+- If the newest append time is in the future, it raises an alarm. Only an operator rewinds that time, since
+  the clocks may be the ones that are wrong, and a rewind would then make every record look old.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ AHEAD_MS_MAX: Final = 60_000  # a smaller difference disappears before anyone co
 
 
 class ClockMonitor:
-    """Detects clock steps and a log time that is ahead, and rewinds that time on request."""
+    """Detects forward jumps of the clocks, and append times that lie in the future."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._consensus = raft_group.consensus
@@ -39,14 +39,14 @@ class ClockMonitor:
         self._stopwatch = raft_group.stopwatch
 
     def lead(self) -> Coroutine[Any, Any, None]:
-        """Monitor the clock. The offset is read now, before this leader's first entry is applied."""
+        """Monitor the clock. The baseline is read now, before this leader's first entry is applied."""
         return self._watch(self._stopwatch.apply_times.offset_ms)
 
     def resign(self) -> None:
         self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, "")
 
     async def _watch(self, offset_ms: float) -> None:
-        """Check the clock periodically. `offset_ms` is the last leader's log time minus monotonic time."""
+        """Check the clock periodically. `offset_ms` is the last leader's append time minus monotonic time."""
         while True:
             if now_ms := self._consensus.cluster_time_ms:
                 ahead_ms = self._machine.time_ms - now_ms
@@ -58,7 +58,7 @@ class ClockMonitor:
             await asyncio.sleep(LOOK_S if self._consensus.is_leader else LOOK_S / 10)
 
     async def _record(self, step_ms: int) -> bool:
-        """Record a clock step if the feature level allows it. Return False if it has to be retried."""
+        """Replicate a clock jump if the feature level allows it. Return False if that must be retried."""
         if self._machine.feature_level >= CLOCK_LEVEL:
             try:
                 await self._consensus.propose(_proposal(entry_pb2.EntryHeader(step_ms=step_ms)), PROPOSAL_S)
@@ -70,7 +70,7 @@ class ClockMonitor:
 
 
 async def rewind(raft_group: RaftGroup, timeout_s: float) -> Committed:
-    """Set the log's time back to the cluster's clock, if it is ahead. Raises Refusal, raft.errors."""
+    """Set the append time back to the cluster's clock, if it is ahead. Raises Refusal, raft.errors."""
     consensus, level = raft_group.consensus, raft_group.machine.feature_level
     if 0 < level < CLOCK_LEVEL:
         problem = f"rewind-time requires feature level {CLOCK_LEVEL}, but the log is at level {level}"

@@ -179,12 +179,11 @@ class ClusterService:
         return await self._router.submit(Method.SET_MEMBER_ADDRESS, raw, call, apply, timeout_s)
 
     async def _configured_addresses(self, left_s: float) -> dict[str, str]:
-        """Return the peer address in the configuration of each node that responds."""
         nodes = (await self._statuses.gather(min(_TIMEOUT_S, left_s))).nodes
         return {node.node_id: node.peer_address for node in nodes if node.reachable}
 
     async def _why_moved(self, stopping: str, left_s: float) -> str:
-        """Describe a voter whose address differs from its replicated one; empty if there is none.
+        """Describe a voter whose configured address is not the one that the cluster knows; empty if none.
 
         Such a node still participates by dialling the others, but two of them may not find each other.
         Another spelling of a working address is harmless.
@@ -242,7 +241,8 @@ class ClusterService:
     async def _check_known(self, node_id: str, left_s: float) -> None:
         """Raise Refusal if no committed member has this name.
 
-        Otherwise a mistyped name would get a normal response. The router confirms the refusal first.
+        Otherwise a mistyped name would get a normal response. The router confirms the leadership before it
+        refuses.
         """
         if node_id not in self._consensus.members:
             await self._consensus.members_committed(left_s)
@@ -269,7 +269,7 @@ def _seconds(asked_ms: int, default_s: float, most_s: float) -> float:
 
 
 def _checked(request: service_pb2.AddMemberRequest | service_pb2.SetMemberAddressRequest) -> tuple[str, str]:
-    """Return node id and peer address, validated like a configuration: the log keeps them forever."""
+    """Return the request's node id and peer address, strictly validated: the log keeps them forever."""
     field, value = "node_id", request.node_id
     try:
         node_id = parse_name(value)

@@ -172,7 +172,7 @@ class SnapshotExport:
     async def read(self, raw: bytes, call: StreamCall) -> None:
         """Stream the snapshot in chunks. It covers everything acknowledged before the call.
 
-        The lease is taken first, so that the cleaner starts nothing new after the snapshot.
+        A backup lease is taken first, so that the cleaner starts no deletion after the snapshot.
         """
         request = parse(service_pb2.ReadStateRequest, raw)
         is_leased = False

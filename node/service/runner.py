@@ -92,10 +92,10 @@ class CallRunner:
         *,
         while_stopping: bool = False,
     ) -> None:
-        """Admit a request from any listener, and apply deferred entries so that it sees current state.
+        """Admit a request from any listener, first applying any committed entries that were deferred.
 
         Raises Refusal if the node is stopping, or if the caller expects another cluster (None: any).
-        `while_stopping`: the listener still responds during shutdown, as Kafka and HTTP do.
+        Set `while_stopping` if the listener still responds during shutdown, as Kafka and HTTP do.
         """
         self._consensus.catch_up()
         if not (self.is_open or while_stopping):

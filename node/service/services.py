@@ -81,7 +81,7 @@ class Services:
         probe_address: Callable[[str, float], Awaitable[str]] | None = None,
         to_member: Callable[[Method, Handler], Handler] | None = None,
     ) -> None:
-        """For `probe_address` see ClusterService; for `to_member` see MemberRelay.routed."""
+        """`probe_address` checks that a peer address is reachable. `to_member` is MemberRelay.routed."""
         self.throttle = throttle = Throttle(raft_group.machine)
         self.produce = ProduceService(raft_group, router, config.limits, throttle)
         self.group_manager = group_manager = GroupManager(raft_group)

@@ -1,6 +1,6 @@
 """SettingsService: shows all settings, and changes those that the cluster shares.
 
-Each node's configuration sets a limit of the log, unless a cluster-wide setting overrides it.
+The log's retention limits come from each node's configuration, unless the cluster overrides them.
 """
 
 from __future__ import annotations

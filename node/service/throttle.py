@@ -30,7 +30,7 @@ _OWNERS_MAX: Final = 10_000  # the number of owners whose debts are tracked
 
 
 class Throttle:
-    """Charges owners against their quotas. A request may exceed the quota; the next one then waits."""
+    """Charges clients against their quotas. A request may exceed a quota; the next one then waits."""
 
     def __init__(self, machine: LogMachine) -> None:
         self.held_s: Counter[tuple[str, str]] = Counter()  # by the pattern of the quota, and its kind

@@ -46,12 +46,12 @@ class UpgradeService:
 
     @property
     def _lacks_birth_id(self) -> bool:
-        """Whether this node's state descends from a snapshot of the first release, which stored no id."""
+        """Whether this node lacks the cluster's unique id, which the first release's snapshots omitted."""
         machine = self._raft_group.machine
         return bool(machine.membership) and not machine.birth_id
 
     async def _birth_id(self, timeout_s: float) -> bytes:
-        """Return the id for all members to adopt.
+        """Return the cluster's unique id, for all members to adopt.
 
         A node that replays the log from its start derives an id, and then refuses peers that have another.
         So a new id is chosen only if no member has one and none can derive one.
@@ -84,7 +84,7 @@ class UpgradeService:
         return result.level
 
     def _common_level(self) -> int:
-        """Return the highest level that all members support. An absent member supports none."""
+        """Return the highest feature level that all members support. Raises Refusal if one is absent."""
         levels = self._levels()
         self._check_present(levels)
         return max(min(levels.values()), self._raft_group.machine.feature_level)

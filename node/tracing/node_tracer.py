@@ -127,7 +127,7 @@ def trace_of(span: Span, batch: int) -> BatchTrace:
 class ForwardSpans:
     """Spans of the requests relayed on one stream, whose responses are in order.
 
-    `forward`: see NodeTracer.
+    `forward` is NodeTracer.forward, which starts the spans of one request.
     """
 
     def __init__(self, forward: Callable[[bytes], tuple[bytes, Sequence[Span]]]) -> None:
@@ -179,7 +179,7 @@ class AppendSpans:
         self._began_s = time.monotonic()
 
     async def follow(self, position: int, outcome: Awaitable[Committed]) -> Committed:
-        """Return the outcome of a batch, and create its spans. Raises what `outcome` raises."""
+        """Await and return a batch's outcome, and create its spans. Raises what `outcome` raises."""
         try:
             committed = await outcome
         except Exception as error:
@@ -226,7 +226,7 @@ class AppendSpans:
         span.end(_ns(epoch_s + (times.applied_s or time.monotonic())))
 
     def _stages(self, times: EntryTimes) -> Iterator[tuple[str, float, float]]:
-        """Yield the stages that were seen, with their times."""
+        """Yield the stages of an append that were observed (queue, sync and so on), with their times."""
         if not times.appended_s:
             return
         yield "queue", min(self._began_s, times.appended_s), times.appended_s

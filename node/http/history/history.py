@@ -75,7 +75,7 @@ class History:
         return self._topics.rates.get(topic_id, ZERO_RATES)
 
     def of_node(self, *, with_traffic: bool) -> dict[str, Any]:
-        """Return the node's series. `with_traffic` adds the totals over all topics."""
+        """Return the node's time series. `with_traffic` adds the traffic totals of all topics."""
         return self._dated(self._node.series.columns() | (self._traffic.columns() if with_traffic else {}))
 
     def of_topic(self, topic_id: int) -> dict[str, Any]:

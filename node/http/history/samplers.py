@@ -47,7 +47,7 @@ class NodeSampler:
         consensus.on_alarms.append(self._on_alarms)
 
     def sample(self, archive_bytes: int) -> None:
-        """Add a point, and the events since the last one."""
+        """Add a point to the node's time series, and record the events since the last sample."""
         status, counted = self._consensus.status(), self._consensus.counters()
         self.series.add(
             (
@@ -176,7 +176,7 @@ class TopicSampler:
         self._started_ms = int(time.time() * 1000)
 
     async def sample(self, now_s: float) -> None:
-        """Update the rates. On an idle node this skips the topics."""
+        """Update the topics' rates. On an idle node, the topics are not visited."""
         elapsed_s, self._sampled_s = now_s - self._sampled_s, now_s
         # Entries replayed at startup are not traffic, and their topics are not new.
         compares = self._has_caught_up

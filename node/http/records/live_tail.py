@@ -47,7 +47,7 @@ class LiveTails:
         self._stopping = False
 
     def stop(self) -> None:
-        """End all live tails. Tails.end wakes those that are waiting."""
+        """End all live tails. Those that wait for records are woken separately, by Tails.end."""
         self._stopping = True
 
     def open(

@@ -104,9 +104,9 @@ class PartitionCursor:
         return await self._lookups.append_time_ms(selected.located[0], self.position)
 
     async def _select_before(self) -> int | None:
-        """Try to select a window that ends at the position.
+        """Try to select the batches just before the cursor's position, for reading backwards.
 
-        Its start has to be guessed, because the log reads only forwards and compaction leaves gaps.
+        The first offset has to be guessed, because the log reads only forwards and compaction leaves gaps.
         """
         first = max(await self._reader.earliest(self.place), self.position - self._span)
         selected = await self._reader.select(self.place, first, WINDOW_BYTES)

@@ -40,8 +40,6 @@ _TIERED: Final = (-5, -6)  # nothing is in remote storage
 
 @dataclass(slots=True)
 class _Wanted:
-    """One partition of a request."""
-
     topic: Fields
     number: int
     offset: int
@@ -84,7 +82,7 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
 
 
 class _IdleFetch:
-    """The IdleRequest of a Fetch that found no new records."""
+    """A Fetch that found no new records, remembered so that an identical one is cheap to answer."""
 
     def __init__(self, wanted: list[_Wanted], wait_s: float, response: list[bytes]) -> None:
         self.response = [b"".join(response)]
@@ -126,7 +124,7 @@ def _redirect_error(call: KafkaCall) -> Exception | None:
 
 
 def _left_s(call: KafkaCall, wait_s: float) -> float:
-    """Return the remaining wait. Long waits are aligned, so that one wakeup serves many idle consumers."""
+    """Return the remaining wait. Long waits end on a common grid, so one wakeup serves many consumers."""
     until_s = call.began_s + wait_s
     if wait_s >= 10 * _GRID_S:
         until_s += -until_s % _GRID_S
@@ -134,7 +132,7 @@ def _left_s(call: KafkaCall, wait_s: float) -> float:
 
 
 async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
-    """Resolve the partitions, and return those whose error may only mean that this node lags."""
+    """Look up the requested partitions. Return those whose lookup may have failed only because of lag."""
     redirect, doubtful, budget = _redirect_error(call), [], YieldBudget()
     for each in wanted:
         await budget.spend(_PARTITION_US)

@@ -28,7 +28,7 @@ async def by_partition(
     /,
     **unknown: int,
 ) -> list[Fields]:
-    """Run `work` for each partition, and return the entries by topic. `unknown` has default field values."""
+    """Run `work` for each partition; return response entries by topic. `unknown` has their default fields."""
     budget, entries = YieldBudget(), []
     for topic in topics:
         partitions = []

@@ -58,7 +58,7 @@ async def coordinating(call: KafkaCall, name: str) -> ClassicManager:
 
 
 def audit_operator(call: KafkaCall, name: str) -> None:
-    """Audit the request as a seek if the caller may administer the group but not join it."""
+    """If the caller may not join the group, require permission to reset its offsets, and audit that."""
     if not call.caller.calling(Method.JOIN_GROUP).sees_group(name):
         call.caller.calling(Method.SEEK_GROUP).require_group(name)
 

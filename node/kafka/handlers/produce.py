@@ -210,7 +210,7 @@ class ProduceHandler:
 
 
 def endpoint_tags(leader: Broker) -> bytes:
-    """Return the tagged field that gives the address of a leader hint (KIP-951)."""
+    """Return the tagged field that gives the address of the leader that a response names (KIP-951)."""
     endpoint = _INT32.pack(leader.node_id) + writer.string(leader.host, True) + _INT32.pack(leader.port)
     return writer.tags({0: writer.length(1, True) + endpoint + writer.string(leader.rack, True) + b"\x00"})
 

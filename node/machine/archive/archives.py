@@ -61,13 +61,13 @@ class Archives(Part):
             self.topics[topic_id] = present._replace(before=None)
 
     def may_archive(self, topic_id: int, replaces: int) -> bool:
-        """Return whether a topic's archive files, as published by entry `replaces`, may be replaced."""
+        """Return whether the topic exists and its archive files have not changed since entry `replaces`."""
         present = self.topics.get(topic_id)
         is_there = self._topics.with_id(topic_id) is not None
         return is_there and (present is None or present.raft_index <= replaces)
 
     def log_starts_at(self, base: int) -> None:
-        """End the undos that need the segments before this one, because those are being deleted."""
+        """Handle a new log start: compactions that need the deleted segments can no longer be undone."""
         for topic_id, topic in self.topics.items():
             if topic.before is not None and topic.before.next_base < base:
                 self.topics[topic_id] = topic._replace(before=None)
@@ -76,7 +76,7 @@ class Archives(Part):
         self._file_count -= len(self.topics.pop(topic_id, NOT_ARCHIVED).files)
 
     def reconfigure_topic(self, topic_id: int, context: Context) -> None:
-        """Restart the undo period of a topic's last compaction, because the new settings may be a mistake."""
+        """Restart the period in which the last compaction can be undone: new settings may be a mistake."""
         present = self.topics.get(topic_id)
         if present is not None and present.before is not None and self._level.level >= 3:
             self.topics[topic_id] = present._replace(
@@ -186,7 +186,7 @@ class Archives(Part):
 
 
 def _moved(archived: ArchivedTopic, change: entry_pb2.ArchiveTopic | entry_pb2.UndoFiles) -> ArchivedTopic:
-    """Return the archive state after a move, which changes files but no records."""
+    """Return a topic's archive state after a rewrite that keeps all records, unlike a compaction."""
     return archived._replace(
         next_base=change.next_base,
         files=tuple(change.files),
@@ -209,7 +209,7 @@ def _rewound(archived: ArchivedTopic, time_ms: int) -> ArchivedTopic:
 def _with_tombstones(
     archived: ArchivedTopic, present: ArchivedTopic | None, change: entry_pb2.ArchiveTopic, context: Context
 ) -> ArchivedTopic:
-    """Record since when tombstones have been their keys' only records, and which were removed."""
+    """Record since when the tombstones have been the only records of their keys, and which were removed."""
     last = present or NOT_ARCHIVED
     if change.progress.pending or (last.alone_before and not change.tombstones_before):
         archived = archived._replace(

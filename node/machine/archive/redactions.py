@@ -38,12 +38,12 @@ class RedactedRecords(NamedTuple):
 
     @property
     def oldest(self) -> RedactedRecords:
-        """The round that finishes first."""
+        """The oldest pending round of this topic's redactions, which is erased first."""
         return self.earlier or self
 
     @property
     def key_index(self) -> int:
-        """The raft index before which files may use an older key; 0 if no rewrite was requested."""
+        """The Raft index before which files may use an older encryption key; 0 if none is to be replaced."""
         return next((each.raft_index for each in (self.oldest, self) if each.changes_key), 0)
 
 
@@ -103,13 +103,13 @@ class Redactions(Part):
             self.topics[topic.topic_id] = hidden._replace(changes_key=True, earlier=earlier)
 
     def log_starts_at(self, base: int) -> None:
-        """Record that the segments before this one are deleted."""
+        """Record that the log now starts at this entry, and earlier segments are deleted."""
         self._log_start = base
         if self.deleted_before < base:
             self.deleted_before = self.deleted_ms = 0
 
     def needs_snapshot_after(self, base: int) -> bool:
-        """Return whether this segment needs a snapshot after it, because a purge may start the log there."""
+        """Return whether a snapshot must follow this segment, so that it can be deleted to erase records."""
         oldest = 1 if self._level.level >= CLEANER_LEVEL else base
         return bool(self.topics) or self.deleted_before >= oldest
 
@@ -202,7 +202,7 @@ class Redactions(Part):
         return RecordsRedacted(topic.topic_id)
 
     def _finish(self, topic_id: int, through: int) -> RedactedRecords:
-        """Remove and return the finished round."""
+        """Remove and return the round of redactions whose bytes have been erased."""
         hidden = self.topics.pop(topic_id)
         done = hidden.earlier
         if done is None or through in (0, hidden.raft_index):

@@ -14,8 +14,8 @@
 Nothing here decides assignments or timeouts. The coordinator does (node/service/group), and proposes each
 decision together with the state that it was based on. The machine refuses it if that state has changed.
 
-An assignment is identified by its *grant*, the stamp of the entry that made it. A commit names the grant, so
-a late commit from a member that has lost the partition is refused.
+An assignment is identified by its generation (`granted_at`): the sequence number of the command that made it.
+A commit names that generation, so a late commit from a member that has lost the partition is refused.
 
 In a *queue* the members share each partition record by record. Only the leader tracks the jobs in flight; the
 log has the outcomes.

@@ -126,7 +126,7 @@ class Assignments(Part):
 
 
 def _move(ownership: Ownership, partition: int, member_id: int, stamp: int) -> None:
-    """Assign a free partition, or mark one that another member owns as pending."""
+    """Assign a free partition to a member. If another member owns it, record the member as its next owner."""
     owner = ownership.owners[partition]
     if not owner:
         ownership.grant(partition, member_id, stamp)
@@ -137,7 +137,7 @@ def _move(ownership: Ownership, partition: int, member_id: int, stamp: int) -> N
 
 
 def _first_offset(group: Group, topic: Topic, partition: int, found: int) -> int:
-    """Return a group's start offset. `found` is the leader's offset for a start by time."""
+    """Return where a group starts in a partition. For a start by time, the leader looked up `found`."""
     bounds = topic.partitions[partition]
     if topic.topic_id > group.group_id >> 12:  # a topic created later is read from its first record
         return bounds.start_offset

@@ -19,10 +19,11 @@ from quorumlog.proto.reason import Reason
 
 
 class Generations(Part):
-    """Applies sync_group. The leader limits the members, since it holds them in memory first.
+    """Replicates each generation of a Kafka group. Limits on members are enforced earlier, by the leader.
 
     - The generation never decreases. It repeats when a static member is replaced.
-    - Metadata and assignments are opaque here. Owners are only displayed: commits name the generation.
+    - Metadata and assignments are opaque here. Partition owners are stored only for display; commits are
+      checked by generation.
     """
 
     def __init__(self, parts: Parts) -> None:

@@ -96,7 +96,8 @@ class Member(NamedTuple):
 class TopicChange(NamedTuple):
     """The deletion or growth of a topic, as it affects the groups that read it.
 
-    It carries its entry's stamp and time, so the result does not depend on when a group applies it.
+    It carries its command's sequence number and time, so the result does not depend on when a group applies
+    it.
     """
 
     topic_id: int
@@ -142,20 +143,20 @@ class FrozenGroup:
 
 
 class PatchedGroup(NamedTuple):
-    """A frozen group plus later topic changes, which are applied in the thread that encodes the snapshot."""
+    """A group's immutable copy, plus later topic changes that the snapshot's encoding thread applies."""
 
     base: FrozenGroup
     changes: tuple[TopicChange, ...]
 
     @classmethod
     def of(cls, frozen: FrozenGroup | PatchedGroup, changes: tuple[TopicChange, ...]) -> PatchedGroup:
-        """Return `frozen` with further changes."""
+        """Return the immutable copy `frozen`, combined with further topic changes."""
         if isinstance(frozen, PatchedGroup):
             return cls(frozen.base, frozen.changes + changes)
         return cls(frozen, changes)
 
     def fragment(self) -> bytes:
-        """Return the same bytes as freezing the changed group would."""
+        """Return the group's serialized snapshot, as if the changes had been applied before it was copied."""
         group = Group.of(entry_pb2.StateSnapshot.FromString(self.base.fragment()).groups[0])
         group.deferred = self.changes
         return group.freeze().fragment()
@@ -163,11 +164,11 @@ class PatchedGroup(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Group:
-    """One consumer group. Only the state machine modifies it, and reports that with `change`.
+    """One consumer group. Only the state machine modifies it, and then calls Groups.change.
 
     - Every owner, and every member that waits for a partition, is a member.
-    - Only an idle group has deferred changes. Looking it up or reading `topics` applies them, so no
-      operation or snapshot depends on when a node does that.
+    - Only an idle group (one without members) defers topic deletions and new partitions. Looking it up or
+      reading `topics` applies them, so no operation or snapshot depends on when a node does that.
     """
 
     group_id: int  # the stamp of its creation
@@ -190,7 +191,7 @@ class Group:
 
     @property
     def topics(self) -> dict[int, Ownership]:
-        """The group's partitions, ascending by topic id."""
+        """The owners and committed offsets of the group's partitions, by topic id in ascending order."""
         if self.deferred:
             self.catch_up()
         return self.stored_topics
@@ -206,7 +207,7 @@ class Group:
         return list(map(Event._make, self.history))
 
     def catch_up(self) -> None:
-        """Apply the deferred topic changes."""
+        """Apply the topic deletions and partition additions that were deferred while the group was idle."""
         changes, self.deferred = self.deferred, ()
         if changes and self.frozen is not None:
             self.frozen = PatchedGroup.of(self.frozen, changes)

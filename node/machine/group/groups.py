@@ -32,7 +32,7 @@ ASSIGNORS: Final = ("", "sticky", "range")
 
 
 class Usage(NamedTuple):
-    """The share of the bounded tables that one group uses, or all groups together."""
+    """How much one group, or all groups together, count towards the state machine's size limits."""
 
     queues: int = 0
     partitions: int = 0
@@ -44,7 +44,7 @@ class Usage(NamedTuple):
 
     @classmethod
     def of(cls, group: Group) -> Usage:
-        """Count one group."""
+        """Return the usage of one group."""
         partitions = metadata = settled = 0
         for each in group.topics.values():
             partitions += len(each)
@@ -76,11 +76,11 @@ class Totals:
         return Usage(**self._total)
 
     def users(self, name: str) -> KeysView[int]:
-        """Return the ids of the groups that had a share in one field of Usage when last counted."""
+        """Return the ids of the groups whose Usage field `name` was non-zero when last counted."""
         return self._counted[name].keys()
 
     def adjust(self, name: str, differences: Mapping[int, int]) -> None:
-        """Add to one field of Usage, by group id, without recounting those groups."""
+        """Add each group's difference to its Usage field `name`, without recounting the group."""
         counted = self._counted[name]
         for group_id, difference in differences.items():
             counted[group_id] = counted.get(group_id, 0) + difference
@@ -141,7 +141,7 @@ class Groups(Part):
 
     @property
     def usage(self) -> Usage:
-        """The totals of all groups, as of the last change() of each."""
+        """The total usage of all groups, as of the last call of change() for each."""
         return self._totals.current()
 
     @property
@@ -197,7 +197,7 @@ class Groups(Part):
         return group
 
     def change(self, group: Group, *, moves: bool = True) -> None:
-        """Mark a group as changed. `moves` means that more than its offsets changed."""
+        """Mark a group as changed. Set `moves` if more than its offsets changed."""
         group.frozen = None
         self._totals.stale[group.group_id] = group
         if group.is_idle:
@@ -210,7 +210,7 @@ class Groups(Part):
         self._changed[group.group_id] = moves or self._changed.get(group.group_id, False)
 
     def take_changed(self) -> dict[int, bool]:
-        """Return the ids of the groups changed or deleted since the last call, with their `moves` flags."""
+        """Map each group changed or deleted since the last call to whether more than offsets changed."""
         changed = self._changed
         if changed:
             self._changed = {}
@@ -307,10 +307,10 @@ class Groups(Part):
                 self._unencoded[group.group_id] = group
 
     def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
-        """Advance each offset whose record was deleted to the first retained one, or stop the group.
+        """Move committed offsets past deleted records, or stop the group at those partitions.
 
-        With more groups than level 3 allows, this would stall every trim, so idle groups defer it until
-        wake().
+        With more groups than feature level 3 allows, this would stall every trim. Groups without members then
+        defer it until wake().
         """
         is_large = self._level.level >= CAPACITY_LEVEL and (
             len(self) > LEVEL_3_GROUPS or self.usage.partitions > LEVEL_3_PARTITIONS
@@ -318,7 +318,7 @@ class Groups(Part):
         self._lift_groups(self.active() if is_large else self, topic_ids, context)
 
     def wake(self, group: Group, context: Context, topic_ids: Collection[int] = ()) -> None:
-        """Apply an idle group's deferred trims before it is used; by default, for all its topics."""
+        """Move an idle group's offsets past records deleted meanwhile; by default, in all its topics."""
         if group.is_idle and self._level.level >= CAPACITY_LEVEL:
             self._lift_groups([group], topic_ids or group.topics, context)
 
@@ -471,7 +471,7 @@ class Groups(Part):
     # Snapshots --------------------------------------------------------------------------------
 
     def save(self) -> Saved:
-        """Freeze the groups. Only those changed since the last call are copied: 40 bytes a partition."""
+        """Capture the groups for a snapshot. Only changed ones are copied, at 40 bytes per partition."""
         frozen = [group.frozen or group.freeze() for group in self]
         return partial(_write, frozen, [group.deferred for group in self])
 

@@ -23,8 +23,6 @@ _EVENTS: Final = {entry_pb2.DEAD: "dead", entry_pb2.ENDED: "ended", entry_pb2.EX
 
 
 class _Finding(NamedTuple):
-    """The result of checking a settle operation."""
-
     group: Group
     ownership: Ownership
     runs: Sequence[Run]
@@ -34,7 +32,7 @@ class _Finding(NamedTuple):
 class JobAcks(Part):
     """Applies settle operations, which mark jobs as done or failed.
 
-    - A delivery from before a seek settles nothing after it.
+    - After a seek, the outcomes of jobs that were delivered before it are refused.
     - A done record stays done, whoever reported it. A failed one stays open, and its attempts are counted.
     """
 
@@ -120,7 +118,7 @@ class JobAcks(Part):
         return RecordsSettled(offset)
 
     def _count(self, settle: entry_pb2.Settle, found: _Finding, count: int, context: Context) -> None:
-        """Count the records that were given up, as dead or as expired."""
+        """Count the jobs that no worker completed, as dead letters or as expired."""
         if settle.given_up == entry_pb2.EXPIRED:
             found.ownership.expired += count
         else:
@@ -134,7 +132,7 @@ class JobAcks(Part):
 def _follow(
     settled: Settled, offset: int, settle: entry_pb2.Settle, runs: Sequence[Run], time_ms: int
 ) -> int:
-    """Record a settle, and return the queue's offset after it."""
+    """Record jobs as done or failed, and return the queue's new committed offset."""
     for first, end in runs:
         if end > offset:
             settled.add((max(first, offset), end))

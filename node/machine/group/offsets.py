@@ -41,8 +41,8 @@ class GroupOffsets(Part):
     - A member commits only partitions that it owns, under their current assignment.
     - The last commit wins, even a lower one: a consumer may rewind.
     - A seek ends the current assignments, so records that were in flight can no longer be committed.
-    - In a classic group a member commits any partition, under the current generation. The offset may be
-      outside the partition, and metadata that does not fit is refused instead of dropped.
+    - In a classic (Kafka) group a member commits any partition, under the current generation. The offset may
+      be outside the partition, and metadata that does not fit is refused instead of dropped.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -193,7 +193,6 @@ class GroupOffsets(Part):
 
 
 def _steps(topics: _Offsets) -> Iterator[_Step]:
-    """Yield the offsets of a request, one by one."""
     for each in topics:
         granted = each.granted_at or repeat(0)
         metadata = each.metadata or repeat("")
@@ -215,7 +214,7 @@ def _why_bad(topic: Topic, step: _Step, is_classic: bool) -> Refused | None:
 
 
 def _why_not_current(group: Group, commit: entry_pb2.CommitOffsets) -> Refused | None:
-    """Return why a commit to a classic group is refused: it needs a current member or an empty group."""
+    """Return why a commit to a Kafka group is refused: it needs a current member or an empty group."""
     if not commit.member_id:
         if group.members and not commit.deletes:
             return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name} has Kafka consumers: stop them first")

@@ -19,11 +19,11 @@ class Ownership:
     offsets     of the next record for the group, plus one; 0: none yet
     commit_ms   when that offset was committed
     owners      member id; 0: none
-    granted_at  stamp of the entry that assigned or revoked the partition
+    granted_at  assignment generation: the sequence number of the command that assigned or revoked it
     pending     the next owner, once the current one releases it; 0: no change; NO_ONE
 
-    A queue has no owners. `granted_at` is then the stamp of its beginning there, or of the last seek, and
-    `offsets` rises as records are settled; `settled` holds the outcomes above it.
+    A queue has no owners. Its `granted_at` identifies the command that started it in the partition, or the
+    last seek. `offsets` rises as jobs are done, and `settled` holds the outcomes of later jobs.
     """
 
     __slots__ = (*_COLUMNS, "dead", "expired", "metadata", "settled", "stopped_at")

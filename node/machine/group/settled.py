@@ -1,4 +1,4 @@
-"""The done and failed records of one partition, above a queue's offset."""
+"""The done and failed jobs of one partition, beyond the queue's committed offset."""
 
 from __future__ import annotations
 
@@ -90,12 +90,12 @@ class Settled:
         return reached
 
     def lift(self, start: int) -> int:
-        """Like `advance`, but from a new start offset, below which the records were deleted."""
+        """Like `advance`, but from a partition's new start offset: also forget the records below it."""
         self._forget_failures(0, start)
         return self.advance(start)
 
     def fail(self, offset: int, failure: Failure) -> None:
-        """Record a failed attempt, unless the record is done or this is not its next attempt."""
+        """Record a failed attempt. Ignore it if the record is done, or the attempt number is not the next."""
         known = self.failed.get(offset)
         if not self.is_done(offset) and failure.attempts == (known.attempts if known else 0) + 1:
             self.failed[offset] = failure

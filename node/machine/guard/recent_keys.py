@@ -49,7 +49,7 @@ class RecentKeys(Part):
         return self._count
 
     def window(self, partition: PartitionKey, end: int, key_id: int, context: Context) -> Window:
-        """Return the window that reaches a partition's end. After a batch without hashes it is empty."""
+        """Return the recent keys up to a partition's end. A batch without key hashes empties this window."""
         window = self._windows.get(partition) if self._scope == (context.offset_index.base, key_id) else None
         return window if window is not None and window.end == end else Window(end, end)
 

@@ -2,7 +2,7 @@
 
 - A client raises its epoch itself (KIP-360), one partition after the other, and starts again at sequence 0.
 - Sequences wrap from 2^31 - 1 to 0.
-- A producer that was forgotten, or whose topic was deleted, may begin a stream at any sequence: a refusal
+- A producer that was forgotten, or whose topic was deleted, may begin a partition at any sequence: a refusal
   would be fatal to librdkafka. As in Kafka, a retry of such a producer may be stored twice.
 
 Neither kind of producer can write under the id of the other.
@@ -20,7 +20,7 @@ _SEQUENCES: Final = 2**31
 
 
 def check_sequence(producer: Producer, append: Sequenced) -> Appended | Refused | None:
-    """Return the first result of a retry, why the append is refused, or None if it is next."""
+    """Return a retried batch's original result, a refusal, or None if the batch is next in sequence."""
     stream, expected = producer.streams.get(append.key), 0
     if stream is None:
         if producer.has_lost_streams:

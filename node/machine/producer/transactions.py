@@ -39,7 +39,7 @@ class Transactions(Part):
     def _first_result(
         self, transaction: entry_pb2.Transaction, _context: Context
     ) -> Transacted | Refused | None:
-        """Return the first result of a repeat, a refusal, or None if this is the next transaction."""
+        """Return a retried transaction's original result, a refusal, or None if it is the next one."""
         producer = self._producers.find(transaction.producer_id, transaction.epoch)
         if isinstance(producer, Refused):
             return producer

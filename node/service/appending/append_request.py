@@ -101,7 +101,7 @@ class AppendRequest:
     def of_native(
         cls, batch: service_pb2.TopicBatch, caller: Caller, raft_group: RaftGroup, limits: Limits
     ) -> AppendRequest:
-        """Run steps 1 and 2 for a batch from gRPC or the fast wire. Raises Refusal, BatchError."""
+        """Check a gRPC or fast wire batch without decoding its records. Raises Refusal, BatchError."""
         partition = batch.partition
         topic = writable_topic(caller, raft_group, batch.topic, partition)
         header, body = batch.header, batch.body  # protobuf copies the body on each access
@@ -203,7 +203,7 @@ def writable_topic(caller: Caller, raft_group: RaftGroup, name: str, partition: 
 async def check_all_contents(
     appends: list[AppendRequest | Exception], caller: Caller, raft_group: RaftGroup, budget: YieldBudget
 ) -> None:
-    """Run step 3 for the batches of one request. A batch that fails is replaced by its error."""
+    """Decode and check the records of a request's batches. A batch that fails is replaced by its error."""
     unchecked = {
         position: each
         for position, each in enumerate(appends)

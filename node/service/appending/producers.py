@@ -62,7 +62,7 @@ class ProducerService:
 
     @handles(Method.LIST_PRODUCERS)
     async def list(self, raw: bytes, call: Call) -> bytes:
-        """List the named producers with their stored marks."""
+        """List the named producers, each with its mark (the last outbox row that it wrote)."""
         request = parse(service_pb2.ListProducersRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
@@ -83,7 +83,7 @@ class ProducerService:
 
     @handles(Method.FORGET_PRODUCER)
     async def forget(self, raw: bytes, call: Call) -> bytes:
-        """Delete a producer's name and its mark."""
+        """Delete a named producer, including its stored outbox position."""
         request = parse(service_pb2.ForgetProducerRequest, raw)
         audit_request(call.caller, request)
 

@@ -184,7 +184,7 @@ def _result(appended: object) -> service_pb2.TransactResult:
 
 
 def _check_size(request: service_pb2.TransactRequest) -> None:
-    """Raise Refusal unless the transaction fits into an entry, and a retry can get a full response."""
+    """Raise Refusal unless the transaction fits into an entry, and its results can be kept for a retry."""
     batches: Sequence[service_pb2.TopicBatch] = request.batches
     if not request.producer_id or not request.number:
         raise Refusal(Reason.BAD_REQUEST, "a transaction requires a producer id and a number of at least 1")

@@ -90,7 +90,7 @@ class Coordinator:
         self._leases[member.member_id] = now_s + member.lease_ms / 1000
 
     def on_poll_delay(self, group_id: int, member: Member, busy_ms: int, now_s: float) -> bool:
-        """Record how long a member has not polled; return whether its status changed."""
+        """Record how long a member has not polled; return whether it became stalled or recovered."""
         group = self._groups.find(group_id)
         if isinstance(group, Refused):
             return False
@@ -233,7 +233,7 @@ class Coordinator:
         return entry_pb2.Operation(assign_partitions=assignment)
 
     def _settles_s(self, group: Group) -> float:
-        """Return when to assign: shortly after the last change, but with a bounded delay after the first."""
+        """Return when to rebalance: shortly after the last change, but within a bounded time of the first."""
         _, last_s = self._epochs[group.group_id]
         return min(last_s + GATHER_S, self._unsettled[group.group_id] + GATHER_S_MAX)
 
@@ -271,7 +271,7 @@ class Coordinator:
 def _take(
     group: Group, places: Mapping[int, Sequence[tuple[int, int]]], reason: str
 ) -> entry_pb2.Operation | None:
-    """Return the operation that revokes partitions. They are given by topic, as (partition, grant) pairs."""
+    """Return the operation that revokes partitions, given by topic as (partition, generation) pairs."""
     if not places:
         return None
     topics = [
@@ -287,7 +287,7 @@ def _take(
 
 
 def _eligible(group: Group, topic_id: int, members: list[int], stalled: Collection[int]) -> list[int]:
-    """Return a topic's subscribers that are polling or, if none is, those that own partitions."""
+    """Return who may own a topic's partitions: polling subscribers, else current owners, else all."""
     owners = group.topics[topic_id].owners if topic_id in group.topics else ()
     able = [member for member in members if member not in stalled]
     return able or [member for member in members if member in owners] or members

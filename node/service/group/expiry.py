@@ -22,11 +22,11 @@ UNUSED_NAME_MS: Final = 7 * _DAY_MS
 
 
 def expired(groups: Iterable[Group], machine: LogMachine, now_ms: int) -> Iterator[entry_pb2.DeleteGroup]:
-    """Yield operations that each delete a group, unless it is used in the meantime.
+    """Yield an operation to delete each expired group. It is refused if the group is used meanwhile.
 
     A group is in use if it has members, commits, seeks, setting changes or waiting jobs. A group restored
-    from a backup is retained until it has been used again. `now_ms` comes from the retention clock, so that
-    one wrong clock cannot delete a group.
+    from a backup is retained until it has been used again. `now_ms` is the time that retention uses, so that
+    one node's wrong clock cannot delete a group.
     """
     for group in groups:
         after_ms = _expires_after_ms(group, machine)
@@ -36,7 +36,7 @@ def expired(groups: Iterable[Group], machine: LogMachine, now_ms: int) -> Iterat
 
 
 def unused_names(producers: Iterable[Producer], now_ms: int) -> Iterator[entry_pb2.ForgetProducers]:
-    """Yield operations that each delete a producer name, unless it is used in the meantime."""
+    """Yield an operation to delete each expired producer name, refused if the name is used meanwhile."""
     for producer in producers:
         if producer.name and not producer.mark and producer.used_ms + UNUSED_NAME_MS <= now_ms:
             yield entry_pb2.ForgetProducers(producer_ids=[producer.producer_id], used_ms=producer.used_ms)

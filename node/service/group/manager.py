@@ -232,7 +232,7 @@ class GroupManager:
             logger.exception("group %d: the coordinator failed", group_id)
 
     async def _add_start_offsets(self, assignment: entry_pb2.AssignPartitions) -> bool:
-        """Add the offsets for a group that starts at a timestamp. Return False if that has changed."""
+        """Add start offsets for a group that starts at a timestamp. Return False if the timestamp changed."""
         if not assignment.topics:
             return True
         group = group_of(self._machine.groups.find(assignment.group_id))

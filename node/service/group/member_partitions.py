@@ -1,4 +1,4 @@
-"""MemberPartitions: the partitions of an ordered group's member.
+"""MemberPartitions: the partitions assigned to one member of a consumer group (not a queue).
 
 Each update is the difference from what the member was last sent. So the cause of a change does not matter: an
 assignment, a seek, or a new leader.
@@ -23,7 +23,7 @@ pb = service_pb2
 
 
 class MemberPartitions:
-    """Implements MemberWork for an ordered group: sends assignments and handles commits."""
+    """Sends a consumer its partition assignments, and handles its commits. Implements MemberWork."""
 
     def __init__(
         self,
@@ -34,7 +34,7 @@ class MemberPartitions:
         held: Iterable[service_pb2.GroupOffset],
         owner: str,
     ) -> None:
-        """`held` has the member's partitions from its last stream. For `owner`, see Call."""
+        """`held` has the member's partitions from its last stream. `owner` is its key for fair scheduling."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._manager = manager

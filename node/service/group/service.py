@@ -1,4 +1,4 @@
-"""GroupService: offsets outside a membership, group settings and group descriptions."""
+"""GroupService: commits and seeks by non-members, group settings and group descriptions."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class GroupService:
         """Reset offsets, even for partitions that are assigned to members.
 
         A member that keeps its offsets in a database has to distinguish a seek from a lagging commit. So the
-        seek leaves a mark in the commit metadata: a stamp above all earlier assignment generations and not
+        seek leaves a marker in the commit metadata: a number above all earlier assignment generations and not
         above any later one.
         """
         request = parse(pb.SeekGroupRequest, raw)
@@ -188,7 +188,7 @@ class GroupService:
     # Internal.
 
     async def _seek_once(self, request: service_pb2.SeekGroupRequest, left_s: float, owner: str) -> bool:
-        """Mark the partitions and seek; return whether the marks were still there at the seek.
+        """Write a seek marker to the commit metadata, then seek. Return False if a marker was overwritten.
 
         Only a commit writes metadata, and a seek cannot share a command, so they are proposed back to back.
         """
@@ -305,9 +305,9 @@ class GroupService:
 def _marking(
     group: Group, offsets: Iterable[service_pb2.GroupOffset], mark: str
 ) -> list[entry_pb2.Operation]:
-    """Return commits on behalf of the owners, for the partitions that lack the seek mark.
+    """Return commits that write the seek marker `mark` to the metadata of partitions that lack it.
 
-    Metadata that an application has committed is left unchanged.
+    They are made on behalf of the owners. Metadata that an application has committed is left unchanged.
     """
     if group.kind != entry_pb2.GROUP_ORDERED:
         return []

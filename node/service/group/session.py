@@ -131,7 +131,7 @@ class MemberSession:
             self._manager.on_heartbeat(member)
 
     def _held(self, join: service_pb2.MemberJoin) -> MemberWork:
-        """Return the MemberWork for this kind of group."""
+        """Return the object that manages the member's partitions or, in a queue, its jobs."""
         group = self._group()
         if group.kind == entry_pb2.GROUP_QUEUE:
             queues, wake = self._manager.queues, self.awake.fire
@@ -141,7 +141,6 @@ class MemberSession:
         )
 
     async def _subscribe(self) -> None:
-        """Register the member and its topics with the group."""
         join, group, caller = self._join_request, self._group(), self._call.caller
         topics, globs = trusted_subscription(
             caller, self._machine, group, join, self._manager.subscribers.matching
@@ -284,7 +283,7 @@ class MemberSession:
 
 
 class GroupStreams:
-    """All member sessions. A stream ends with the leadership; the member reconnects and keeps its work."""
+    """All member sessions. Their streams end at a leader change; members reconnect and keep their work."""
 
     def __init__(self, raft_group: RaftGroup, manager: GroupManager, router: WriteRouter) -> None:
         self._raft_group = raft_group

@@ -111,7 +111,7 @@ class Rebalancer:
 
     @classmethod
     def of(cls, group: Group, now_s: float) -> Rebalancer:
-        """Create the rebalancer of a replicated group. Every member starts with a full session timeout."""
+        """Create the rebalancer from a group's replicated state. Every member gets a full session timeout."""
         if (last := group.classic) is None:
             return cls()
         made = cls(State.EMPTY, last.number, last.protocol_type, last.protocol, last.leader)
@@ -140,14 +140,14 @@ class Rebalancer:
     # Requests. They raise GroupError.
 
     def offer(self, member: ClassicMember, protocol_type: str, now_s: float) -> None:
-        """Reserve the id of a new member, which joins with it next (KIP-394)."""
+        """Reserve an id for a new member, which must then join again with that id (KIP-394)."""
         self._check_protocols(member, protocol_type, None)
         if len(self._offered) >= MAX_MEMBERS_PER_GROUP:
             del self._offered[next(iter(self._offered))]
         self._offered[member.kafka_id] = self._by(now_s + member.session_ms / 1000)
 
     def join(self, member: ClassicMember, protocol_type: str, now_s: float, *, is_new: bool) -> None:
-        """Handle a JoinGroup; its outcome goes to `member.on_join`. `is_new`: it had no member id."""
+        """Handle a JoinGroup; its outcome goes to `member.on_join`. Set `is_new` if it had no member id."""
         if is_new:
             before = self._instance(member.instance_id)
         elif member.kafka_id in self._offered and not member.instance_id:
@@ -179,7 +179,7 @@ class Rebalancer:
     def sync(
         self, member: ClassicMember, assignments: Mapping[str, bytes], on_sync: OnSync, now_s: float
     ) -> None:
-        """Handle a SyncGroup of a member that `current` has returned."""
+        """Handle a SyncGroup. The caller has checked the member's generation with `current`."""
         if self.state is State.PREPARING:
             raise GroupError("rebalance_in_progress")
         self._renew_session(member, now_s)
@@ -195,13 +195,13 @@ class Rebalancer:
             self._change()
 
     def heartbeat(self, member: ClassicMember, now_s: float) -> None:
-        """Handle a Heartbeat of a member that `current` has returned."""
+        """Handle a Heartbeat. The caller has checked the member's generation with `current`."""
         self._renew_session(member, now_s)
         if self.state is State.PREPARING:
             raise GroupError("rebalance_in_progress")
 
     def check_commit(self, member: ClassicMember, now_s: float) -> None:
-        """Handle an OffsetCommit of a member that `current` has returned."""
+        """Handle an OffsetCommit. The caller has checked the member's generation with `current`."""
         if self.state is State.COMPLETING:
             raise GroupError("rebalance_in_progress")
         self._renew_session(member, now_s)
@@ -229,7 +229,7 @@ class Rebalancer:
     # Events.
 
     def saved(self, change: int, now_s: float) -> None:
-        """Handle the successful replication of the state as of this value of `unsaved`."""
+        """Complete the rebalance once change number `change` is replicated, unless a newer one is pending."""
         if change != self.unsaved:
             return
         self.unsaved, self.state = 0, State.STABLE
@@ -242,7 +242,7 @@ class Rebalancer:
                 on_sync(member.assignment)
 
     def not_saved(self, change: int, code: str, now_s: float) -> None:
-        """Handle a failed replication of the state as of this value of `unsaved`: the members must rejoin."""
+        """Handle the failure to replicate change number `change`: the members must rejoin."""
         if change == self.unsaved:
             self.fail_all(code, now_s)
             self._prepare(now_s)
@@ -347,7 +347,7 @@ class Rebalancer:
         return votes.most_common(1)[0][0]
 
     def _may_skip_rebalance(self, before: ClassicMember, member: ClassicMember) -> bool:
-        """Return whether a rejoin needs no rebalance. An unchanged follower has only lost its response."""
+        """Return whether a rejoin needs no rebalance, as for an unchanged follower that missed a response."""
         if before.protocols != member.protocols or self.unsaved:
             return False
         return self.state is State.COMPLETING or (

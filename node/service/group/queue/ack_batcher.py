@@ -20,7 +20,7 @@ from quorumlog.raft.base.errors import OutcomeUnknown
 
 
 class AckTarget(NamedTuple):
-    """A partition of a queue, as of its last seek."""
+    """The queue partition that an acknowledgement is for. A seek makes it outdated."""
 
     group_id: int
     place: PartitionKey
@@ -58,7 +58,7 @@ class AckBatcher:
     async def settle(
         self, where: AckTarget, runs: Iterable[Run], failed: Iterable[tuple[int, Failure]] = ()
     ) -> None:
-        """Wait until these outcomes are committed. Raises Refusal, raft.errors.
+        """Replicate these job outcomes, and wait until they are committed. Raises Refusal, raft.errors.
 
         A record that is reported as both done and failed counts as done.
         """
@@ -77,7 +77,7 @@ class AckBatcher:
     async def give_up(
         self, where: AckTarget, runs: Iterable[Run], why: entry_pb2.GivenUp, reason: str
     ) -> None:
-        """Settle records that no worker completed, for the reason `why`. Raises Refusal, raft.errors."""
+        """Mark jobs that no worker completed as done, for the reason `why`. Raises Refusal, raft.errors."""
         operation = where.settle_runs(runs)
         operation.given_up, operation.reason = why, reason
         await propose_one(self._raft_group, entry_pb2.Operation(settle=operation), PROPOSAL_S)
@@ -92,7 +92,6 @@ class AckBatcher:
         self._task.add_done_callback(self._ended)
 
     async def _propose_all(self) -> None:
-        """Propose until nothing is left."""
         while self._gathered:
             together, self._gathered = self._gathered, {}
             await asyncio.gather(*(self._propose(*each) for each in together.items()))
@@ -121,7 +120,7 @@ class AckBatcher:
 
 
 def _fail(gathered: _AckBatch, error: BaseException) -> None:
-    """Fail all waiters, so that none assumes that an unsettled record is settled."""
+    """Fail all waiters, so that none assumes that its job's outcome was recorded."""
     known = error if isinstance(error, Exception) else OutcomeUnknown("this node is no longer the leader")
     gathered.proposed.set_exception(known)
     gathered.proposed.exception()  # mark it as retrieved, in case no one is waiting

@@ -1,6 +1,6 @@
 """DeadLetters: moves records of a queue that have failed too often to a topic of their own.
 
-One command writes the copy and settles the original, so the record is moved exactly once or not at all.
+One command writes the copy and marks the original as done, so the record is moved exactly once or not at all.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class DeadLetters:
     async def dead_letter(
         self, group: Group, where: AckTarget, offset: int, attempts: int, reason: str, why: entry_pb2.GivenUp
     ) -> None:
-        """Copy a record to the dead-letter topic and settle it. Raises Refusal if settled, raft.errors."""
+        """Move a job to the dead-letter topic. Raises Refusal if it is already done, or raft.errors."""
         source = self._machine.topics.with_id(where.place[0])
         target = self._machine.topics.with_id(group.settings.dead_letters)
         if source is None or target is None:

@@ -113,7 +113,7 @@ class CircuitBreaker:
         self._asked_s = float("-inf")
 
     def is_trying(self, settings: entry_pb2.GroupSettings) -> bool:
-        """Return whether the breaker's own pause is still set. Only one job is dispatched then."""
+        """Return whether the queue is still marked as paused by the breaker. Only a trial job runs then."""
         return settings.pause_reason == REASON
 
     def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
@@ -184,7 +184,7 @@ class Dispatcher:
     # Members.
 
     def want(self, member_id: int, records: int) -> None:
-        """Set a member's total limit of records in flight."""
+        """Set how many records a member may have in flight in total."""
         self._wants[member_id] = min(records, WANT_MAX)
 
     def disconnected(self, member_id: int) -> None:
@@ -238,7 +238,7 @@ class Dispatcher:
     # The log.
 
     def changed(self, now_s: float) -> Iterable[Job]:
-        """Apply changes to the group's members, settings and seeks. Return what members lost by a seek."""
+        """Apply changes to the group's members, settings and offsets. Return the jobs that a seek revoked."""
         group, lost = self.group, list[Job]()
         self._silent &= group.members.keys()
         self._wants = {member: count for member, count in self._wants.items() if member in group.members}
@@ -272,7 +272,7 @@ class Dispatcher:
             self.breaker.settled(settle, now_s)
 
     def _follow_topic(self, topic_id: int, ownership: Ownership, now_s: float) -> Iterator[Job]:
-        """Apply new partitions, seeks and retention. Yield what members have lost by a seek."""
+        """Apply a topic's new partitions, seeks and retention. Yield the jobs that a seek revoked."""
         for number in range(len(ownership)):
             place, offset = (topic_id, number), ownership.offset(number)
             known = self._partitions.get(place)
@@ -344,14 +344,14 @@ class Dispatcher:
                 yield job
 
     def overdue(self, now_s: float) -> Iterator[Job]:
-        """Yield the records that timed out or crashed their worker. The caller must settle them."""
+        """Yield the jobs that timed out or crashed their worker. The caller must record them as failed."""
         for place, partition in self._active.items():
             for offset in partition.overdue(self.group.members.keys(), self._wants.keys(), now_s):
                 attempt = partition.attempt(offset)
                 yield self.take_over(place, Range(offset, 1, attempt), now_s)
 
     def take_over(self, place: PartitionKey, records: Range, now_s: float) -> Job:
-        """Assign records to the leader for settling. If that fails, they soon become overdue."""
+        """Reserve jobs for the leader while it records their outcome. If it fails, they become overdue."""
         partition = self._active[place] = self._partitions[place]
         partition.take(0, records, now_s + _SETTLE_S)
         return Job(0, place, partition.granted_at, records)
@@ -381,7 +381,7 @@ class Dispatcher:
             partition.credit_waits(since_ms, now_s)
 
     def is_pause_over(self, now_s: float) -> bool:
-        """Return whether the settings still have an expired pause. The circuit breaker lifts its own."""
+        """Return whether a timed pause has expired but is still set. Circuit breaker pauses do not count."""
         settings = self.group.settings
         is_over = settings.paused_for_ms != 0 and self._paused_until_s <= now_s
         return is_over and not self.breaker.is_trying(settings)
@@ -392,7 +392,7 @@ class Dispatcher:
         return self._partitions
 
     def is_source(self, place: PartitionKey) -> bool:
-        """Return whether jobs are dispatched from this partition. The lanes of delayed jobs are excluded."""
+        """Return whether jobs are dispatched from this partition, unlike those where delayed jobs wait."""
         topic = self._topics.with_id(place[0])
         return topic is not None and (place[1] == READY or not topic.name.startswith(PREFIX))
 

@@ -1,7 +1,7 @@
 """Gaps: finds the offsets of a queue that redaction or compaction has left without a record.
 
-No worker can acknowledge those, so the leader settles them. Retention and trimming need none of this: they
-move the queue's offset in the state machine.
+No worker can acknowledge those, so the leader marks them as done. Retention and trimming need none of this:
+they move the queue's offset in the state machine.
 """
 
 from __future__ import annotations

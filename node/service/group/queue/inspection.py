@@ -60,7 +60,7 @@ class QueueInspection:
         return await self._router.submit(Method.INSPECT_QUEUE, raw, call, apply, _WAIT_S)
 
     def totals(self, group: Group) -> QueueTotals | None:
-        """Count the records of a queue that are not done; None: this node does not lead."""
+        """Count the records of a queue that are not done. Return None if this node is not the leader."""
         found = self._manager.dispatcher(group.group_id)
         if found is None:
             return None

@@ -1,6 +1,6 @@
-"""Lanes: forwards delayed jobs when they are due. See proto/delays.py.
+"""Forwards delayed jobs when they are due. A *lane* is a partition in which they wait: proto/delays.py.
 
-One command writes the copy and settles the original, so a job is always in exactly one place.
+One command writes the copy and marks the original as done, so a job is always in exactly one place.
 
 A wait is elapsed time, whatever the wall clocks do: see raft_group/stopwatch.py.
 """
@@ -35,7 +35,7 @@ pb = service_pb2
 
 
 class Lanes:
-    """Moves due jobs out of the lanes in which they wait."""
+    """Moves due jobs out of the lanes: the internal partitions in which delayed jobs wait."""
 
     def __init__(
         self,
@@ -78,7 +78,7 @@ class Lanes:
             task.add_done_callback(lambda _: self._moving.pop(where))
 
     def _left_ms(self, where: AckTarget, row: BatchRow) -> int | None:
-        """Return the first job's remaining delay after this lane, or None if it must stay in this lane."""
+        """Return the delay that a waiting job has left, or None if it must stay in its partition for now."""
         waited_ms = self._raft_group.stopwatch.since_entry_ms(row.raft_index, row.append_time_ms)
         wait_ms = row.last_timestamp_ms - row.first_timestamp_ms
         if waited_ms < stay_ms(where.place[1], wait_ms):
@@ -86,7 +86,7 @@ class Lanes:
         return max(0, wait_ms - waited_ms)
 
     async def _move(self, where: AckTarget, topic: Topic, offset: int) -> None:
-        """Move the jobs at the head of a lane. Raises Refusal, Corrupt, raft.errors."""
+        """Move the due jobs at the head of a delay partition. Raises Refusal, Corrupt, raft.errors."""
         reader = self._raft_group.reader
         selected = await reader.select(TopicPartition(topic, where.place[1]), offset, DEFAULT_BYTES)
         message = await reader.message(selected)
@@ -130,7 +130,7 @@ class DelayService:
 
     @handles(Method.OPEN_DELAYS)
     async def open(self, raw: bytes, call: Call) -> bytes:
-        """Return the topic's name, creating the topic and the queue if necessary."""
+        """Return the name of a queue's delay topic, creating the topic and the queue if necessary."""
         request = parse(pb.OpenDelaysRequest, raw)
         call.caller.require_group(request.group)
         return await self._router.submit(Method.OPEN_DELAYS, raw, call, partial(self._open, request, call))

@@ -63,7 +63,7 @@ class QueueMember(Protocol):
 
 
 class QueueManager:
-    """Connects dispatchers to the log and to workers, and settles the jobs that expire or are abandoned."""
+    """Connects dispatchers to the log and to workers, and records expired or abandoned jobs."""
 
     def __init__(self, raft_group: RaftGroup, subscribers: Subscribers) -> None:
         self.ack_batcher = AckBatcher(raft_group)
@@ -106,7 +106,7 @@ class QueueManager:
                 dispatcher.disconnected(member.member_id)
 
     def is_attached(self, member: QueueMember) -> bool:
-        """Return whether this is its member's newest stream. Messages on older ones are stale."""
+        """Return whether this is the worker's newest stream. Messages on older streams are stale."""
         return self._members.get(member.member_id) is member
 
     def dispatcher(self, group_id: int) -> tuple[Dispatcher, float] | None:
@@ -277,7 +277,7 @@ class QueueManager:
     async def _give_without_gaps(
         self, dispatcher: Dispatcher, member: QueueMember, job: Job, place: TopicPartition
     ) -> None:
-        """Give a member the records of a range, and settle the offsets that have none."""
+        """Give a member the records of a range. Mark offsets whose record was removed as done."""
         offsets = range(job.records.first, job.records.first + job.records.count)
         try:
             gaps = await self._gaps.find(place, offsets.start, offsets.stop)
@@ -324,7 +324,7 @@ class QueueManager:
         *,
         final: bool = False,
     ) -> None:
-        """Settle a record as failed. Raises Refusal, raft.errors.
+        """Record a failed attempt at a job. Raises Refusal, raft.errors.
 
         `delay_ms` is the time until the next attempt; None means backoff. With `final` there is no retry.
         """
@@ -347,7 +347,7 @@ class QueueManager:
             await self.ack_batcher.settle(where, (), [(offset, failure)])
 
     async def _expire(self, dispatcher: Dispatcher, now_s: float) -> None:
-        """Settle expired records. Waits that began under another leader do not restart."""
+        """Discard jobs beyond the queue's maximum age, and credit retry delays served under past leaders."""
         group, now_ms = dispatcher.group, self._raft_group.consensus.retention_time_ms
         if now_ms:
             dispatcher.credit_waits(self._raft_group.stopwatch.since_time_ms, now_s)
@@ -374,7 +374,6 @@ class QueueManager:
     # Tasks.
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run work in a background task."""
         task = asyncio.get_running_loop().create_task(self._ignoring_errors(work))
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)

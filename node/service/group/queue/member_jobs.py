@@ -124,7 +124,7 @@ class MemberJobs:
         return [*others, *answers]
 
     def leaving(self, leave: service_pb2.MemberLeave) -> Sequence[entry_pb2.Operation]:
-        """Release the member's unsettled jobs to other members."""
+        """Release the member's unfinished jobs to other members."""
         found = self._manager.dispatcher(self.group_id)
         if found is not None:
             found[0].release(self.member_id)
@@ -158,7 +158,7 @@ class MemberJobs:
         self._send(pb.GroupMessage(settled=answer))
 
     async def _settle_in(self, jobs: service_pb2.SettledJobs) -> None:
-        """Settle the member's outcomes for one partition. Raises Refusal, raft.errors."""
+        """Replicate the member's job outcomes for one partition. Raises Refusal, raft.errors."""
         where = AckTarget(self.group_id, (jobs.topic_id, jobs.partition), jobs.granted_at)
         runs = list(runs_of(jobs.first, jobs.runs))
         self._check_offsets(jobs, [*runs, *((each.offset, each.offset + 1) for each in jobs.failed)])
@@ -185,9 +185,9 @@ class MemberJobs:
         await self._manager.fail(where, records, why, delay_ms, final=failed.final)
 
     def _check_offsets(self, jobs: service_pb2.SettledJobs, runs: Iterable[Run]) -> None:
-        """Raise Refusal for records that do not exist, or that the member may not settle.
+        """Raise Refusal for jobs that do not exist, or whose outcome the member may not report.
 
-        Otherwise other members' records would be refused together with them.
+        Outcomes are replicated in shared batches, so an invalid one would fail those of other members.
         """
         topic = self._machine.topics.with_id(jobs.topic_id)
         if topic is None:

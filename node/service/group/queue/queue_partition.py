@@ -58,7 +58,7 @@ class QueuePartition:
     """
 
     def __init__(self, ownership: Ownership, partition: int, loads: Counter[int], now_s: float) -> None:
-        """`loads`: how many records each member has in flight, in all partitions."""
+        """`loads` counts the records that each member has in flight, across all partitions."""
         self.granted_at = ownership.granted_at[partition]
         self.next_offset = ownership.offset(partition) or 0
         self.in_flight: dict[int, InFlight] = {}  # changed by _hold() and _release() alone
@@ -91,7 +91,7 @@ class QueuePartition:
 
     @property
     def is_full(self) -> bool:
-        """Return whether too many records wait for earlier ones. If so, only redeliveries are dispatched."""
+        """Return whether too many out-of-order outcomes are stored. Only redeliveries are dispatched then."""
         return len(self._settled) >= MAX_SETTLED
 
     @property
@@ -116,12 +116,12 @@ class QueuePartition:
 
     @property
     def isolating(self) -> set[int]:
-        """The members that have an isolated record."""
+        """The members that hold an isolated job: one that is suspected of crashing its worker."""
         return {self.in_flight[offset].member_id for offset in self._isolated if offset in self.in_flight}
 
     @property
     def has_isolated(self) -> bool:
-        """Return whether any record is isolated."""
+        """Return whether any job is isolated, because it is suspected of crashing its worker."""
         return bool(self._isolated)
 
     def ready(self, end: int, now_s: float) -> int:
@@ -148,7 +148,7 @@ class QueuePartition:
     def give(self, member_id: int, most: int, end: int, until_s: float, *, isolated: bool) -> Range | None:
         """Dispatch a limited number of records below `end` to a member, or return None if there are none.
 
-        `isolated` allows an isolated record.
+        With `isolated`, the result may be a job that is suspected of crashing its worker.
         """
         most = min(most, MAX_IN_HAND - len(self.in_flight))
         if most <= 0:
@@ -231,7 +231,7 @@ class QueuePartition:
         self._clear(0, start)
 
     def withdraw(self, end: int) -> list[Run]:
-        """Stop dispatching below this offset. Return the records there that no member holds."""
+        """Stop dispatching below `end`. Return the runs below it that are neither done nor in flight."""
         self.next_offset = max(self.next_offset, end)
         taken = Settled(self._settled.runs)
         for offset in self.in_flight:
@@ -260,7 +260,7 @@ class QueuePartition:
                     heapq.heappush(self._apart, each.offset)
 
     def credit_waits(self, since_ms: Callable[[int], int], now_s: float) -> None:
-        """Credit the time that records waited under earlier leaders. For `since_ms`, see Stopwatch."""
+        """Shorten retry delays by the time waited under earlier leaders. `since_ms` gives a time's age."""
         inherited, self._inherited = self._inherited, []
         for offset in inherited:
             failure = self._settled.failed.get(offset)
@@ -274,7 +274,7 @@ class QueuePartition:
             self._release(offset)
 
     def _clear(self, first: int, end: int) -> None:
-        """Clear the suspect status of these records."""
+        """Stop suspecting these jobs of crashing their worker."""
         if self._suspects:
             self._suspects.difference_update(_among(first, end, self._suspects))
             self._isolated.difference_update(_among(first, end, self._isolated))
@@ -301,7 +301,7 @@ class QueuePartition:
         return offset >= self._offset and not self._settled.is_done(offset)
 
     def _take_ready(self, most: int, *, isolated: bool) -> Range | None:
-        """Take records for redelivery. `isolated`: an isolated one is allowed."""
+        """Take jobs for redelivery. With `isolated`, one suspected of crashing its worker is allowed."""
         found, passed = None, []
         while self._ready and found is None:
             first = heapq.heappop(self._ready)
@@ -344,7 +344,7 @@ class QueuePartition:
 
 
 def _among(first: int, end: int, offsets: Collection[int]) -> Iterable[int]:
-    """Return the offsets of a run. The result may omit those that are not in `offsets`."""
+    """Return the offsets from `first` up to `end`. To save time, those not in `offsets` may be omitted."""
     if end - first <= len(offsets):
         return range(first, end)
     return [offset for offset in offsets if first <= offset < end]
