@@ -89,7 +89,7 @@ class Record:
 
 
 class Parts(NamedTuple):
-    """The original batches of a merged batch, column by column."""
+    """The boundaries, append times and Raft indexes of the original batches inside a merged batch."""
 
     offset_deltas: Sequence[int]  # each part's base offset, relative to that of the merged batch
     spans: Sequence[int]
@@ -116,7 +116,7 @@ class Parts(NamedTuple):
             steps.extend(map(sub, column, (0, *column)))
 
     def number_at(self, offset_delta: int) -> int:
-        """Return the number of the part that holds a record."""
+        """Return which of the original batches held a record."""
         return bisect_right(self.offset_deltas, offset_delta) - 1
 
     def times_at(self, offset_deltas: Sequence[int], latest_ms: int) -> Sequence[int]:
@@ -273,7 +273,7 @@ def encode_record(
     timestamp_ms: int,
     codec: batch_pb2.Codec = batch_pb2.CODEC_NONE,
 ) -> tuple[batch_pb2.BatchHeader, bytes]:
-    """Return what encode_columns() returns for a single record, with less work."""
+    """Encode a batch of one record. The result equals that of encode_columns(), which is slower."""
     body = batch_pb2.BatchBody()
     body.values.append(value or b"")
     if value is None:
@@ -410,9 +410,9 @@ def body_of(
 
 
 def readable_encodings() -> tuple[int, ...]:
-    """Return the `encodings` for a read request.
+    """Return the batch encodings that this client can decode, for a read request.
 
-    Kafka batches are included only if all codecs are installed.
+    Kafka's is included only if all its codecs are installed.
     """
     return (ENCODING_KAFKA, ENCODING_MERGED) if has_all_codecs() else (ENCODING_MERGED,)
 

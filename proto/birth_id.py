@@ -1,4 +1,4 @@
-"""The birth id, which distinguishes clusters with the same name.
+"""The birth id: a cluster's unique id, which distinguishes clusters with the same name.
 
 It is a hash of the first membership entry, which binds node names to random directory ids. In a restored
 cluster it begins with the origin, a hash of the backup, which the nodes know before that entry exists.
@@ -15,18 +15,18 @@ _ORIGIN_BYTES: Final = 8
 
 
 def origin_of(state: bytes) -> bytes:
-    """Return the origin of a cluster that is restored from this snapshot."""
+    """Return the prefix of a restored cluster's unique id: a hash of the snapshot in the backup."""
     return blake2b(state, digest_size=_ORIGIN_BYTES).digest()
 
 
 def birth_id_of(origin: bytes, first_membership: bytes) -> bytes:
-    """Return a cluster's birth id. `origin` is empty unless it was restored."""
+    """Return a cluster's unique id. It starts with `origin`, which is empty unless it was restored."""
     return origin + blake2b(first_membership, digest_size=BIRTH_ID_BYTES).digest()[len(origin) :]
 
 
 def may_be_same(one: bytes, other: bytes) -> bool:
     """Return whether two nodes may belong to one cluster.
 
-    Each argument is a birth id, an origin, or empty.
+    Each argument is a cluster's unique id, its prefix after a restore, or empty if it is unknown.
     """
     return one.startswith(other) or other.startswith(one)

@@ -31,5 +31,5 @@ def lane_of(wait_ms: int) -> int:
 
 
 def stay_ms(lane: int, wait_ms: int) -> int:
-    """Return how long a job stays in a lane."""
+    """Return how long a job waits in one delay partition before it moves on."""
     return min(wait_ms, 1000 << (lane - 1))

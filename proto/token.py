@@ -45,7 +45,7 @@ class Token(bytes):
 
     @classmethod
     def of(cls, birth_id: bytes, indexes: Mapping[int, int]) -> Self:
-        """Return the token for a raft index in each Raft group of the cluster with this birth id."""
+        """Return the token for one Raft index per Raft group, in the cluster with this unique id."""
         token = _HEAD + (birth_id or _UNKNOWN)
         for group in sorted(indexes):
             token += varint(group) + varint(indexes[group])
@@ -78,7 +78,7 @@ class Token(bytes):
 
     @property
     def birth_id(self) -> bytes:
-        """The birth id of the cluster; empty if the cluster does not know its own."""
+        """The unique id of the cluster that issued the token; empty if it has none."""
         birth_id = self[len(_HEAD) : _HEAD_BYTES]
         return b"" if birth_id == _UNKNOWN else birth_id
 
@@ -104,7 +104,7 @@ class Token(bytes):
         return found
 
     def merged(self, other: bytes) -> Token:
-        """Return the token that covers both. Raises BadToken."""
+        """Return a token that is at least as new as both. Raises BadToken."""
         if self == other or not other:
             return self
         theirs = Token(other)

@@ -6,10 +6,16 @@ Guarantees
 - A read returns the bytes that were appended, or raises `Corrupt`. The log never serves a bad entry and never
   truncates a good one: it distinguishes a torn write from disk corruption.
 - A full disk is an error that changes nothing. A failed sync stops the log permanently.
-- Replicas that append the same frames have the same files, byte for byte, except for the synced slots.
+- Replicas that append the same frames have the same files, byte for byte, except for their watermarks.
 - The time to open depends on the last segment, not on the number of segments. Reads take no lock.
 
 It knows nothing of Raft, gRPC or asyncio: an entry is an index, a term, a kind and a payload.
+
+Terms
+-----
+A segment's *base* is the Raft index of its first entry, and names its files. Its *watermark* is the file
+position up to which it is durable, kept in two *slots* of its header. An entry's *chain* is a hash over that
+entry and all earlier ones. The *manifest* is a small file that records where the log starts.
 
 Structure
 ---------
@@ -43,29 +49,32 @@ entry on every replica. It takes appends, one write for each run of frames. When
 trims and syncs it, and never writes to it again. When all its entries are committed and applied, `seal`
 writes its offset index and the next segment's snapshot. Retention deletes its files together.
 
-The order of disk operations; each step is durable before the next
-------------------------------------------------------------------
-    roll       header of the spare files -> trim, sync the old segment -> rename -> directory -> with the next
-               sync the old one's slot says that another follows -> only then is any of the new one durable
-    seal       offset index (tmp, sync, rename, directory) -> snapshot (the same)
-    truncate   lower the watermark -> unlink later segments, newest first, each after clearing the FOLLOWED
-               mark of its predecessor -> truncate -> append
-    retention  manifest -> unlink, oldest first -> directory
-    install    snapshot, new segment (tmp, sync) -> flagged manifest -> unlink the old -> rename -> manifest
-    close      trim, sync -> index -> the slot that marks the log as closed
-    repair     copy (tmp), checked, sync -> rename -> directory
-    join       copies (the same) -> manifest
-    open       lock -> manifest -> names -> scan the last segment -> truncate -> sync, drop from the cache,
-               read again -> only then is it durable
+The order of disk operations
+----------------------------
+Each step is durable before the next. A file is replaced by writing and syncing a temporary file, renaming it,
+and syncing the directory.
 
-So only the last segment can be torn, and its watermark says which part of it cannot be. Its slots also say
-that it is the last one. If they say that another follows, that one was lost, which is corruption.
+    roll       write the new header -> trim and sync the old segment -> rename the new files -> at the next
+               sync, mark the old segment as having a successor. Only then is any new entry durable
+    seal       write the offset index -> write the snapshot
+    truncate   lower the watermark -> for each later segment, newest first, clear its predecessor's mark and
+               unlink it -> truncate the file -> append
+    retention  write the new start to the manifest -> unlink the segments, oldest first
+    install    write the snapshot and a segment under temporary names -> flag the manifest -> unlink the old
+               files -> rename the new ones -> clear the flag
+    close      trim and sync the segment -> write its index -> mark the log as closed
+    repair     write, verify and sync a peer's copy -> rename it
+    backfill   the same for each older file -> write the new start to the manifest
+    open       lock -> read the manifest -> list the files -> scan and truncate the last segment -> sync it,
+               evict it from the page cache and read it again. Only then is it durable
 
+So only the last segment can be torn, and only above its watermark. If the last segment on disk is marked as
+having a successor, that successor was lost, which is corruption.
 tests/storage/transcripts/ shows these steps, each with a power loss in the middle.
 
 The watermark has a limit: it trails by one sync. If the disk corrupts an entry that the last sync before a
 crash made durable, recovery treats it as torn and truncates it. A sync on an idle log (it writes only the
-slot) closes that window, and so does a clean stop.
+watermark) closes that window, and so does a clean stop.
 
 Left out on purpose
 -------------------

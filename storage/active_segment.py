@@ -76,7 +76,7 @@ class ActiveSegment(Segment):
         return self.store.end + payload_bytes + count * FRAME_HEADER_BYTES
 
     def cut_after(self, index: int, term: int, chain: int) -> None:
-        """Durably truncate the entries after `index`, whose term and chain are given.
+        """Durably truncate the entries after `index`, which has that term and chain hash.
 
         `index` is in this segment or directly before it. The watermark is lowered and synced first; otherwise
         a power loss between the two steps would look like corruption. Raises SyncFailed or OSError.
@@ -97,7 +97,7 @@ class ActiveSegment(Segment):
             raise SyncFailed(f"{self.name}: fdatasync: {error}") from error
 
     def announce(self) -> None:
-        """Durably mark the previous segment FOLLOWED. Any thread may call this. Raises SyncFailed."""
+        """Durably record in the previous segment that this one follows. Thread-safe. Raises SyncFailed."""
         before = self.predecessor
         if before is not None:
             before.watermark.record()

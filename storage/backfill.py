@@ -75,9 +75,9 @@ class Backfill:
         return self._following
 
     def begin_copy(self, file: SealedFile) -> Copy:
-        """Start a copy of the log file or offset index before `oldest`, or of the snapshot at `oldest`.
+        """Start a copy of the next file that the backfill needs. Raises NoSpace or SyncFailed.
 
-        Raises NoSpace or SyncFailed.
+        That is the log file or offset index of the segment before `oldest`, or the snapshot at `oldest`.
         """
         if file.suffix != "log":
             return Copy(self._directory, file)

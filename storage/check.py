@@ -56,7 +56,7 @@ _STAMP_BYTES = STAMP_BYTES + 4
 
 @dataclass(frozen=True, slots=True)
 class Neighbours:
-    """The position of a sealed segment in its log, according to the adjacent segments."""
+    """What the adjacent segments say about a sealed segment: its index range, terms and checksums."""
 
     base: int
     next_base: int
@@ -160,14 +160,14 @@ class LogCheck:
         page = source.read(0, SEGMENT_HEADER_BYTES)
         header = SegmentHeader.decode(page, self._identity, neighbours.base, source.name)
         if neighbours.ordinal is not None:
-            reason = f"header: ordinal: expected {neighbours.ordinal}, got {header.ordinal}"
+            reason = f"header: segment number: expected {neighbours.ordinal}, got {header.ordinal}"
             source.require(header.ordinal == neighbours.ordinal, 0, reason)
         if neighbours.previous_base is not None:
-            reason = f"header: previous base: expected {neighbours.previous_base}, got {header.previous_base}"
+            reason = f"previous segment: expected {neighbours.previous_base}, got {header.previous_base}"
             source.require(header.previous_base == neighbours.previous_base, 0, reason)
         if neighbours.previous is not None:
             found = header.previous_term, header.previous_chain
-            reason = f"header: previous term and chain: expected {neighbours.previous}, got {found}"
+            reason = f"previous term and chain hash: expected {neighbours.previous}, got {found}"
             source.require(found == neighbours.previous, 0, reason)
         compared = without_slots(page)
         fields = header.encode(self._identity)
@@ -236,7 +236,7 @@ class LogCheck:
         source, neighbours = self._source, self.neighbours
         found = term, self.chain
         if neighbours.end is not None:
-            reason = f"term and chain of the last entry: expected {neighbours.end}, got {found}"
+            reason = f"term and chain hash of the last entry: expected {neighbours.end}, got {found}"
             source.require(found == neighbours.end, self.verified, reason)
         size = source.file.size()
         source.require(size == self.verified, self.verified, f"size: expected {self.verified}, got {size}")
@@ -281,7 +281,7 @@ class FileCheck:
         return self.log.verified if self.log is not None else 0
 
     def step(self, budget: int) -> int:
-        """Continue for about `budget`, or to the end, and return the actual cost. Raises Corrupt."""
+        """Verify about `budget` more bytes, and return how many it took. Raises Corrupt."""
         spent = 0
         try:
             while spent < budget and not self.is_done:
@@ -310,7 +310,7 @@ def check_index(source: Source, log: LogCheck) -> Steps:
     size, expected = source.file.size(), INDEX_HEADER_BYTES + log.count * INDEX_SLOT.size
     source.require(size == expected, 0, f"size: expected {expected}, got {size}")
     crc = yield from source.checksum(INDEX_HEADER_BYTES, size)
-    source.require(crc == log.slots_crc, INDEX_HEADER_BYTES, "slots: do not match the log file")
+    source.require(crc == log.slots_crc, INDEX_HEADER_BYTES, "entry positions: do not match the log file")
 
 
 def check_offset_index(source: Source, base: int, next_base: int) -> Steps:
@@ -325,7 +325,9 @@ def check_offset_index(source: Source, base: int, next_base: int) -> Steps:
     )
     yield end
     for _, _, count, first, next_offset, position, stated, _ in OFFSET_INDEX_DIRECTORY.iter_unpack(directory):
-        source.require(position == end, end, f"tables: expected at {end}, got {position}")
+        source.require(
+            position == end, end, f"a partition's offset table: expected at byte {end}, got {position}"
+        )
         end += count * OFFSET_INDEX_ROW.size
         end += (next_offset - first) * OFFSET_INDEX_ROW_NUMBER.size
         crc = yield from source.checksum(position, end)

@@ -16,7 +16,7 @@ from quorumlog.storage.snapshot import SnapshotFile, decode_snapshot, encode_sna
 
 @dataclass(frozen=True, slots=True)
 class Sealable:
-    """Made by a state machine, written by Log.seal in a worker thread once the segment is durable."""
+    """A finished segment's offset index and snapshot, which Log.seal writes once the segment is durable."""
 
     base: int  # raft index of the segment's first entry
     offset_index: ActiveOffsetIndex  # frozen: nothing is added to it any more
@@ -51,7 +51,7 @@ class DerivedFiles:
 
     @property
     def newest_snapshot(self) -> int:
-        """The base of the newest snapshot, or 0 if there is none."""
+        """The index of the first entry after the newest snapshot, or 0 if there is no snapshot."""
         return self._newest_snapshot
 
     def write_offset_index(self, base: int, data: bytes) -> None:
@@ -98,13 +98,16 @@ class DerivedFiles:
         return SealedOffsetIndex(data, path.name, report, (file, 0))
 
     def usable_snapshots(self, bases: tuple[int, ...]) -> list[int]:
-        """Return the bases of the snapshots whose earlier segments all have offset indexes, newest first."""
+        """Return the indexes at which replay can start from a snapshot, newest first.
+
+        All segments before such a snapshot must have offset indexes.
+        """
         last = self.last_usable(bases)
         with self._lock:
             return sorted((base for base in self._snapshots if base <= last), reverse=True)
 
     def last_usable(self, bases: tuple[int, ...]) -> int:
-        """Return the last base whose earlier segments all have offset indexes."""
+        """Return the first index of the newest segment whose predecessors all have offset indexes."""
         base = 0
         for base in bases:
             if base not in self._offset_indexes:

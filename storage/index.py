@@ -1,4 +1,4 @@
-"""Index: the position of each entry in one segment. Slots have a fixed width, so a lookup is arithmetic.
+"""The entry index: the file position of each entry in a segment, in one fixed-size slot per entry.
 
 It is derived from the log file. While the segment is active, the index file only reserves space (except after
 a clean stop). A sealed index is trusted only if its checksums are valid and its chain matches the start of
@@ -26,7 +26,7 @@ from quorumlog.storage.format import (
 
 
 class Index:
-    """The slots of the entries from `base` on.
+    """The position, size and term of each entry of one segment, in slots of a fixed size.
 
     - Slots below `count` are published: other threads may read them at any time.
     - Positions rise from slot to slot without gaps.

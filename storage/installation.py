@@ -33,11 +33,10 @@ def temporary_name(suffix: str) -> str:
 
 
 class Installation:
-    """One installation, created by Log.begin_install. Log.switch_to and Log.end_install accompany its two
-    phases.
+    """One installation of a snapshot, in two phases. Log.begin_install creates it.
 
-    - The directory holds the old log until `prepare` returns, and the new log afterwards.
-    - Between the two phases nothing else writes to the directory, except to the spare files.
+    The directory holds the old log until `prepare` returns, and the new log afterwards. Until `finish`,
+    nothing else writes to it, except to the spare files.
     """
 
     def __init__(

@@ -34,7 +34,7 @@ class CacheMiss(Exception):
 
 
 class Loader:
-    """The disk reads of the lookup that is running. Used by one thread."""
+    """Collects the results of the disk reads that a lookup needs. Used by one thread."""
 
     def __init__(self) -> None:
         self._results: Mapping[Hashable, object] | None = None

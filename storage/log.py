@@ -145,7 +145,7 @@ class Log(LogWriter):
         self._quarantine.release(SealedFile(base, "state"))
 
     def load_snapshot(self) -> tuple[int, bytes | None]:
-        """Return the base at which replay starts and the newest usable snapshot, or (1, None).
+        """Return the index at which replay starts and the newest usable snapshot, or (1, None).
 
         Snapshots that are corrupt, or whose earlier segments lack an offset index, are skipped: replay
         rebuilds them.
@@ -168,7 +168,7 @@ class Log(LogWriter):
         return 1, None
 
     def _newest_with_snapshot(self) -> int:
-        """Return the base of the newest segment that should have a usable snapshot, even a lost one."""
+        """Return the first index of the newest segment that should have a snapshot, even a lost one."""
         usable = self._bases[: bisect_right(self._bases, self._derived.last_usable(self._bases))]
         for before, base in reversed(list(pairwise(usable))):
             with suppress(Corrupt):
@@ -386,7 +386,7 @@ class Log(LogWriter):
             raise self._fail(error) from error
 
     def restamp(self) -> None:
-        """Stamp the last segment with its current file, so that it no longer counts as a copy.
+        """Record the last segment's current inode in its header, so that it no longer looks like a copy.
 
         Raises SyncFailed.
         """

@@ -145,7 +145,7 @@ class LogReader:
         return number_of(self._bases, header.base) is not None and self.header_of(header.base) == header
 
     def _number_of(self, bases: tuple[int, ...], base: int) -> int:
-        """Return the place of a segment among `bases`. Raises OutOfLog."""
+        """Return the position of a segment in the list of segments. Raises OutOfLog."""
         number = number_of(bases, base)
         if number is None:
             raise OutOfLog(base, self.first_index, self.last_index)
@@ -158,7 +158,7 @@ class LogReader:
 
     @property
     def newest_snapshot(self) -> int:
-        """The base of the newest segment that has a snapshot, or 0 if there is none."""
+        """The first index of the newest segment that has a snapshot, or 0 if there is none."""
         return self._derived.newest_snapshot
 
     def has_snapshot(self, base: int) -> bool:

@@ -158,7 +158,7 @@ class Tables:
         return selected
 
     def spans(self, offset: int) -> list[Span]:
-        """Return the first blocks of rows from an offset on, with their largest timestamps."""
+        """Return the next offset ranges from an offset on, each with its largest timestamp."""
         first = self._number_at(offset)
         end = min(first + _SCAN_ROWS, len(self.rows) // OFFSET_INDEX_ROW.size)
         self._require_rows(first - 1, end)
@@ -303,7 +303,7 @@ class ActiveOffsetIndex:
         return tables.at_time(append_time_ms) if tables else None
 
     def spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """Return the first blocks of rows from `offset`, which must be in this segment; see Tables.spans."""
+        """Return the next offset ranges from `offset` in this segment, each with its largest timestamp."""
         return self._tables[topic_id, partition].spans(offset)
 
     def body_bytes(self, topic_id: int, partition: int) -> int:

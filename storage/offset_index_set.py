@@ -46,11 +46,11 @@ class OffsetIndexSource(Protocol):
 
     @property
     def bases(self) -> tuple[int, ...]:
-        """The bases of all segments, ascending."""
+        """The first Raft index of each segment, ascending."""
 
     @property
     def archive(self) -> Archive:
-        """The older records of some topics."""
+        """The archive files, which hold the older records of some topics."""
 
     def open_offset_index(self, base: int) -> SealedOffsetIndex:
         """Map a sealed segment's offset index. Raises Corrupt."""
@@ -87,7 +87,7 @@ class OffsetIndexSet:
 
     @property
     def archive(self) -> Archive:
-        """The older records of some topics."""
+        """The archive files, which hold the older records of some topics."""
         return self._source.archive
 
     @property
@@ -321,7 +321,7 @@ class OffsetIndexSet:
             yield from extents.spans(first, timestamp_ms)
 
     def block_spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """Return the next blocks of rows from an offset on; none at the end.
+        """Return the next offset ranges from an offset on, each with its largest timestamp.
 
         Raises Corrupt, NotReplicated.
         """
@@ -332,13 +332,13 @@ class OffsetIndexSet:
         return spans or [Span(NO_TIMESTAMP, offset, offset_index.next_offset(*key) or 0)]
 
     def refine(self, topic_id: int, partition: int, start: int, span: Span) -> None:
-        """Remember the result of scanning a file's span: older files do not store their largest timestamp."""
+        """Remember the largest timestamp that a scan found in a file, since older files do not store it."""
         for extents, first in self._tiers((topic_id, partition), start, with_sizes=False):
             if span.end > first:
                 extents.refine(span, first)
 
     def _tiers(self, key: PartitionKey, offset: int, *, with_sizes: bool = True) -> list[tuple[Extents, int]]:
-        """Return the extents in the archive, in sealed segments and in memory, each with its first offset."""
+        """Return a partition's offset ranges in the archive, in sealed segments and in memory."""
         archived, logged, in_memory = Extents(), self._logged(key, 0), Extents()
         if key[0] in self.archive.topics:
             archived, _ = self.archive.files_of(key[0]).partition(key[1])
@@ -365,7 +365,7 @@ class OffsetIndexSet:
         return bisect_left(self._source.bases, next(iter(self._in_memory), 0))
 
     def _logged(self, key: PartitionKey, offset: int) -> Extents:
-        """Return a partition's extents in sealed segments, at least those from an offset on."""
+        """Return a partition's offset range in each sealed segment, at least from an offset on."""
 
         def is_enough() -> bool:
             ends = self.catalogue.extents(key).ends

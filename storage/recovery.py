@@ -68,7 +68,7 @@ class LastSegment:
             recovery.notes.append(f"{self._name}: one sync watermark slot is corrupt")
         said, found = decode_stamp(page, base), self._file.stamp()
         if said.differs(found):
-            recovery.copied = f"{self._name} is {found}, but its header records {said}"
+            recovery.copied = f"{self._name} is now {found}, but was written as {said}"
         if self._slots.is_followed:
             reason = "the next segment is missing, although the sync watermark records it"
             raise Corrupt(self._name, SYNCED_SLOT_POSITIONS[0], None, reason)
@@ -178,7 +178,7 @@ def preallocate(active: ActiveSegment, options: LogOptions) -> None:
 
 
 def announce_last(directory: SegmentDirectory, base: int) -> None:
-    """Mark the second-to-last segment `base` FOLLOWED, in case a crash prevented that.
+    """Record in the second-to-last segment that another follows, if a crash prevented that.
 
     An unreadable header page is left for the scrub to report. Raises SyncFailed or OSError.
     """

@@ -78,7 +78,11 @@ class _MappedTables(Tables):
     def _confirm(self, first: int, last: int) -> None:
         for block in range(max(first, 0) // _BLOCK_ROWS, min(last // _BLOCK_ROWS + 1, len(self._sums))):
             actual = crc32c(self.rows[block * _BLOCK_BYTES : (block + 1) * _BLOCK_BYTES])
-            _require(actual == self._sums[block], *self._place, "tables: changed since they were verified")
+            _require(
+                actual == self._sums[block],
+                *self._place,
+                "an offset table has changed on disk since it was verified",
+            )
 
 
 class OffsetIndexHeader(NamedTuple):
@@ -121,12 +125,12 @@ class OffsetIndexHeader(NamedTuple):
 
     @property
     def directory_bytes(self) -> int:
-        """The size of the directory and of the timestamps after it."""
+        """The size of the list of partitions, and of their largest timestamps after it."""
         timestamp_bytes = OFFSET_INDEX_TIMESTAMP.size if self.flags & OFFSET_INDEX_WITH_TIMESTAMPS else 0
         return self.partitions * (OFFSET_INDEX_DIRECTORY.size + timestamp_bytes)
 
     def split_directory(self, data: bytes, name: str) -> tuple[bytes, bytes]:
-        """Verify these bytes, and split them into the directory and the timestamps. Raises Corrupt."""
+        """Verify and split the bytes of the partition list and its timestamps. Raises Corrupt."""
         size = self.partitions * OFFSET_INDEX_DIRECTORY.size
         parts = data[:size], data[size:]
         for crc, actual in zip((self.directory_crc, self.timestamps_crc), map(crc32c, parts), strict=True):
@@ -244,11 +248,11 @@ class SealedOffsetIndex:
     ) -> list[BatchRow]:
         found = tables.select(offset, max_bytes, max_rows)
         if not self._has_holes and not (found and found[0].base_offset <= offset < found[0].next_offset):
-            raise Corrupt(self._name, position, None, f"tables: no row for offset {offset}")
+            raise Corrupt(self._name, position, None, f"the offset index has no batch for offset {offset}")
         return found
 
     def spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """Return the first blocks of rows from `offset`, which must be in this segment. Raises Corrupt."""
+        """Return the next offset ranges from `offset`, with their largest timestamps. Raises Corrupt."""
         slot = self._find(topic_id, partition)
         return [] if slot is None else self._ask(slot, Tables.spans, offset)
 

@@ -223,7 +223,7 @@ class SealedSegments:
 
 @checked
 class SegmentSizes:
-    """File sizes by base. One thread writes; any thread may read.
+    """The size of each segment's log file. One thread writes; any thread may read.
 
     - `total` is the sum of all sizes, and is read in constant time.
     """

@@ -27,7 +27,7 @@ def file_name(base: int, suffix: str) -> str:
 
 
 def number_of(bases: Sequence[int], base: int) -> int | None:
-    """Return the place of `base` among ascending `bases`; None if it is not there."""
+    """Return the position of `base` in the sorted first indexes of segments; None if it is absent."""
     number = bisect_left(bases, base)
     return number if number < len(bases) and bases[number] == base else None
 

@@ -14,7 +14,7 @@ _NAME = re.compile(r"([0-9]{20})\.(log|index|view|state|data)")
 
 @dataclass(slots=True)
 class Listing:
-    """The files of a log, by base, or of an archive, by content hash."""
+    """The files of a log, by their segment's first index, or of an archive, by content hash."""
 
     logs: dict[int, int] = field(default_factory=dict)  # base -> size in bytes
     indexes: set[int] = field(default_factory=set)

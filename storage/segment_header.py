@@ -1,4 +1,4 @@
-"""Segment header: the first page of a segment's log file, excluding the synced slots (watermark.py)."""
+"""The first page of a segment's log file, except for its sync watermark (watermark.py)."""
 
 from __future__ import annotations
 
@@ -66,5 +66,5 @@ class SegmentHeader:
             raise UnknownVersion(f"{name}: version: expected {VERSION}, got {version}")
         identity.check(cluster_id, group, name)
         if stated_base != base:
-            raise Corrupt(name, 0, None, f"header: base: expected {base}, got {stated_base}")
+            raise Corrupt(name, 0, None, f"header: first index: expected {base}, got {stated_base}")
         return cls(base, term, chain, previous, ordinal, generation)

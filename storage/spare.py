@@ -134,7 +134,7 @@ class Spare:
 
 
 def write_first_page(file: File, header: SegmentHeader, identity: LogIdentity) -> None:
-    """Write header and synced slots of a new segment, durably."""
+    """Durably write the header and the sync watermark of a new segment."""
     page = bytearray(SEGMENT_HEADER_BYTES)
     fields = header.encode(identity)
     page[: len(fields)] = fields

@@ -97,9 +97,9 @@ def stamp_of(descriptor: int) -> Stamp:
 
 
 def inode_at(path: bytes, descriptor: int = _AT_FDCWD) -> bytes | None:
-    """Return inode and device of a path, or of the descriptor if it is empty; None: there is no answer.
+    """Return inode and device of a path, or of the descriptor if the path is empty; None if unknown.
 
-    Not os.stat: from Linux 6.13 on, asking for a file's times makes its next write dirty the inode, which
+    It avoids os.stat: from Linux 6.13 on, reading a file's times makes its next write dirty the inode, which
     slows the sync.
     """
     buffer = _StatxBuffer()

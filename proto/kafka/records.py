@@ -39,7 +39,7 @@ _VARINT_BITS_MAX: Final = 63
 
 
 class Head(NamedTuple):
-    """The fields of a body before its records."""
+    """The header fields of a Kafka batch that are stored with its body, before the records."""
 
     attributes: int
     last_offset_delta: int
@@ -66,7 +66,7 @@ class Records:
 
 
 def head_of(body: bytes | memoryview) -> Head:
-    """Return the head of a body. Raises BadBody."""
+    """Parse the header fields at the start of a stored Kafka batch. Raises BadBody."""
     if len(body) < HEAD.size:
         raise BadBody(f"expected at least {HEAD.size} bytes, got {len(body)}")
     return Head._make(HEAD.unpack_from(body))

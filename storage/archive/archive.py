@@ -78,7 +78,7 @@ class Archive:
         self._unlink(listing.leftovers)
 
     def remove_unfinished(self, mark: str) -> None:
-        """Remove the unfinished files with this mark. Any thread may call this. Raises OSError."""
+        """Remove the temporary files whose names contain this mark. Thread-safe. Raises OSError."""
         self._unlink(name for name in self.directory.list().leftovers if mark in name)
 
     def _unlink(self, names: Iterable[str]) -> None:
@@ -173,7 +173,10 @@ class Archive:
         return file
 
     def read_origins(self, sums: Iterable[int]) -> None:
-        """Add files to `origins`, and quarantine any that are corrupt. Any thread may call this."""
+        """Read which topic and files each of these files replaces, into `origins`. Thread-safe.
+
+        Corrupt files are quarantined.
+        """
         for each in sums:
             with suppress(Corrupt, NotReplicated):
                 self._opened(each)
@@ -262,7 +265,7 @@ class Archive:
         return FileCheck(source, _check_sum(source, file.base))
 
     def begin_copy(self, file: SealedFile) -> Copy:
-        """Return an empty copy. Raises NoSpace or SyncFailed."""
+        """Create a temporary file for a peer's copy of an archive file. Raises NoSpace or SyncFailed."""
         try:
             self.prepare()
         except OSError as error:

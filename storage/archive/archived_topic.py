@@ -19,7 +19,7 @@ class CompactionProgress(NamedTuple):
     tombstones: tuple[int, ...] = ()
 
     def partitions_of(self, group: int) -> range:
-        """Return the partitions of a group. The last group may reach beyond the topic's partitions."""
+        """Return the partitions in one step of a compaction. The last range may exceed the topic's."""
         return range(group * self.group_size, (group + 1) * self.group_size)
 
 
@@ -55,7 +55,7 @@ class ArchivedTopic(NamedTuple):
 
     @property
     def all_files(self) -> tuple[int, ...]:
-        """The files that must be retained, including those of the undo, without duplicates."""
+        """All files to retain, without duplicates, including those kept to undo the last compaction."""
         return self.files if self.before is None else tuple(dict.fromkeys((*self.files, *self.before.files)))
 
     @property

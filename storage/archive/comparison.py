@@ -41,7 +41,7 @@ class _Newest(NamedTuple):
 
 
 class _Products:
-    """The rewritten batches of a partition. A merged batch is split unless its source has the same extent."""
+    """The output batches of a partition. Merged ones are split, unless they were merged in the source."""
 
     def __init__(self, batches: Iterator[Batch], first: int) -> None:
         self._batches = batches

@@ -79,7 +79,10 @@ def first_append_time_ms(row: BatchRow) -> int:
 
 
 def oldest(row: BatchRow, body: bytes) -> BatchRow:
-    """Return the row with the smallest append time and raft index of its parts. Raises BadBatch."""
+    """Return a merged batch's row, with the append time and Raft index of its oldest part.
+
+    Raises BadBatch.
+    """
     if row.encoding != ENCODING_MERGED:
         return row
     parts = parts_of(row, decode_checked_batch(row.header(), body))

@@ -45,7 +45,7 @@ class RewriteRequest:
         return self.newest_only and not 0 < self.young_after_ms < time_ms
 
     def starts(self) -> list[tuple[int, int]]:
-        """Return each partition whose extent is not empty, with its first offset. The others are not read."""
+        """Return the partitions that have records to rewrite, each with its first offset."""
         return [(partition, first) for partition, (first, end) in enumerate(self.extents) if first < end]
 
     def redacted_offsets(self) -> dict[int, list[int]]:

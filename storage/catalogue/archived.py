@@ -1,4 +1,4 @@
-"""ArchiveCatalogue: the extents of all partitions in archive files.
+"""Records which archive file holds which offsets of each partition.
 
 An offset belongs to the first of a topic's files whose end for that partition exceeds it.
 """
@@ -20,7 +20,7 @@ from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
 
 class FileSummary(NamedTuple):
-    """The directory of an archive file. The arrays are by partition."""
+    """Summarizes what an archive file holds. Each array has one item per partition."""
 
     first_append_time_ms: int  # 0: the file has no records
     last_append_time_ms: int
@@ -31,7 +31,7 @@ class FileSummary(NamedTuple):
 
 
 class TopicFiles:
-    """One version of a topic's archive."""
+    """A topic's archive files at one point in time."""
 
     def __init__(self, archived: ArchivedTopic, summaries: Mapping[int, FileSummary], loader: Loader) -> None:
         self.archived = archived
@@ -42,7 +42,7 @@ class TopicFiles:
         self._partitions: dict[int, tuple[Extents, int]] = {}
 
     def partition(self, number: int) -> tuple[Extents, int]:
-        """Return a partition's extents, and its bytes in all files, including the undo. Raises CacheMiss."""
+        """Return where a partition's offsets are, and its size in all retained files. Raises CacheMiss."""
         if number not in self._partitions:
             build = partial(self._build, number)
             is_small = len(self.summaries) <= STEP_FILES
@@ -61,7 +61,7 @@ class TopicFiles:
 
 
 class ArchiveCatalogue:
-    """Caches each file's directory, and each topic's extents until its files change."""
+    """Caches what each archive file holds, and each topic's offset ranges until its files change."""
 
     def __init__(
         self,
@@ -94,7 +94,7 @@ class ArchiveCatalogue:
         return known
 
     def found(self, file: int) -> None:
-        """Register a file that has arrived or was repaired. It may fill a hole."""
+        """Register a file that has arrived or was repaired, so that lookups can use it."""
         if file not in self._summaries:
             self._keep(lambda each: not each.is_partial)
 

@@ -1,4 +1,4 @@
-"""Extents: one partition's parts of a sequence of files, in offset order."""
+"""Extents: the range of one partition's offsets that each file holds, in offset order."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ STEP_EXTENTS: Final = 2_000
 
 
 class Extents:
-    """Parallel arrays with 32 bytes per extent. Ends ascend strictly."""
+    """One partition's offset range and size in each file, as parallel arrays. End offsets ascend strictly."""
 
     __slots__ = ("_largest_ms", "_totals", "ends", "files")
 
@@ -57,12 +57,15 @@ class Extents:
         return self._totals[-1] - self._totals[bisect_right(self.ends, offset)]
 
     def in_segments(self, first_base: int, end_base: int) -> tuple[int, int]:
-        """Return the bytes in a range of segments, and the first one that has any, or else `end_base`."""
+        """Return the partition's bytes in a range of segments, and the first of them that has any.
+
+        If none has, the second value is `end_base`.
+        """
         first, end = bisect_left(self.files, first_base), bisect_left(self.files, end_base)
         return self._totals[end] - self._totals[first], self.files[first] if first < end else end_base
 
     def start_keeping(self, size: int) -> int:
-        """Return the last extent end that is followed by at least `size` bytes, or 0."""
+        """Return the highest offset at a file boundary after which at least `size` bytes remain, or 0."""
         count = bisect_right(self._totals, self._totals[-1] - size) - 1
         return self.ends[count - 1] if count > 0 else 0
 
@@ -84,7 +87,7 @@ class Extents:
             yield Span(self._largest_ms[number], begin, self.ends[number])
 
     def refine(self, span: Span, start: int) -> None:
-        """Store the largest timestamp of a scanned span, if it covers the retained part of an extent."""
+        """Store the largest timestamp that a scan found, if the scan covered a file's retained offsets."""
         number = bisect_left(self.ends, span.end)
         if number < len(self) and self.ends[number] == span.end:
             begin = max(start, self.ends[number - 1] if number else 0)

@@ -1,4 +1,4 @@
-"""SegmentCatalogue: the extents of all partitions in sealed segments."""
+"""Records which sealed segment holds which offsets of each partition."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class _Summary(NamedTuple):
 
 
 class SegmentCatalogue:
-    """Covers a contiguous range of segments. It loads the newest first, since most readers are there."""
+    """The offset ranges of partitions in consecutive segments. It loads the newest first, for tail reads."""
 
     def __init__(self, open_offset_index: Callable[[int], SealedOffsetIndex], loader: Loader) -> None:
         self.times: dict[int, SegmentTimes] = {}  # by base

@@ -159,8 +159,8 @@ def test_swapped_segments_and_files_of_another_cluster_are_found() -> None:
 @pytest.mark.parametrize(
     ("header", "reason"),
     [
-        (SegmentHeader(3, 1, 0, 1, 7), "ordinal"),
-        (SegmentHeader(3, 1, 0, 2, 2), "previous base"),
+        (SegmentHeader(3, 1, 0, 1, 7), "segment number"),
+        (SegmentHeader(3, 1, 0, 2, 2), "previous segment"),
     ],
 )
 def test_a_header_that_does_not_fit_its_neighbours_is_found(header: SegmentHeader, reason: str) -> None:
