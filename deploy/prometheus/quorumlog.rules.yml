@@ -114,7 +114,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'A state table is 80% full'
+          summary: 'A table of cluster metadata is 80% full'
           description: 'New entries are rejected once it is full. `quorumlog doctor` names the table.'
           runbook: 'docs/runbooks.md#quorumlogtablenearlyfull'
       - alert: QuorumlogLogTimeAhead
@@ -123,7 +123,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The log''s time is ahead of the clocks'
+          summary: Append times are ahead of the clocks
           description: 'New records of {{ $labels.cluster }} get an append time in the future, and do not expire by age.'
           runbook: 'docs/runbooks.md#quorumloglogtimeahead'
       - alert: QuorumlogLeaderChanges

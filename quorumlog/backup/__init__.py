@@ -3,8 +3,8 @@
     backups/<id>.json       the index of one backup: the list of its files
     files/<sum>.data        records of one topic, in the archive file format; later backups reuse them
     files/<sum>.state       the snapshot: topics, groups and their offsets, producers, quotas
-    unfinished/<birth id>.json   the files that an interrupted backup has finished
-    rotation/<birth id>     which reused file is reread next
+    unfinished/<cluster id>.json   the files that an interrupted backup has finished
+    rotation/<cluster id>   which reused file the next backup verifies first
     locks/                  the backups and the prune that are running
 
     target.py            the storage: a directory, or a bucket of an S3-compatible store

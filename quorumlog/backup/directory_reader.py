@@ -81,10 +81,10 @@ class DirectoryReader:
             offset = selected.next_offset
 
     def _after_lost_gap(self, place: TopicPartition, offset: int) -> int:
-        """Skip the offsets between the archive and the log, whose file release 0.1.1 dropped.
+        """Return the offset to read from, skipping offsets that are in neither the archive nor the log.
 
-        It dropped only files without records. But a node that has not yet applied the move of its log's start
-        may just not know of the files in between.
+        Release 0.1.1 left such gaps by dropping archive files without records. Nothing is skipped if the node
+        has not applied the move of its log's start, because it may not know all archive files yet.
         """
         offset_indexes = self._machine.offset_indexes
         is_current = self._machine.log_start >= self._log.bases[0]

@@ -37,10 +37,10 @@ WAIT_S: Final = 1.0  # the longest pause between checks of a prune's lock
 
 
 class Rotation:
-    """One cluster's position in the cycle, which is ordered by checksum.
+    """Chooses which reused files a backup verifies again, cycling through them in checksum order.
 
-    Each backup may reread 1/TURNS of the bytes. A checksum covers a whole file, so an allowance that is too
-    small for the next file carries over. The position is not in the index, where older releases reject it.
+    Each backup may reread 1/TURNS of the bytes; an allowance too small for the next whole file carries over.
+    The position in the cycle has its own file, because older releases would reject it in the index.
     """
 
     def __init__(self, target: Target, birth_id: str) -> None:
@@ -75,7 +75,7 @@ class Source(Protocol):
 
     @property
     def is_agreed(self) -> bool:
-        """Whether all of its entries are known to be committed."""
+        """Whether all log entries of the source are known to be committed."""
 
     @property
     def overtaken(self) -> Set[int]:
@@ -154,7 +154,7 @@ class BackupMaker:
             await asyncio.sleep(random.uniform(0, WAIT_S))
 
     def _publish(self, backup: Backup, lock: Lock) -> None:
-        """Write the index. If the lock is still there afterwards, every prune will see the index."""
+        """Write the index, then check that the lock still exists, so that later prunes see the index."""
         lock.check()
         self._target.write(index_name(backup.id), backup.to_json())
         try:
@@ -241,7 +241,7 @@ class BackupMaker:
         return file
 
     def _prepare_reuse(self, backup: Backup) -> dict[int, BackupTopic]:
-        """Return the topics to build on, list their files, and choose which of those to reread."""
+        """Return the already backed-up topics, list their files, and choose which to verify again."""
         known = self._known_topics(backup)
         if known:
             self._sizes = self._target.sizes(FILES)
@@ -257,7 +257,7 @@ class BackupMaker:
         return self._first_usable(newest_first, backup) | self._first_usable([_unfinished(backup)], backup)
 
     def _first_usable(self, names: Sequence[str], backup: Backup) -> dict[int, BackupTopic]:
-        """Return the topics of the first of these indexes that the backup can build on."""
+        """Return the topics of the first of these backup indexes that an incremental backup can extend."""
         for name in names:
             with suppress(BackupError):  # missing or corrupt: its records are copied again
                 earlier = read_index(self._target, name)
@@ -276,7 +276,7 @@ class BackupMaker:
     ) -> AsyncGenerator[BackupTopic, None]:
         """Back up a topic; after a compaction or redaction, none of its earlier files are reused.
 
-        Yields the part that is copied after each new file, and finally the whole topic.
+        Yields the topic as copied so far after each new file, and finally the whole topic.
         """
         ends = tuple(partition.next_offset for partition in topic.partitions)
         starts = clean = tuple(partition.start_offset for partition in topic.partitions)

@@ -82,7 +82,7 @@ def _plan(target: Target, keep_last: int, keep_within: dt.timedelta | None) -> P
 
 
 def _is_kept(ids: Sequence[str], keep_last: int, keep_within: dt.timedelta | None) -> bool:
-    """Return whether a rule keeps the last of `ids`, which are ordered newest first."""
+    """Return whether to keep backup `ids[-1]`. `ids` lists the backups from the newest down to that one."""
     is_recent = keep_within is not None and time_of(ids[0]) - time_of(ids[-1]) <= keep_within
     return is_recent or len(ids) <= keep_last
 
@@ -91,7 +91,7 @@ def _read(target: Target, backup_id: str) -> Backup:
     try:
         return read_index(target, index_name(backup_id))
     except BackupError as error:
-        advice = "nothing was deleted, because it may refer to any file. If it is corrupt, delete that index"
+        advice = "nothing was deleted, because this index may refer to any file. Delete it if it is corrupt"
         raise BackupError(f"{error}; {advice}") from error
 
 

@@ -50,7 +50,7 @@ def restore(
     *,
     keeps_all: bool = False,
 ) -> None:
-    """Create the data directory of a node. `report` gets the bytes so far.
+    """Restore a backup as a node's data directory. `report` is called with the bytes restored so far.
 
     `keeps_all` removes the topics' retention by age, which would delete the records of an old backup.
 

@@ -69,7 +69,7 @@ _COMMANDS = {
         "user": Entry("access.user:user", "manage users, who sign in with a password or token"),
         "access": Entry("access.check:access", "check the permissions of clients"),
         "whoami": Entry("access.check:whoami", "print your client name and roles"),
-        "producer": Entry("producer:producer", "list and delete named producers, such as outboxes"),
+        "producer": Entry("producer:producer", "list and delete producers with a persistent name"),
         "group": Entry("group.command:group", "inspect and manage consumer groups and queues"),
         "tail": Entry("consume.command:tail", "print the last records of topics, then follow"),
     },

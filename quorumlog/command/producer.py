@@ -13,13 +13,13 @@ from quorumlog.command.terminal.output import print_info, print_result, print_st
 
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog producer ls")
 async def list_producers(options: Options) -> int:
-    """List named producers, and the mark (position) that each has committed."""
+    """List producers with a persistent name, and the last row number (mark) that each has committed."""
     async with client_of(options) as client:
         producers = await client.list_producers(consistency=options.consistency)
     if print_structured(producers, options.output):
         return 0
     if not producers:
-        print_info("no named producers; an outbox creates one")
+        print_info("no named producers; Client.outbox(NAME) creates one to relay database rows")
         return 0
     titles = ["NAME", "MARK", "LAST TRANSACTION", "CLIENT", "ID", "EPOCH"]
     rows = [
@@ -41,9 +41,9 @@ async def list_producers(options: Options) -> int:
 @command("forget", "", OUTPUT, CONFIRMATION, CONNECTION, example="quorumlog producer forget orders-relay")
 @click.argument("names", nargs=-1, required=True, metavar="NAME")
 def forget(options: Options) -> int:
-    """Delete producer names and their marks.
+    """Delete producer names and their marks (the last committed row numbers).
 
-    An outbox that reopens the name starts at mark 0, and sends every row again.
+    An outbox (a relay of database rows) that reopens the name starts at mark 0, and sends every row again.
     """
     names = ", ".join(options.names)
     code = declined(
@@ -67,4 +67,4 @@ def _time(time_ms: int) -> str | None:
     return f"{dt.datetime.fromtimestamp(time_ms / 1000):%Y-%m-%d %H:%M:%S}" if time_ms else None
 
 
-producer = Group("producer", "List and delete named producers, such as outboxes.", list_producers, forget)
+producer = Group("producer", "List and delete producers with a persistent name.", list_producers, forget)

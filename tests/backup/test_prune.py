@@ -136,7 +136,7 @@ async def test_a_backup_that_was_taken_for_dead_fails(log, target, monkeypatch):
         assert prune(target, keep_last=1).files
 
     await fill(log, "orders", 4)
-    with pytest.raises(BackupError, match="lock stale and deleted it"):
+    with pytest.raises(BackupError, match="lock as stale"):
         await BackupMaker(During(log, prune_anyway), target, 0, silent).make()
     assert backup_ids(target) == []
 
@@ -148,7 +148,7 @@ async def test_a_prune_that_was_taken_for_dead_stops(log, target):
                 super().delete(each)
 
     await daily(log, target)
-    with pytest.raises(BackupError, match="lock stale and deleted it"):
+    with pytest.raises(BackupError, match="lock as stale"):
         prune(Paused(target._path), keep_last=1)
     assert days_of(backup_ids(target)) == [2, 3, 4]
 

@@ -199,7 +199,7 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
         (with_n2(not_voting="empty"), "state", "n2", "failed", "empty", "cluster add"),
         (with_node(LEARNER), "state", "n3", "warning", "learner: becomes a voter", ""),
         (with_node(REFUSED), "replication", "n2", "failed", "not a member", "remove it"),
-        (with_node(CUT), "replication", "n2", "failed", "n1 is not connected to it", "n2:9651"),
+        (with_node(CUT), "replication", "n2", "failed", "n1 is not connected to this", "n2:9651"),
         (with_node(BEHIND), "replication", "n2", "warning", "5,000 entries behind", "wait"),
         (with_probe(probe(NODES[1], trip_s=0.2)), "round trip", "n2", "warning", "200.0 ms", "slow"),
         (

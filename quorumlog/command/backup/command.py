@@ -173,7 +173,7 @@ def prune(options: Options) -> int:
 
 class _BackupGroup(Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Read `backup TARGET` as `backup create TARGET`. Without a slash it may be a mistyped command."""
+        """Treat `backup TARGET` as `backup create TARGET` if TARGET has a slash; other words may be typos."""
         return super().parse_args(ctx, ["create", *args] if args and "/" in args[0] else args)
 
 
@@ -251,7 +251,7 @@ def _restore_directory(options: Options) -> int:
 def _restore_topic(options: Options) -> int:
     if options.keep_all:
         raise click.UsageError(
-            "--keep-all needs --to; after --topic, change the retention with `topic alter`"
+            "--keep-all needs --to; for a single restored topic, change the retention with `topic alter`"
         )
     warn_ignored("with --topic", "node_id", "cluster")
     job = {"topic": options.topic, "name": options.name, "resume": options.resume, **_cluster_of(options)}

@@ -39,14 +39,14 @@ _INTERRUPTED = 130
 _MODES = {
     "produce": (
         "measure sending: throughput, and latency of acknowledgements",
-        "Send records, and measure the time until a majority has each on disk.",
+        "Send records, and measure the time until a majority of the nodes has each one on disk.",
     ),
     "consume": (
         "measure reading a topic",
-        "Read a topic from start to end. If the command fills a new topic first, it does not measure that.",
+        "Read a topic from start to end. Without TOPIC, a new topic is filled before the timing starts.",
     ),
     "both": (
-        "measure both at once, and latency from producer to consumer",
+        "measure sending and reading at once, and end-to-end latency",
         "Send records and read them at the same time. 'end to end' is the latency from sending to reading.",
     ),
 }

@@ -215,17 +215,17 @@ async def undo_clean(options: Options) -> int:
 
 @command(
     "rewind-time",
-    "set the log's time back after the clocks were ahead",
+    "set the append time back after the clocks were ahead",
     CONNECTION,
     OUTPUT,
     example="quorumlog cluster rewind-time",
 )
 async def rewind_time(options: Options) -> int:
-    """Set the log's time back to the nodes' clocks, which clears the alarm LOG_TIME_AHEAD.
+    """Set the cluster's append time back to the nodes' clocks, which clears the alarm LOG_TIME_AHEAD.
 
     Records with an append time in the future then count as appended now. This cannot be undone, so correct
     the clocks first. The command refuses if a node's clock is more than a minute behind this machine's. If
-    the log's time is not ahead, nothing changes.
+    the append time is not ahead, nothing changes.
     """
     from quorumlog.client.base.errors import InvalidRequest
 
@@ -239,7 +239,7 @@ async def rewind_time(options: Options) -> int:
                 raise InvalidRequest(problem, hint="correct the clocks first: quorumlog doctor shows them")
         await client.set_setting("log.time", "now")
     if not print_structured({"log.time": "now"}, options.output):
-        print_result("the log's time now matches the nodes' clocks")
+        print_result("the append time of new records now matches the nodes' clocks")
     return 0
 
 

@@ -49,7 +49,7 @@ _address = click.argument(
 
 _SHOWN: Final = 10  # topics, and partitions of each
 _RISK: Final = """\
-Anything that only the other nodes had after that is lost, even if it was
+Later writes that only the other nodes had are lost, even if they were
 acknowledged: records, topics, offsets of groups. Later deletions, redactions
 and changes of grants are undone. Writes with an unknown outcome may appear.
 If several nodes are left, use the one with the most recent last change."""

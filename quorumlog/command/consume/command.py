@@ -229,7 +229,7 @@ async def _print(
     reverse: bool,
     group: str | None = None,
 ) -> int:
-    """Print records up to the first limit."""
+    """Print records until the record count, the end offset or the idle timeout is reached."""
     from quorumlog.command.consume.group_end import POLL_MS, GroupEnd, end_offsets
     from quorumlog.command.consume.printer import Selection, cancel_on_broken_pipe, show_of
 

@@ -1,4 +1,4 @@
-"""The checks of `quorumlog doctor`, evaluated on the collected evidence. No I/O.
+"""The checks of `quorumlog doctor`, evaluated on the nodes' responses. No I/O.
 
 ok        nothing to do
 warning   it works, but is slow, or will fail later
@@ -74,7 +74,7 @@ class HttpProbe:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """The input of all checks."""
+    """What `doctor` has collected from the nodes: the input of all checks."""
 
     time_ms: int
     version: str  # of the CLI
@@ -104,7 +104,7 @@ class Evidence:
 
 
 def examine(evidence: Evidence) -> list[Check]:
-    """Return all checks; each depends only on those before it."""
+    """Run all checks on the nodes' responses. They are listed so that causes precede their effects."""
     checks = list(_servers(evidence))
     if evidence.status is None:
         return [*checks, *_own_certificate(evidence)]
@@ -275,19 +275,19 @@ def _answers_externally(evidence: Evidence, node: NodeStatus) -> bool:
 
 
 def _address(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
-    """Check that clients here can use the advertised address, unless _servers() has checked it."""
+    """Check that this machine can reach a node's advertised address, unless it is in --servers."""
     if _answers_externally(evidence, node):
         yield Check("address", node.node_id, "ok", f"{node.external_address} is reachable")
         return
     probe = next((each for each in evidence.probes if each.address == node.client_address), None)
     if not node.client_address:
-        yield Check("address", node.node_id, "unknown", "no node reports the address that it advertises")
+        yield Check("address", node.node_id, "unknown", "this node's advertised address is unknown")
         return
     if probe is None or probe.given:
         return
     if probe.node is None and node.reachable:
         found = f"advertises {probe.address}, which this machine cannot use: {probe.error}"
-        advice = "set client.advertised to an address that clients can reach; until then, peers forward"
+        advice = "set client.advertised to an address that clients can reach; other nodes forward for now"
         if node.external_address:
             advice = (
                 f"clients outside the cluster's network use client.external: check {node.external_address}"
@@ -314,7 +314,7 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
     "CLEANER_BLOCKED": ("failed", "fix the cause; expired and redacted records remain on disk until then"),
     "KEY_MISSING": ("failed", "install the cluster's encryption key on this node: see quorumlog key ls"),
     "KEY_NOT_SHARED": ("failed", "encryption starts once every member has the key: quorumlog key ls"),
-    "TABLE_NEARLY_FULL": ("warning", "at least 80% full: delete unused entries; see docs/limits.md"),
+    "TABLE_NEARLY_FULL": ("warning", "delete unused entries, such as groups; see docs/limits.md"),
     "KEY_ROTATION_DUE": ("warning", "rotate the encryption key: quorumlog key new, then quorumlog key use"),
     "LOG_TIME_AHEAD": (
         "failed",
@@ -358,12 +358,12 @@ def _replication(status: ClusterStatus, node: NodeStatus) -> Iterator[Check]:
         return
     peer = status.peer(node.node_id)
     if peer is None:
-        yield Check("replication", node.node_id, "unknown", "the leader does not report it")
+        yield Check("replication", node.node_id, "unknown", "the leader reports no status for this node")
     elif peer.refused:
         advice = "remove it, delete its data directory, and add it again"
         yield Check("replication", node.node_id, "failed", f"rejected by the leader: {peer.refused}", advice)
     elif not peer.connected:
-        found = f"the leader {status.leader_id} is not connected to it, although both are running"
+        found = f"the leader {status.leader_id} is not connected to this node, although both are running"
         advice = f"check that they can reach each other's peer ports ({node.peer_address})"
         yield Check("replication", node.node_id, "failed", found, advice)
     elif peer.lag > LAG_MAX:
@@ -444,7 +444,7 @@ def _disk(node: NodeStatus, largest: Sequence[tuple[str, int]]) -> Check:
 
 def _copies(node: NodeStatus) -> Check:
     found = f"cannot detect a stale copy of its data directory: {node.copies_unnoticed}"
-    advice = "never restore a copy of it; keep the directory on ext4, xfs or btrfs"
+    advice = "never restore an old copy of the directory; keep the directory on ext4, xfs or btrfs"
     return Check("copies", node.node_id, "warning", found, advice)
 
 

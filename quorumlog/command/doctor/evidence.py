@@ -1,4 +1,4 @@
-"""Collects the evidence for checkup.py: probes every address, and every node's HTTP port."""
+"""Collects the input of the checks in checkup.py: probes every address, and every node's HTTP port."""
 
 from __future__ import annotations
 
@@ -165,7 +165,7 @@ def _ready(node: NodeStatus, tls: Tls | None) -> HttpProbe:
 
 
 def _table_usage(nodes: Sequence[NodeStatus], tls: Tls | None) -> tuple[tuple[str, int, int], ...]:
-    """Return the name, usage and limit of the state tables, from the metrics of a node with the alarm."""
+    """Return the name, usage and limit of the metadata tables, from a node that reports one nearly full."""
     for node in nodes:
         if any(alarm.startswith("TABLE_NEARLY_FULL") for alarm in node.alarms):
             with suppress(OSError):

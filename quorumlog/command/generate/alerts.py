@@ -165,7 +165,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "warning",
         'max by (cluster) (quorumlog_alarm{alarm="table_nearly_full"}) == 1',
         "1m",
-        "A state table is 80% full",
+        "A table of cluster metadata is 80% full",
         "New entries are rejected once it is full. `quorumlog doctor` names the table.",
     ),
     Alert(
@@ -173,7 +173,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "warning",
         'max by (cluster) (quorumlog_alarm{alarm="log_time_ahead"}) == 1',
         "5m",
-        "The log's time is ahead of the clocks",
+        "Append times are ahead of the clocks",
         "New records of {{ $labels.cluster }} get an append time in the future, and do not expire by age.",
     ),
     Alert(

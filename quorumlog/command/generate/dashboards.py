@@ -154,7 +154,7 @@ NODE: Final = (
         "Event loop lag (p99)",
         query(_quantile(0.99, "quorumlog_loop_lag_seconds", _NODE, "instance"), "{{instance}}"),
         "s",
-        about="Heartbeats and requests wait for the loop.",
+        about="Event loop delays hold up heartbeats and requests.",
         alarming=0.1,
     ),
     Panel(
@@ -185,7 +185,7 @@ NODE: Final = (
     Panel(
         "Checksum failures",
         query(f"quorumlog_checksum_failures_total{{{_NODE}}}", "{{instance}}"),
-        about="Since the node started. It repairs corrupt data from other nodes.",
+        about="Counted since the node started. A node repairs corrupt data from its peers.",
         alarming=1,
     ),
     Panel(
@@ -290,7 +290,7 @@ TOPICS: Final = (
     Panel(
         "Redacted records still on disk",
         query(f"max(quorumlog_redacted_records{{{_ALL}}})", "records"),
-        about="They are already unreadable.",
+        about="Clients can no longer read these records.",
     ),
 )
 
@@ -349,7 +349,7 @@ GROUPS: Final = (
     Panel(
         "Quotas",
         query(f"max by (clients, kind) (quorumlog_quota_limit{{{_ALL}}})", "{{clients}} {{kind}}"),
-        about="The limit per client and second.",
+        about="The quota of each client, per second.",
         width=12,
     ),
 )

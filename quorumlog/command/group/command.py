@@ -71,7 +71,7 @@ async def list_groups(options: Options) -> int:
 
 
 async def _list_row(client: AsyncClient, summary: GroupSummary, options: Options) -> list[object]:
-    """Return a row of `group ls`. Only an ordered group without members needs no further request."""
+    """Return a row of `group ls`. This fetches the group's details, unless it is an empty non-queue group."""
     from quorumlog.client.base.errors import PermissionDenied, UnknownGroup
 
     name, kind = summary.name, summary.kind

@@ -251,7 +251,7 @@ class SmokeTest:
     async def _kill_leader_in_flight(
         self, producer: AsyncProducer, acknowledgements: Acknowledgements
     ) -> None:
-        """Kill the leader right after a request. The first call only waits for an acknowledgement."""
+        """Kill the leader while records are in flight. If none is acknowledged yet, only wait for one."""
         if not acknowledgements.first.is_set():
             await acknowledgements.first.wait()
             return

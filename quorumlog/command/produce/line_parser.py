@@ -156,7 +156,7 @@ def _of_one_line(parts: Sequence[Part]) -> list[Part]:
         kept[-1] = kept[-1].removesuffix(b"\n")
         kept = kept if kept[-1] else kept[:-1]
     if any(b"\n" in part for part in kept if isinstance(part, bytes)):
-        raise ValueError(r"a record is a line: \n is allowed only at the end")
+        raise ValueError(r"each record is one line: \n is allowed only at the end")
     return kept
 
 
@@ -279,7 +279,7 @@ def _check_combination(options: Options) -> None:
         (has_format and splits_key, "--key-delimiter: --format already determines the key"),
         (options.as_json and options.format not in (None, "json"), "-J: cannot be combined with --format"),
         (has_delimiter and options.whole, "--delimiter: cannot be combined with --whole"),
-        (has_delimiter and options.values, "--delimiter: does not split a VALUE; use stdin or --input"),
+        (has_delimiter and options.values, "--delimiter: applies only to stdin or --input, not to a VALUE"),
         (
             is_csv and (options.values or options.whole),
             "--format csv: cannot be combined with VALUE or --whole",
@@ -295,7 +295,7 @@ def _check_combination(options: Options) -> None:
     if options.values:
         warn_ignored("with VALUE", "whole")
     if is_csv or options.key_field is not None:
-        warn_ignored("here: these values are never empty", "tombstones")
+        warn_ignored("with CSV or --key-field: values are never empty", "tombstones")
     if options.key_field is not None and is_csv:
         warn_ignored("with --key-field: every row has a key", "key")
     if options.key_delimiter == "":

@@ -58,7 +58,7 @@ class LineSplitter:
         return self._complete() if self._pending_size else []
 
     def _without_part(self, rest: bytes) -> tuple[bytes, bytes]:
-        """Split off the end of a line if it may be the first part of a delimiter."""
+        """Split a line into its text and any trailing bytes that may begin a multi-byte delimiter."""
         delimiter = self.delimiter or b""
         for size in range(min(len(delimiter) - 1, len(rest)), 0, -1):
             if rest.endswith(delimiter[:size]):

@@ -148,7 +148,7 @@ def parse_offset(text: str, option: str = "--offset") -> OffsetRange:
 def parse_place(text: str, option: str) -> Bound:
     """Parse the position up to which records are deleted or skipped. Raises UnknownOption.
 
-    A time must be unambiguous and not in the future: @20200101120000, as milliseconds, would match all.
+    A time must be unambiguous and not in the future: @20200101120000, as milliseconds, is after every record.
     """
     found = parse_offset(text, option)
     if found.end is not None:

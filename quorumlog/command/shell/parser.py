@@ -96,7 +96,7 @@ class Command(click.Command):
     def __init__(
         self, name: str | None, *, text: str = "", aliases: Sequence[str] = (), **settings: Any
     ) -> None:
-        """`text` is the command's line in the command list. It defaults to the help's only sentence."""
+        """`text` is the summary in the command list. It defaults to the one-sentence help text."""
         super().__init__(name, add_help_option=False, **settings)
         has_common = any(isinstance(each, CommonOption) for each in self.params)
         self.params[:0] = [_HELP, _HELP_ALL] if has_common else [_HELP]

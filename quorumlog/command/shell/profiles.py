@@ -29,7 +29,7 @@ _HEAD = "# Written by `quorumlog profile`, which removes comments.\n"
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """The connection settings of a cluster; None: not set."""
+    """The connection settings of a cluster. Unset fields are None."""
 
     servers: str | None = None
     ca: str | None = None

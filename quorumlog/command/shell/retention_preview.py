@@ -22,7 +22,7 @@ _RECORD_BYTES = 4
 
 
 def declined_loss(options: Options, loss: Callable[[AsyncClient], Coroutine[Any, Any, str]]) -> int | None:
-    """On a terminal, ask for confirmation if `loss` describes one. Return the exit code of a refusal."""
+    """On a terminal, ask before a change deletes records. Return the exit code if declined, else None."""
     from quorumlog.client.base.errors import PermissionDenied
 
     async def preview() -> int:
@@ -30,7 +30,7 @@ def declined_loss(options: Options, loss: Callable[[AsyncClient], Coroutine[Any,
             try:
                 text = await loss(client)
             except PermissionDenied:
-                text = "this change may delete records, which you are not permitted to count"
+                text = "this change may delete records; you lack the permission to count them"
         if text:
             print_stderr(text)
         return bool(text)
@@ -70,7 +70,7 @@ async def cluster_loss(client: AsyncClient, key: str, value: str) -> str:
     from quorumlog.proto.units import duration_us, size_bytes
 
     if value == "default":
-        return f"the nodes' own {key} will apply, and deletes records if it is lower"
+        return f"the nodes' own {key} will apply, and may delete records if it is below the current limit"
     is_age = key == "log.retention_age"
     try:
         limit = duration_us(value) // 1000 if is_age else size_bytes(value)

@@ -34,7 +34,7 @@ Part: TypeAlias = "bytes | Field"
 def parse_template(text: str, letters: Letters, inner_letters: Letters | None = None) -> tuple[Part, ...]:
     """Return the parts; literal text between two fields is one part. Raises ValueError, for the user.
 
-    `inner_letters`: the letters allowed in the braces after %h; None: no braces.
+    `inner_letters`: the letters allowed in the braces after %h. With None, braces are not allowed.
     """
     parts, end = _Parser(text, letters, inner_letters).parse(0)
     assert end == len(text)

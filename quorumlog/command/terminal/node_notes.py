@@ -28,7 +28,7 @@ def is_from_outside(status: ClusterStatus) -> bool:
 
 
 def address_mismatch(status: ClusterStatus, node: NodeStatus) -> tuple[str, str] | None:
-    """Return problem and advice if the other members dial a node at another address than its own."""
+    """Return a problem and advice if the cluster's peer address for a node differs from the node's own."""
     known = {member.node_id: member.peer_address for member in status.members}
     own = node.peer_address
     if not (node.reachable and own) or len(known) == 1 or known.get(node.node_id, own) == own:

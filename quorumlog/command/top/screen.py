@@ -109,5 +109,5 @@ def _number(value: object) -> str:
 
 
 def time_of(time_ms: int) -> str:
-    """Return the local time of day, in milliseconds."""
+    """Format the local time of day, to the millisecond."""
     return dt.datetime.fromtimestamp(time_ms / 1000).astimezone().strftime("%H:%M:%S.%f")[:-3]

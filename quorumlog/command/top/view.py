@@ -227,7 +227,7 @@ def _about_leader(view: View, sample: Sample) -> Iterator[tuple[Severity, str]]:
 
 
 def _lost(view: View, sample: Sample) -> dict[str, float]:
-    """Return the last responses of nodes that do not answer now."""
+    """Return the time of the last response of each node that is now unreachable."""
     return {
         node.node_id: view.lost_at_s.get(node.node_id, view.sample.responded_at(node.node_id))
         for node in sample.nodes
@@ -281,7 +281,7 @@ def _node_rates(before: Sample, after: Sample) -> dict[str, float]:
 
 
 def _topic_rates(before: Sample, after: Sample) -> dict[str, float]:
-    """Return appended records per second; empty if both samples have the same topics."""
+    """Return appended records per second by topic, or {} if topics were not polled between the samples."""
     elapsed_s = after.topics_at_s - before.topics_at_s
     if elapsed_s <= 0:
         return {}

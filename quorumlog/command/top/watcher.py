@@ -33,7 +33,7 @@ class Watcher:
     """Polls all nodes in the background for the duration of an `async with` block."""
 
     def __init__(self, link: Link, addresses: Iterable[str], survey_s: float) -> None:
-        """`survey_s`: time between requests for topics, and for nodes that do not answer directly."""
+        """`survey_s` is the interval for polling the topics, and for asking peers about unreachable nodes."""
         self._link = link
         self._given = list(addresses)
         self._survey_s = survey_s
@@ -102,7 +102,7 @@ class Watcher:
 
     def _indirect(self, node: NodeStatus, now_s: float) -> NodeStatus:
         is_fresh = now_s - self._survey_at_s <= _SILENT_S
-        return node if is_fresh or not node.reachable else replace(_silent(node), error="no node reports it")
+        return node if is_fresh or not node.reachable else replace(_silent(node), error="no recent status")
 
     def _answering(self) -> list[service_pb2.StatusResponse]:
         return [answer for answer in self._answers.values() if not isinstance(answer, str)]

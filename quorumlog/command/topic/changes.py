@@ -72,7 +72,7 @@ def config_of(given: Sequence[str]) -> dict[str, Any]:
 
 
 async def check_record_limit(client: AsyncClient, config: dict[str, Any]) -> None:
-    """Refuse a limit above that of the nodes, which would stay in force. Raises UnknownOption."""
+    """Reject a max_record_bytes above the nodes' own limit, which would still apply. Raises UnknownOption."""
     from quorumlog.client.admin.topic_limits import TopicLimits
     from quorumlog.client.base.errors import PermissionDenied, UnknownOption
 
@@ -81,7 +81,7 @@ async def check_record_limit(client: AsyncClient, config: dict[str, Any]) -> Non
         settings = await client.settings() if wanted else ()
     except PermissionDenied:
         print_info(
-            "note: max_record_bytes cannot raise the nodes' limits.record_bytes, which is hidden from you"
+            "note: max_record_bytes cannot raise the nodes' limits.record_bytes, which you may not view"
         )
         return
     for limit in (each.value for each in settings if each.key == "limits.record_bytes"):
@@ -172,7 +172,7 @@ async def _alter(config: dict[str, Any], options: Options) -> int:
     metavar="N",
     help="the new total number of partitions",
 )
-@click.option("--force", is_flag=True, help="allow it for a topic that is compacted or has key guards")
+@click.option("--force", is_flag=True, help="proceed even if the topic is compacted or has key_guards set")
 async def add_partitions(options: Options) -> int:
     """Add partitions to a topic.
 
