@@ -542,7 +542,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
     ) -> AsyncOutbox[K, V]:
         """Create a new AsyncOutbox. Other arguments are those of producer().
 
-        `name`: identifies the outbox across restarts, in 1 to 249 bytes. The cluster stores it with its mark.
+        `name`: identifies the outbox across restarts, in 1 to 249 bytes. The cluster stores its position.
         """
         options = TransactionOptions(compression_type, partitioner, key_serializer, value_serializer)
         options = self._with_locks(options)

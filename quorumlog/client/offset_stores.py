@@ -5,7 +5,7 @@ writes its fence, in a separate transaction. The row lock makes it wait for a co
 fence, and every later `save` by the old owner fails. The database therefore stops a zombie consumer whenever
 it wakes up.
 
-Only a seek of the group overrides a row. Its stamp lies between the fences before it and those after it, so
+Only a seek of the group overrides a row. Its number lies between the fences before it and after it, so
 the first claim after it finds a lower fence, and no later claim does. A restore from a backup works the same
 way: the first claim after it lowers the row to where the restored partition ended, since the offsets from
 there on have new records.
@@ -76,17 +76,17 @@ class _Offsets:
         return self._group, *place
 
     def _claiming(self, place: TopicPartition, claim: Claim) -> tuple[object, ...]:
-        """Return the parameters for _CLAIM."""
+        """Return the SQL parameters that take over a partition's row with a new fencing token."""
         sought_at = claim.sought_at if isinstance(claim, DetailedClaim) else 0
         return sought_at, claim.offset, claim.fence, *self._row(place), claim.source, claim.fence
 
     def _rewinding(self, place: TopicPartition, claim: Claim) -> list[tuple[object, ...]]:
-        """Return the parameters for _REWIND, once for each restore."""
+        """Return the SQL parameters that lower the offset to the end of each restored backup."""
         restored_ends = claim.restored_ends if isinstance(claim, DetailedClaim) else ()
         return [(end, end, *self._row(place), fence) for fence, end in restored_ends]
 
     def _resumed(self, place: TopicPartition, row: Mapping[str, Any]) -> int:
-        """Return the offset in a claimed row, and remember its mark."""
+        """Return the offset in a claimed row, and remember its record's times, to detect a diverged log."""
         offset = int(row["next_offset"])
         if (row.get("mark") or "").startswith(f"{offset}/"):
             self._history_marks[place] = Mark(*map(int, row["mark"].split("/")))
@@ -100,9 +100,9 @@ class _Offsets:
         return _SAVE_MARKED, (mark.offset, "/".join(map(str, mark)), *where)
 
     def _refused(self, place: TopicPartition) -> GroupFenced:
-        """Handle a fenced save.
+        """Handle a save that was rejected because another consumer owns the partition; return the error.
 
-        The rollback affects all partitions, so a later save would skip their records.
+        All partitions are blocked: the rollback affects them too, so a later save would skip their records.
         """
         self._fences.clear()
         self._on_fenced()
@@ -115,7 +115,7 @@ class _Offsets:
         )
 
     def _last(self, records: Iterable[Record[Any, Any]]) -> dict[TopicPartition, Mark]:
-        """Return the mark after the last record of each partition. Raises GroupFenced."""
+        """Return the position to save after the last record of each partition. Raises GroupFenced."""
         found: dict[TopicPartition, Mark] = {}
         for record in records:
             place = TopicPartition(record.topic, record.partition)

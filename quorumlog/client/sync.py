@@ -713,7 +713,7 @@ class Outbox(Surface, Generic[K, V]):
 
     @property
     def mark(self) -> int:
-        """The highest committed mark, or 0 if there is none. Resume with the row after it."""
+        """The highest committed row number (mark), or 0 if there is none. Resume with the row after it."""
         return self._outbox.mark
 
     def send(
@@ -1468,7 +1468,7 @@ class Client(Surface):
     ) -> Outbox[K, V]:
         """Create a new Outbox. Other arguments are those of producer().
 
-        `name`: identifies the outbox across restarts, in 1 to 249 bytes. The cluster stores it with its mark.
+        `name`: identifies the outbox across restarts, in 1 to 249 bytes. The cluster stores its position.
         """
         return Outbox(
             self._thread,
@@ -1804,7 +1804,7 @@ class Client(Surface):
 
         Only settings that settings() reports as `replicated` can be changed. `value` is written as in a
         configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration.
-        Setting "log.time" to "now" rewinds the log's clock, as `quorumlog cluster rewind-time` does.
+        Setting "log.time" to "now" sets the append time back, as `quorumlog cluster rewind-time` does.
         """
         self._thread.run(self._client.set_setting(key, value))
 
@@ -2025,9 +2025,9 @@ class Client(Surface):
         return self._thread.run(self._client.list_quotas(consistency=consistency))
 
     def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
-        """Return the named producers (outboxes) and their marks, sorted by name."""
+        """Return the named producers (outboxes), sorted by name, each with its mark (last row number)."""
         return self._thread.run(self._client.list_producers(consistency=consistency))
 
     def forget_producer(self, name: str) -> None:
-        """Delete an outbox's name and mark, so that it restarts at mark 0. Raises UnknownProducer."""
+        """Delete an outbox's name and mark (last row number); it restarts at 0. Raises UnknownProducer."""
         self._thread.run(self._client.forget_producer(name))

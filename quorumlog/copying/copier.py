@@ -67,7 +67,7 @@ class Step:
         return True
 
     def batches(self, ledger: Ledger, codec: batch_pb2.Codec, now_ms: int) -> list[Placed]:
-        """Return the batches for the copy and for its ledger."""
+        """Return the batches for the target topic and for the checkpoint topic (the ledger)."""
         placed = [_placed(ledger.copy.name, number, each, codec) for number, each in self._records.items()]
         positions = {number: [position] for number, position in self.after.items()}
         for kind, entries in ((POSITIONS, positions), (GAPS, self._gaps)):

@@ -39,7 +39,7 @@ class Position(NamedTuple):
 
 
 class Ledger:
-    """Reads and encodes a copy's positions, and translates source offsets to target offsets."""
+    """Reads and encodes a copy's checkpoints, and translates source offsets to target offsets."""
 
     def __init__(self, client: AsyncClient, copy: Topic, origin: str) -> None:
         """`origin` identifies the source's cluster and topic."""
@@ -64,7 +64,7 @@ class Ledger:
     def record(
         self, kind: int, partition: int, positions: Sequence[Position], now_ms: int, last: records.Record
     ) -> Record:
-        """Return a record for the ledger's partition `kind`. `last` is the last record that was copied."""
+        """Return a checkpoint record for partition `kind` of the checkpoint topic. `last` was copied last."""
         key = f"{self.copy.topic_id}/{partition}" + (f"/{positions[0].source}" if kind == GAPS else "")
         content = {"origin": self._origin, "positions": positions, "times": Mark.after(last)[1:]}
         value = json.dumps(content, separators=(",", ":"))

@@ -78,7 +78,7 @@ class AsyncClusterAdmin(Surface):
 
         Only settings that settings() reports as `replicated` can be changed. `value` is written as in a
         configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration.
-        Setting "log.time" to "now" rewinds the log's clock, as `quorumlog cluster rewind-time` does.
+        Setting "log.time" to "now" sets the append time back, as `quorumlog cluster rewind-time` does.
         """
         request = arguments.request(service_pb2.SetSettingRequest, key=key, value=value)
         await self._connection.write(request)
@@ -426,7 +426,7 @@ class AsyncClusterAdmin(Surface):
     # Outboxes.
 
     async def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
-        """Return the named producers (outboxes) and their marks, sorted by name."""
+        """Return the named producers (outboxes), sorted by name, each with its mark (last row number)."""
         answer = await self._connection.call(
             service_pb2.ListProducersRequest(**freshness(self._connection, consistency))
         )
@@ -436,6 +436,6 @@ class AsyncClusterAdmin(Surface):
         ]
 
     async def forget_producer(self, name: str) -> None:
-        """Delete an outbox's name and mark, so that it restarts at mark 0. Raises UnknownProducer."""
+        """Delete an outbox's name and mark (last row number); it restarts at 0. Raises UnknownProducer."""
         request = arguments.request(service_pb2.ForgetProducerRequest, name=name)
         await self._connection.write(request)

@@ -119,7 +119,7 @@ class Quota:
 
 @dataclass(frozen=True, slots=True)
 class NamedProducer:
-    """The state that the cluster stores for an outbox."""
+    """The cluster's state of a producer with a persistent name, which an outbox uses to relay rows."""
 
     name: str
     mark: int  #: The mark of the last row; 0 if there is none.

@@ -202,7 +202,7 @@ def _queue_of(message: service_pb2.DescribeGroupResponse) -> QueueSettings:
 
 
 def _is_lane(topic: str, partition: int) -> bool:
-    """Return whether the partition is a lane in which delayed jobs wait."""
+    """Return whether this is one of a queue's internal partitions in which delayed jobs wait."""
     return topic.startswith(PREFIX) and partition != READY
 
 

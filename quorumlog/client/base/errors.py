@@ -408,13 +408,13 @@ class GuardFailed(QuorumlogError):
 
 
 class AlreadyDone(QuorumlogError):
-    """An earlier transaction already committed this outbox mark or job, so nothing was written."""
+    """An earlier transaction already committed this outbox row or queue job, so nothing was written."""
 
     code = "ALREADY_DONE"
 
     @property
     def mark(self) -> int:
-        """The outbox's highest mark."""
+        """The highest row number (mark) that the outbox has committed."""
         return int(self.metadata.get("mark", 0))
 
 
@@ -477,7 +477,7 @@ class OffsetOutOfRange(QuorumlogError):
 
     @property
     def token(self) -> Token:
-        """The log position of this response. A replica that is behind it may not have `earliest` yet."""
+        """The log position of the replica that responded. A replica behind it may not have `earliest` yet."""
         from quorumlog.proto.token import Token
 
         return Token.parse(self.metadata.get("token", ""))

@@ -35,7 +35,7 @@ def generation() -> int:
 
 
 def check_made_here(made_in: int, what: str) -> None:
-    """Raise ForkedClient if `what` was created in an ancestor process, whose generation() was `made_in`."""
+    """Raise ForkedClient if `what` was created before a fork. `made_in` is generation() at its creation."""
     if made_in != _generation:
         raise ForkedClient(f"the {what} was created before this process was forked", hint=_HINT)
 

@@ -33,7 +33,7 @@ INSTEAD: Final = {
     "Producer.commit_transaction": _TRANSACTIONS,
     "Producer.abort_transaction": _TRANSACTIONS,
     "Producer.send_offsets_to_transaction": "use `with client.transaction() as tx: tx.commit(consumer)`",
-    "transactional_id": "use client.outbox(name), which is a named producer",
+    "transactional_id": "use client.outbox(name): a producer whose name survives restarts",
     "isolation_level": "consumers only ever read committed records",
     # Available under another name or on another class.
     "Client.produce": _PRODUCER,

@@ -194,7 +194,7 @@ class LoopThread:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the calling thread may do a call's work itself instead of on the loop.
+        """Whether the calling thread may take a fast path, doing a call's work itself instead of on the loop.
 
         False if call() would raise, or if the work could overtake an interrupted call that is still running.
         """

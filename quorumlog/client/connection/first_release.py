@@ -33,13 +33,13 @@ _INDEX_FIELDS: Final[dict[type, str]] = {
 
 
 def add_min_raft_index(request: Any) -> None:
-    """Repeat the tokens of a read as `min_raft_index`. Any node may receive the request."""
+    """Copy a read's highest session token to `min_raft_index`, in case a first-release node receives it."""
     if type(request) in _READS and (request.after or request.min_raft_index):
         request.min_raft_index = max((int(Token(each)) for each in request.after), default=0)
 
 
 def add_token(response: Any) -> bool:
-    """Give a token to a response that has only a Raft index. Return True if it needed one."""
+    """Derive a response's session token from its Raft index, if it has none. Return True in that case."""
     field = _INDEX_FIELDS.get(type(response))
     if field is None or response.token or not (raft_index := getattr(response, field)):
         return False

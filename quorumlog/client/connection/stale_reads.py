@@ -50,9 +50,9 @@ class StaleReads:
     def __init__(
         self, has_current_node: Callable[[float], Awaitable[bool]], request_timeout_s: float
     ) -> None:
-        """`has_current_node` polls all nodes.
+        """`has_current_node` polls all nodes, and returns whether one is in touch with a leader.
 
-        Deciding that none is current takes a quarter of the timeout.
+        Concluding that none is takes at most a quarter of the request timeout.
         """
         self._first_poll_s = min(_POLL_S, request_timeout_s / 12)
         self._poll_timeout_s = min(_POLL_TIMEOUT_S, request_timeout_s / 6)
@@ -79,17 +79,17 @@ class StaleReads:
         log.warning("reads may be stale: %s. See `quorumlog cluster status`", cause)
 
     def opened(self, request: Any, stream: ResponseStream) -> None:
-        """Remember a stream that has to reconnect when the watch ends."""
+        """Remember a stream that may read stale data, so that it reconnects once a node is up to date."""
         if self._is_allowed and type(request) in READS:
             self._streams[stream] = None
 
     def refused(self) -> None:
-        """Start the watch, because a stale node has refused a read."""
+        """Start polling for an up-to-date node, because a stale node has refused a read."""
         if self._watch is None or self._watch.done():
             self._watch = asyncio.get_running_loop().create_task(self._wait_for_current_node())
 
     async def close(self) -> None:
-        """Stop the watch."""
+        """Stop polling for an up-to-date node."""
         if self._watch is not None:
             self._watch.cancel()
             await asyncio.gather(self._watch, return_exceptions=True)

@@ -76,9 +76,9 @@ class Topics:
                 del self._asking[topic], self._turns[topic]
 
     def known_partitions(self, topic: str) -> int | None:
-        """Return a topic's cached partition count, in any thread: the fast path of every send.
+        """Return a topic's cached partition count. Any thread may call this; every send does.
 
-        None: call partitions(), because a refresh is due or earlier callers are waiting there.
+        Returns None if the caller must use partitions(): a refresh is due, or earlier callers wait for one.
         """
         if topic in self._turns:
             return None
@@ -172,7 +172,7 @@ class Topics:
             )
 
     def described_at(self, topic: str) -> Token:
-        """Return the token of a state that has the topic, or an empty token if none is known."""
+        """Return a log position (token) at which the topic is known to exist, or else an empty token."""
         return self._described_at.get(topic, NO_TOKEN)
 
     def topic_id(self, topic: str) -> int:

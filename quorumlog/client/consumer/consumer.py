@@ -52,7 +52,7 @@ _AT_ONCE_BYTES = 64 * 1024
 
 
 class CallbackRunner:
-    """Calls that run one at a time and precede the next records. A cancelled read does not cancel them."""
+    """Runs user callbacks one at a time, before the next records. Cancelling a read does not cancel them."""
 
     def __init__(self) -> None:
         self.running: set[asyncio.Task[None]] = set()
@@ -452,11 +452,11 @@ class AsyncConsumer(Surface, Generic[K, V]):
 
     @property
     def _may_read_ahead(self) -> bool:
-        """Whether getmany() may hand over more than it returns. A group or a span would count the excess."""
+        """Whether getmany() may prepare more records than it returns. A group or tracing would count them."""
         return self._options.group is None and self._tracing is None
 
     async def _hand_over(self, max_records: int | None, timeout_ms: int | None = None) -> bool:
-        """Fill the handover with records for another thread, or with a batch if `max_records` is None.
+        """Make records, or a batch if `max_records` is None, ready for the application's thread to take.
 
         Returns False at the end or after the timeout.
         """

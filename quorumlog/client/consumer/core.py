@@ -78,19 +78,19 @@ class Failures:
 
 
 class StartReader(NamedTuple):
-    """An effect: fetch from a cursor, until ended() or StopReader."""
+    """An instruction to the I/O layer: fetch from a cursor, until ended() or StopReader."""
 
     cursor: AnyCursor
 
 
 class StopReader(NamedTuple):
-    """An effect: stop fetching a partition."""
+    """An instruction to the I/O layer: stop fetching a partition."""
 
     partition: TopicPartition
 
 
 class FindTopic(NamedTuple):
-    """An effect: a topic was recreated, so look up its start offsets and call replace()."""
+    """An instruction to the I/O layer: look up the start offsets of a recreated topic, and call replace()."""
 
     topic: str
 
@@ -205,7 +205,7 @@ class ConsumerCore(Generic[K, V]):
         self._is_deferred, self._deserializers = True, None
 
     def effects(self) -> list[Effect]:
-        """Return the pending effects, which the caller must execute in order."""
+        """Return the pending I/O instructions (effects), which the caller must execute in order."""
         effects, self._effects = self._effects, []
         return effects
 
@@ -272,9 +272,9 @@ class ConsumerCore(Generic[K, V]):
             self._start(partition)
 
     def not_replaced(self, topic: str, error: QuorumlogError) -> None:
-        """Store the error from a failed switch to a recreated topic.
+        """Store the error from a failed switch to a recreated topic, and restart the topic's readers.
 
-        Its readers will rediscover its state.
+        The readers then detect again whether the topic was deleted or recreated.
         """
         partitions = [partition for partition in self.cursors if partition.topic == topic]
         for partition in partitions:
@@ -322,7 +322,7 @@ class ConsumerCore(Generic[K, V]):
         return self.taken(partition) if handed_over is None else handed_over
 
     def taken(self, partition: TopicPartition) -> int:
-        """Return the offset after all records that have left the core, including those in the handover."""
+        """Return the offset after all records that are delivered or ready for the user's thread to take."""
         if self._is_deferred and (staged := self.staging.offsets.get(partition)) is not None:
             return staged
         if self._obstacle is not None and self._obstacle.partition == partition:
@@ -398,13 +398,13 @@ class ConsumerCore(Generic[K, V]):
         return batch
 
     def hand_over(self, max_records: int, max_bytes: int = sys.maxsize) -> bool:
-        """Move records to the handover, as take() returns them. Return False if there are none."""
+        """Like take(), but leave the records for the user's thread. Return False if there are none."""
         if not self.handover.records:
             self.handover.put(self.take(max_records, max_bytes))
         return bool(self.handover.records)
 
     def hand_over_batch(self) -> bool:
-        """Move a batch to the handover. Return False if there is none."""
+        """Leave the next batch for the user's thread to collect. Return False if there is none."""
         self.handover.batch = self.take_batch()
         return self.handover.batch is not None
 
@@ -472,7 +472,7 @@ class ConsumerCore(Generic[K, V]):
         self._effects.append(FindTopic(topic))
 
     def _open_next(self) -> bool:
-        """Open the next batch, or store its error as an obstacle. Return False if nothing is buffered."""
+        """Open the next batch, or store its error for delivery. Return False if nothing is buffered."""
         self._open = None  # its columns are freed before the next ones are made
         while True:
             if self._unpacking is None:
@@ -499,7 +499,7 @@ class ConsumerCore(Generic[K, V]):
             self._meet(_Obstacle(error, batch.partition, error.record.offset))
 
     def _put_back(self) -> None:
-        """Take the records back from the handover, so that they are delivered as a batch."""
+        """Take back the records that the user's thread has not collected, to deliver them as a batch."""
         first = next(iter(self.handover.records), None) or self.staging.first
         if first is None:
             return

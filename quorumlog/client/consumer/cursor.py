@@ -117,7 +117,7 @@ class Cursor:
             )
 
     def begin_later(self, earliest: int) -> bool:
-        """Skip to the partition's new start offset. Return False if the gap could not be reported."""
+        """Skip deleted records up to `earliest`. Return False if there are none, or that is not allowed."""
         if earliest <= self.fetched:
             return False
         if self.on_gap is not None:

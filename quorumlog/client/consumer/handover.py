@@ -20,8 +20,8 @@ from quorumlog.client.consumer.evidence import (
 class Handover(Generic[K, V]):
     """Holds records, or a batch, between the event loop's thread and the user's.
 
-    A signal handler may raise in the user's thread after any call. So no call removes anything, because its
-    result could be lost: a single assignment or `del` does, after everything that can fail.
+    A signal handler may raise in the user's thread after any call. So no call removes records, because its
+    result could be lost: a single assignment or `del` removes them, after everything that can fail.
 
     - `given` is the delivery in flight, which a consumer group has not counted as processed yet. It is never
       the list that the user holds, because the user may modify that.

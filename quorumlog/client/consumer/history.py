@@ -19,7 +19,7 @@ from quorumlog.proto.batch import decode_batch
 
 
 class Mark(NamedTuple):
-    """A position, and the append time of the record before it; 0: unknown."""
+    """An offset, and the append time of the record before it (0 if unknown), which reveals a diverged log."""
 
     offset: int
     append_time_ms: int
@@ -31,13 +31,13 @@ class Mark(NamedTuple):
 
 
 def marks_of(records: Iterable[Record[Any, Any]]) -> dict[int, Mark]:
-    """Return the mark after the last record of each partition. The records are of one topic, in order."""
+    """Return a Mark (offset and append time) after each partition's last record. Pass one topic, in order."""
     last = {record.partition: record for record in records}
     return {partition: Mark.after(each) for partition, each in last.items()}
 
 
 async def check_claim(connection: Connection, group: str, marks: Mapping[TopicPartition, Mark]) -> None:
-    """Raise WrongCluster if an offset store has a mark from a diverged log. Raises QuorumlogError."""
+    """Raise WrongCluster if an offset store's positions come from a diverged log. Raises QuorumlogError."""
     for topic in dict.fromkeys(each.topic for each in marks):
         of_topic = {each.partition: mark for each, mark in marks.items() if each.topic == topic}
         with suppress(errors.UnknownTopic, errors.PermissionDenied):  # its readers report that
@@ -46,14 +46,14 @@ async def check_claim(connection: Connection, group: str, marks: Mapping[TopicPa
 
 
 async def check_refusal(connection: Connection, group: str, fences: Mapping[TopicPartition, int]) -> None:
-    """Raise WrongCluster if an offset store has rejected fencing tokens that are the newest in this log."""
+    """Raise WrongCluster if an offset store rejected current fencing tokens: its log has diverged."""
     topics = {each.topic for each in fences}
     request = pb.DescribeGroupRequest(group=group, topics=topics, consistency=pb.CONSISTENCY_LINEARIZABLE)
     newest = {
         (each.topic, each.partition): each.granted_at for each in (await connection.call(request)).partitions
     }
     if all(newest.get(partition) == fence for partition, fence in fences.items()):
-        raise _other_history(group, "a stored fence")
+        raise _other_history(group, "a stored fencing token")
 
 
 def _other_history(group: str, what: str) -> errors.WrongCluster:
@@ -68,7 +68,7 @@ def _other_history(group: str, what: str) -> errors.WrongCluster:
 
 
 async def diverged(connection: Connection, topic: str, marks: Mapping[int, Mark]) -> list[int]:
-    """Return the partitions whose marks come from a diverged log. Raises QuorumlogError.
+    """Return the partitions whose stored positions (`marks`) come from a diverged log. Raises QuorumlogError.
 
     Divergence is undetectable if retention has deleted everything up to a mark.
     """
@@ -97,7 +97,10 @@ async def diverged(connection: Connection, topic: str, marks: Mapping[int, Mark]
 async def _is_in_log(
     connection: Connection, topic: str, partition: int, mark: Mark, after: pb.OffsetAnswer
 ) -> bool:
-    """Check a mark against the record itself. `after` is the first record that was appended later."""
+    """Return whether the record before a stored position still has the stored append time.
+
+    `after` is the first record with a later append time.
+    """
     last = mark.offset - 1
     request = pb.FetchRequest(
         topic=topic, partition=partition, offset=last, max_bytes=1, consistency=pb.CONSISTENCY_LINEARIZABLE

@@ -65,7 +65,7 @@ class ReverseCursor:
 
     @property
     def next_offset(self) -> int:
-        """Offset of the next record to unpack; one less than the last wanted if there is none."""
+        """The offset of the next record to decode. At the end, one below the lowest requested offset."""
         return self.position - 1
 
     @property

@@ -14,7 +14,7 @@ from quorumlog.client.consumer.deserializers import Deserialized
 
 
 class Staging:
-    """Records that come after those in the handover. They count as unread, so no commit covers them."""
+    """Records that are being deserialized for the user. They count as unread, so no commit covers them."""
 
     def __init__(self) -> None:
         self._raw: list[Record] = []  # replaced, never modified: other threads read it

@@ -61,11 +61,10 @@ LATEST = StartAt(from_end=0)
 
 
 def parse_start(start: Start, now: dt.datetime | None = None, *, name: str = "start") -> StartAt:
-    """Parse `start`. Raises UnknownOption, which calls it `name`.
+    """Parse a start position. Raises UnknownOption, whose message uses `name` as the argument's name.
 
-    "earliest" | "latest"; an offset; -N: N before the end of each partition; "+N": N after its start, at most
-    the end there is now; a datetime (one without a time zone is local time) or the same as ISO 8601; a
-    timedelta, or "-1h30m": that long ago.
+    `start` is "earliest", "latest", an offset, -N (the last N records), "+N" (skip up to N existing records),
+    a datetime or ISO 8601 text (local time if it has no zone), or an age: a timedelta or text like "-1h30m".
     """
     number = _whole(name, start)
     if number is not None:

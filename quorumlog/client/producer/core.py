@@ -244,7 +244,7 @@ class ProducerCore:
     def add_to(
         self, batch: Batch, value: bytes | None, key: bytes | None, headers: Headers, stamp: int, size: int
     ) -> int:
-        """Add a record to the open batch that add() has just returned. Return 0 if it does not fit."""
+        """Add a record to the batch from the last add(). Return its position, or 0 if it does not fit."""
         if batch.size + size > self.options.max_batch_size:
             return 0
         self.buffered_bytes += size
@@ -319,9 +319,9 @@ class ProducerCore:
         timeout_ms: int,
         on_fast_path: OnFastPath,
     ) -> bytes | None:
-        """Return the ProduceRequest for a fast-path record, which counts as sent, or None to use add().
+        """Return the request that sends a lone record without a batch (the fast path), or None to use add().
 
-        Requires `has_single_caller`.
+        The request counts as sent. Requires `has_single_caller`.
         """
         stream = self._streams.get((topic, partition))
         if self._active or now_s < self.not_before_s or self.fatal is not None or stream is None:

@@ -29,7 +29,7 @@ OnDelivery: TypeAlias = Callable[[QuorumlogError | None, RecordMetadata], None]
 
 
 class Undrained(Protocol):
-    """The inbox of a blocking producer: see inbox.py."""
+    """The records that a blocking producer has accepted, but its event loop has not batched; see inbox.py."""
 
     home: asyncio.AbstractEventLoop
 
@@ -44,7 +44,7 @@ class Undrained(Protocol):
 
 
 class Receipts:
-    """The batches and positions of the records that an inbox accepted between two drains, by ticket.
+    """Maps each submitted record's number (ticket) to its batch and position, for one drain of the inbox.
 
     Deliveries refer to this object, but not the reverse. Otherwise, deliveries that their caller has dropped
     would live until the drain, and add a tenth to submit()'s time in garbage collection.
@@ -173,7 +173,7 @@ def _wait(batch: Batch) -> None:
 
 
 def _check_home(home: object) -> asyncio.AbstractEventLoop:
-    """Return the running loop. Raises ClientClosed if `home` is another one, which would not wake it."""
+    """Return the running loop. Raises ClientClosed unless it is the producer's loop, `home`."""
     loop = asyncio.get_running_loop()
     if home is not None and home is not loop:
         raise ClientClosed("these records were submitted on another event loop; await them there")

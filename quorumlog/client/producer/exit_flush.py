@@ -45,7 +45,7 @@ class Unclosed(Protocol):
         """Flush for a bounded time, then fail the remaining records."""
 
     def _report_unclosed(self) -> None:
-        """Report, once, the undelivered records that no caller has heard of."""
+        """Report, once, the undelivered records whose errors no caller has seen."""
 
 
 _unclosed: WeakSet[Unclosed] = WeakSet()

@@ -151,7 +151,7 @@ class Inbox:
         record: CheckedRecord,
         tell: OnDelivery | None,
     ) -> _Entry | None:
-        """Return the entry for a record; None if the loop has to decide. Raises if the record is invalid."""
+        """Return a record's inbox entry, or None if the loop must submit it. Raises if it is invalid."""
         producer = self._producer
         if producer._inbox is not self or (admitted := producer._admit(topic, record, self._size)) is None:
             return None

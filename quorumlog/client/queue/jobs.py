@@ -168,9 +168,9 @@ class QueueJobs:
         return job
 
     async def announce(self, job: _AnyJob) -> None:
-        """Tell the leader that work on a suspect job begins, before the user gets it.
+        """If a job's previous worker died, tell the leader that it is starting, so that a crash counts.
 
-        If cancelled, put it back.
+        This runs before the user gets the job. If the call is cancelled, the job is put back.
         """
         held = self._held_of(job)
         if held is None or not held.is_suspect:

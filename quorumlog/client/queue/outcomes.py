@@ -25,7 +25,7 @@ pb = service_pb2
 
 
 class JobPlace(NamedTuple):
-    """A partition of a queue, as of its last seek."""
+    """Identifies a queue's partition. `granted_at` changes whenever the partition's offsets are reset."""
 
     topic_id: int
     partition: int

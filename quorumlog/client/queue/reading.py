@@ -89,7 +89,7 @@ class JobReader:
         return found
 
     async def fetch(self, given: service_pb2.JobRange, offset: int, token: bytes) -> int:
-        """Fetch the batch at an offset for read(); return that offset, or the end of the gap there.
+        """Fetch and cache the batch at an offset. Return that offset or, in a gap, the gap's end.
 
         Raises QuorumlogError.
         """

@@ -66,7 +66,7 @@ class TableFollower:
             self._loaded = True
 
     def peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """Return a key's entry from any thread, or False if only the loop can tell, after loaded()."""
+        """Look up a key from any thread. Return False if the event loop must do it, after loaded()."""
         before, task = self._changes, self._task
         if before % 2 or not self._loaded or task is None or task.done():
             return False
@@ -202,7 +202,7 @@ class TableFollower:
         return is_redacted or len(topic.partitions) > len(known.partitions)
 
     def _purge(self, topic: service_pb2.TopicDescription) -> None:
-        """Forget the tombstones that all partitions have passed. `topic` is the current description."""
+        """Forget the tombstones older than the time up to which every partition has been read."""
         newest_ms, ends = self._ends
         for partition, end in ends.items():
             if self.positions.get(partition, 0) >= end:

@@ -30,7 +30,7 @@ TableParts: TypeAlias = tuple[Connection, Callable[[], AsyncProducer], Callable[
 
 
 class TableOwner(Protocol):
-    """AsyncClient, which this layer cannot import."""
+    """The interface that a table needs from AsyncClient, which this layer cannot import."""
 
     def _for_tables(self) -> TableParts: ...
 
@@ -143,7 +143,7 @@ class AsyncTable(Surface, Generic[K, V]):
         return self._store.get(key)
 
     def _peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """Like _stored() with "committed", from any thread. Return False if only _stored() can tell."""
+        """Look up a key in the local copy, from any thread. Return False if the event loop must do it."""
         found = self._follower.peek(key)
         if self._is_closed or not self._connection.is_usable:  # afterwards: closing empties the store
             return False

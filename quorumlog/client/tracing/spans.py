@@ -27,7 +27,7 @@ class SendSpan:
         self._has_left = False
 
     def wire(self, batch: int = 0) -> BatchTrace:
-        """Return the span's protobuf form, for the batch at this position in a request."""
+        """Return the span's protobuf form. It names the span's batch by its position in the request."""
         return BatchTrace(batch=batch, **fields_of(self._span.get_span_context()))
 
     def carried(self, headers: Headers) -> Headers:

@@ -152,7 +152,7 @@ def _topics(records: Iterable[Record[Any, Any]]) -> list[str]:
 
 
 def _headers(given: Sequence[Record[Any, Any]] | RecordBatch) -> Iterable[Headers]:
-    """Return the headers of records, or of those that have some."""
+    """Return the headers of each record. For a RecordBatch, records without headers are skipped."""
     if isinstance(given, RecordBatch):
         return [each for at, each in given.columns.headers.items() if given.first <= at < given.last]
     return (record.headers for record in given)

@@ -61,7 +61,7 @@ class Work(Protocol):
 
 
 class BatchRun:
-    """Processes one batch of records, and commits the finished ones in steps.
+    """Processes one batch of records, and commits the finished ones in a series of transactions (steps).
 
     - Only the group's committed offsets determine which outcomes are written. A commit that was cancelled or
       got no response is resolved before the next one, so nothing is written twice.
@@ -187,15 +187,19 @@ class BatchRun:
             try:
                 await self._write_finished()
             except errors.GroupFenced as error:
-                log.info("reprocessing the remainder of %d records: %s", len(self._records), error)
+                log.info(
+                    "reprocessing the uncommitted part of a batch of %d records: %s",
+                    len(self._records),
+                    error,
+                )
                 self._is_over = True
             self._is_over = self._is_over or not self._group.may_keep(self._fences)
             self._due_s, self._size = time.monotonic() + STEP_S, 0
 
     async def _write_finished(self) -> None:
-        """Commit in steps.
+        """Commit the finished records, in as many transactions as needed.
 
-        A rejected step is halved until it succeeds or the offending record is isolated.
+        A rejected transaction is halved until it succeeds or the offending record is isolated.
         """
         count = len(self._records)
         suspect: Outcome | None = None
@@ -219,7 +223,7 @@ class BatchRun:
                     suspect = step[0][1]
 
     def _blame(self, position: int, outcome: Outcome, error: QuorumlogError | None) -> None:
-        """Replace a rejected outcome. Without `error`, first retry it with fresh metadata."""
+        """Replace a record's rejected results with a dead letter. Without `error`, only refresh metadata."""
         if error is None:
             for topic in outcome.content.topics:
                 self._processor._consumer._forget_topic(topic)
@@ -228,7 +232,7 @@ class BatchRun:
         self._outcomes[position] = self._work.refused(self._records[position], outcome, error)
 
     def _next_step(self, count: int) -> tuple[list[tuple[int, Outcome]], dict[TopicPartition, int]]:
-        """Return up to `count` outcomes that are next in their partitions, by position, and the offsets."""
+        """Return up to `count` (position, outcome) pairs for the next transaction, and its offsets."""
         committed: dict[Any, int] = self._group.committed_under(self._fences)  # by plain pairs, too
         step: list[tuple[int, Outcome]] = []
         advanced: set[tuple[str, int]] = set()

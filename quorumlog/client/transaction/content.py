@@ -23,7 +23,7 @@ _TRACE_BYTES: Final = 600  # of the headers that name a span, at most
 
 
 class Sent(NamedTuple):
-    """A record of the transaction. `partition` None: the partitioner chooses."""
+    """A record of the transaction. If `partition` is None, the partitioner chooses it."""
 
     topic: str
     record: Record

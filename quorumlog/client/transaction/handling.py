@@ -93,7 +93,7 @@ class Handling:
 
 
 class _Calls:
-    """The Work that calls the handler for each record, with retries."""
+    """Calls the user's handler for each record of a BatchRun, with retries."""
 
     def __init__(
         self, how: Handling, processor: AsyncProcessor[Any, Any], random: Callable[[], float]

@@ -87,7 +87,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
 
     @property
     def mark(self) -> int:
-        """The highest committed mark, or 0 if there is none. Resume with the row after it."""
+        """The highest committed row number (mark), or 0 if there is none. Resume with the row after it."""
         return self._transactor.mark
 
     async def send(
@@ -147,7 +147,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
         timestamp_ms: Timestamp | None,
         mark: int,
     ) -> tuple[Content, int]:
-        """Validate and serialize a row, and return it with its mark. Any thread may call this."""
+        """Validate and serialize a row, and return it with its number (mark). Any thread may call this."""
         topic = arguments.topic_name(topic)
         mark = arguments.whole_number("mark", mark, 1, arguments.INT64_MAX)
         now_ms = time.time_ns() // 1_000_000
@@ -225,7 +225,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
     def _fail(self, error: BaseException, group: _Group) -> None:
         """Fail the outbox.
 
-        No later row may be sent, because its mark would imply that this one was written.
+        No later row may be sent, because its row number would imply that the failed row was written.
         """
         failure = error if isinstance(error, QuorumlogError) else errors.ClientClosed("the outbox was closed")
         self._failure = failure

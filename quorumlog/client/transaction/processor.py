@@ -194,7 +194,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
                 raise
             self.max_records = count // 2
             log.warning(
-                "retrying the step, with at most %d records per step from now on: %s", self.max_records, error
+                "retrying, with at most %d records per batch from now on: %s", self.max_records, error
             )
         records = await self._next_records()
         if not records:
@@ -208,7 +208,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         return self._batch
 
     async def _next_records(self) -> list[Record[K, V]]:
-        """Return the records of the next step, or none after `idle_ms` without records or an outage."""
+        """Return the next batch's records, or [] after `idle_ms` without any, unless the cluster is down."""
         wait_ms = _WAIT_MS if self._idle_ms is None else self._idle_ms
         count = min(self.max_records, self._paced_records)
         while True:
@@ -253,7 +253,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
             await self._pause(error)
 
     async def _write(self, transaction: AsyncTransaction[Any, Any], records: Sequence[Record[K, V]]) -> None:
-        """Write the results of records with their offsets. Raises GroupFenced also if their topic is gone."""
+        """Commit results with their input offsets. Raises GroupFenced, also if an input topic is gone."""
         try:
             async with transaction:
                 transaction.commit(self._consumer)
@@ -264,17 +264,16 @@ class AsyncProcessor(Surface, Generic[K, V]):
         self._failures = 0
 
     def _pace(self, count: int, took_s: float, *, is_lost: bool) -> None:
-        """Shrink the batch size after a slow step has lost its partitions, and grow it after fast steps.
+        """Shrink the batch size after a slow batch has lost its partitions, and grow it after fast batches.
 
-        A slow step that commits changes nothing, because its duration may not depend on the number of
-        records.
+        A slow batch that commits changes nothing, because its duration may not depend on its size.
         """
         slow_s = min(self._consumer._options.session_timeout_ms / 3_000, _STEP_S_MAX)
         if is_lost and took_s > slow_s:
             self._paced_records = max(1, int(count * slow_s / took_s / 2))
             log.warning(
                 (
-                    "a step of %d records lost its partitions after %.1f s, so the next step takes %d; lower "
+                    "a batch of %d records took %.1f s and lost its partitions, so the next has %d; lower "
                     "max_records to avoid reprocessing"
                 ),
                 count,

@@ -156,7 +156,7 @@ class Transactor:
         return self._identity
 
     async def _learn_outcome(self, refusal: QuorumlogError, deadline: Deadline) -> None:
-        """Reopen the producer to learn the outcome, after a rejection that may have been for a retry."""
+        """Reopen the producer to learn whether an earlier attempt was applied, after a retry was rejected."""
         try:
             await self._open(deadline)
         except (errors.OutcomeUnknown, errors.ProducerFenced):

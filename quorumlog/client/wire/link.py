@@ -163,9 +163,9 @@ class WireLink:
         return None
 
     def _first_dial(self, address: str) -> asyncio.Task[None] | None:
-        """Return the first connection attempt, if in progress.
+        """Return the task of the first attempt to connect to this address, if it is still running.
 
-        Calls wait for no later one, as it may fail too.
+        Calls do not wait for later attempts, which are likely to fail too.
         """
         return self._dialling.get(address) if address not in self._not_before_s else None
 

@@ -44,7 +44,7 @@ _TOLERATED_S = 2.0
 
 
 class Admission:
-    """A fetch reserves buffer space for its response. A stream cannot: the node pushes a whole window.
+    """Bounds fetched data in memory. A fetch reserves buffer space; a stream cannot, as the node pushes data.
 
     So only a consumer of few partitions streams a backlog, and leaves streams unread while its buffer is
     full. Any other consumer fetches a partition until it reaches the tail, and streams from there. If its

@@ -45,7 +45,7 @@ class ReplicaChoice:
         return await self._connection.ask(attempt, node=await self.node(deadline), spread=self._spread)
 
     async def node(self, deadline: Deadline) -> Node:
-        """Return "" for any node, the named node's address, or a function that chooses for each attempt."""
+        """Return the node to read from: "" for any, an address, or a function that picks one per attempt."""
         if self._name == "any":
             return ""
         if self._name not in ("leader", "nearest"):

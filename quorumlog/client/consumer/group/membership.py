@@ -340,7 +340,7 @@ class Membership(Generic[H]):
             self._last_block = now_s, now_s - self._ticked_s
 
     def _own_fault(self, since_s: float) -> str:
-        """Return what has kept this process from sending heartbeats since that time, or ""."""
+        """Describe any event loop stall that has delayed heartbeats since `since_s`, or return ""."""
         self._note_block()
         ended_s, seconds = self._last_block
         if not seconds or ended_s < since_s:

@@ -41,7 +41,7 @@ _Value = TypeVar("_Value")
 
 
 class DetailedClaim(Claim):
-    """A Claim with the fields that can override a stored offset. It still unpacks as a 3-tuple."""
+    """A Claim that also reports seeks and restores, which override a stored offset. It is still a 3-tuple."""
 
     sought_at: int = 0  # a stored offset whose fence is lower is older than a seek
     restored_ends: tuple[tuple[int, int], ...] = ()  # fence and offset: see GroupOffset
@@ -123,7 +123,7 @@ class MemberPartitions:
 
     @property
     def assignments(self) -> list[service_pb2.GroupOffset]:
-        """The assignments in use. The leader sends any others again."""
+        """The assignments of the partitions being read. After a rejoin, the leader resends all others."""
         return [self._assignments[partition] for partition in self._read]
 
     @property
@@ -134,7 +134,7 @@ class MemberPartitions:
 
     @property
     def _read(self) -> Collection[TopicPartition]:
-        """The partitions whose positions are valid. There are none between a fenced save and the rewind."""
+        """The partitions being read. Empty after the offset store rejects a save, until the rewind."""
         return () if self._is_undone else self._reading.partitions & self._assignments.keys()
 
     def _is_read(self, partition: TopicPartition) -> bool:
@@ -378,7 +378,7 @@ class MemberPartitions:
             raise
 
     def positions(self) -> dict[TopicPartition, tuple[_Assignment, int]]:
-        """Return the current positions, for `on_delivered`."""
+        """Return each partition's assignment and position, for on_delivered(); {} unless commit="before"."""
         if self.options.commit != "before":
             return {}
         return {
@@ -462,7 +462,7 @@ class MemberPartitions:
         return True
 
     def positions_in(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return the offset after the last delivered record in each of these that is assigned."""
+        """Return the offset after the last delivered record for each of these partitions that is assigned."""
         return self._reading.positions(filter(self._is_read, partitions))
 
     async def commit_gaps(self) -> None:

@@ -21,7 +21,7 @@ class GroupReading:
     """
 
     def __init__(self, core: ConsumerCore[Any, Any], run_effects: Callable[[], None], on_gap: OnGap) -> None:
-        """`run_effects` carries out the core's effects."""
+        """`run_effects` starts and stops the partition readers as the consumer's core requests."""
         self._core = core
         self._run_effects = run_effects
         self._on_gap = on_gap
@@ -70,17 +70,17 @@ class GroupReading:
         self._run_effects()
 
     def rewind(self, partition: TopicPartition, offset: int) -> None:
-        """Deliver a partition from `offset`, even if records repeat, and clear it from the handover."""
+        """Redeliver a partition from `offset`, discarding its records that the user has not taken yet."""
         if partition in self._core.cursors:
             self._core.seek(self._core.cursors[partition].at(offset))
             self._run_effects()
 
     def withdraw(self) -> None:
-        """Discard the records that wait for the user, whose next call then reaches the event loop."""
+        """Discard the records waiting for the user's thread, so that its next read runs on the event loop."""
         self._core.handover.records = deque()
 
     def moved(self, partition: TopicPartition) -> None:
-        """Record a change of position, after which the delivery in flight no longer counts for it."""
+        """Record a seek or rewind: the records being processed no longer advance this partition."""
         self._before[partition] = self._core.handover.given
         self._confirmed.pop(partition, None)
 
@@ -123,7 +123,7 @@ class GroupReading:
         return cursor.fetched
 
     def taken(self, partition: TopicPartition) -> int:
-        """Return the offset after the last record that is delivered or in the handover."""
+        """Return the offset after the last record that is delivered or ready for the user's thread."""
         return self._core.taken(partition)
 
 
