@@ -202,7 +202,7 @@ async def test_a_replaced_certificate_serves_the_next_connection_and_cuts_none(
     pair: Pair, authority: TestAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Row 61."""
-    monkeypatch.setattr("quorumlog.node.security.tls._LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr("quorumlog.node.security.tls._RECHECK_S", 0.0)
     first, _ = await both_up(pair)
     before = await serial_of(first.address, authority)
     old, new = authority.node("n1"), authority.node("n1", variant="-new")
