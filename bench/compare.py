@@ -1,8 +1,11 @@
 """`make compare BASE=COMMIT [ROUNDS=9] [ONLY=case,...]`: this checkout beside another commit, in turns.
 
-Each side has three nodes and one client, of its own code and in an environment of its own. In each round
-every case runs on both sides, the other one first each time, so that whatever else the machine does meets
-both. Prints the median rates and the median of the ratios; the last line is JSON.
+Each side has three nodes and one client, in an environment with only its runtime dependencies: the
+developers' packages would hold back the version of protobuf. Each round runs every case on both sides, in
+alternating order, so that other load affects both alike. The processes restart every few rounds, since two
+clusters of the same code can differ by 5% for as long as they run.
+
+Prints the median rates and the median of the ratios; the last line is JSON.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ ROOT = Path(__file__).resolve().parent.parent
 CHECKOUTS = ROOT / "var" / "compare"  # kept: the next run finds the environment
 WORK = Path(__file__).with_name("usual_work.py")
 START_TIMEOUT_S = 120.0
+ROUNDS_PER_START = 3
 
 _CONFIG = """\
 cluster = "compare"
@@ -129,8 +133,14 @@ def checkout(commit: str) -> Path:
         directory.parent.mkdir(parents=True, exist_ok=True)
         subprocess.run(["git", "clone", "--quiet", "--shared", ROOT, directory], check=True)
         subprocess.run(["git", "-C", directory, "checkout", "--quiet", resolved], check=True)
-    subprocess.run(["make", "--silent", "-C", directory, ".venv/.runs"], check=True, env=_environment())
-    return directory / ".venv" / "bin" / "python"
+    return _runtime_python(directory, ".venv")
+
+
+def _runtime_python(directory: Path, venv: str) -> Path:
+    """Install a checkout's runtime dependencies in its directory `venv`, and return that interpreter."""
+    command = ["make", "--silent", "-C", str(directory), f"VENV={venv}", f"{venv}/.runs"]
+    subprocess.run(command, check=True, env=_environment())
+    return directory / venv / "bin" / "python"
 
 
 def _git(*arguments: str) -> str:
@@ -153,10 +163,10 @@ def _chosen(only: list[str], this: Side, base: Side) -> list[str]:
     return [case for case in cases if case not in skipped]
 
 
-async def compare(base: str, rounds: int, only: list[str]) -> dict[str, float]:
-    """Return the ratio of this checkout's rate to that of `base`, by case."""
-    pythons = {"this": ROOT / ".venv" / "bin" / "python", "base": checkout(base)}
-    rates: dict[str, dict[str, list[float]]] = {}
+async def _measure(
+    pythons: dict[str, Path], rounds: range, only: list[str], rates: dict[str, dict[str, list[float]]]
+) -> None:
+    """Start both sides, warm them up, and add their rates in these rounds to `rates`, by case and side."""
     async with AsyncExitStack() as stack:
         sides: list[Side] = []
         for name, python in pythons.items():
@@ -165,13 +175,22 @@ async def compare(base: str, rounds: int, only: list[str]) -> dict[str, float]:
             )
             sides.append(await stack.enter_async_context(Side(name, python, directory)))
         cases = _chosen(only, *sides)
-        for number in range(rounds + 1):
+        for number in (0, *rounds):
             for case in cases:
                 for side in sides if number % 2 else sides[::-1]:
                     rate = await side.rate(case)
                     if number:  # the first round warms up
                         rates.setdefault(case, {}).setdefault(side.name, []).append(rate)
-            print(f"round {number} of {rounds}", file=sys.stderr, flush=True)
+
+
+async def compare(base: str, rounds: int, only: list[str]) -> dict[str, float]:
+    """Return the ratio of this checkout's rate to that of `base`, by case."""
+    pythons = {"this": _runtime_python(ROOT, ".venv-compare"), "base": checkout(base)}
+    rates: dict[str, dict[str, list[float]]] = {}
+    for first in range(1, rounds + 1, ROUNDS_PER_START):
+        last = min(first + ROUNDS_PER_START - 1, rounds)
+        await _measure(pythons, range(first, last + 1), only, rates)
+        print(f"round {last} of {rounds}", file=sys.stderr, flush=True)
     ratios = {}
     print(f"{'case':<12}{'base/s':>12}{'this/s':>12}{'ratio':>8}   quartiles")
     for case, found in rates.items():
