@@ -111,7 +111,7 @@ async def test_finished_records_are_committed_while_one_is_in_flight(log, concur
         log._link.call = lossy
     await soon(log.process("in", handler=handle, concurrency=concurrency, **IDLE))
     assert seen == [(4, [0, 1, 2, 3])]
-    assert await results(log) == calls == ALL
+    assert await results(log) == sorted(calls) == ALL  # a worker that waits for a commit can be overtaken
 
 
 async def test_results_for_too_many_partitions_are_split(log, monkeypatch):

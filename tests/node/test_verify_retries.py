@@ -15,10 +15,11 @@ async def pipe(reader, writer):
 
 async def test_a_stream_whose_connection_breaks_is_retried(node):
     host, port = node.address.rsplit(":", 1)
-    handlers = []
+    handlers, writers = [], []
 
     async def forward(reader, writer):
         handlers.append(asyncio.current_task())
+        writers.append(writer)
         if len(handlers) == 2:  # the first connection is for calls, the second for streams
             writer.transport.abort()
             return
@@ -32,5 +33,7 @@ async def test_a_stream_whose_connection_breaks_is_retried(node):
             direct = await client.sum_segments("n1", through_index=last)
             address = f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
             assert await client.sum_segments(address, through_index=last) == direct != []
+        for writer in writers:  # gRPC keeps a connection open until its failed calls are garbage collected
+            writer.transport.abort()
         await asyncio.gather(*handlers)
     assert len(handlers) > 2
