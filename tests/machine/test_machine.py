@@ -129,13 +129,17 @@ def test_appends_of_one_command_are_checked_as_if_those_before_were_done(node: M
     assert len(node.read(1, 0, 0)) == 2
 
 
-def test_checks_of_a_refused_command_do_not_count_for_the_next_of_its_entry(node: MachineOnLog) -> None:
+@pytest.mark.parametrize("operations", [1, 2])
+def test_checks_of_a_refused_command_do_not_count_for_the_next_of_its_entry(
+    node: MachineOnLog, operations: int
+) -> None:
     node.one(create("orders"))
     node.one(open_producer())
     first = append(1, [b"a"], producer=(1, 0, 0))
-    refused, done = node.entry(together(first, append(1, [b"b"], partition=9)), first)
+    retry = together(*[first, append(1, [b"c"])][:operations])
+    refused, done = node.entry(together(first, append(1, [b"b"], partition=9)), retry)
     assert reason(refused) is Reason.UNKNOWN_PARTITION
-    assert done == (Appended(0, 1_000, 3),)
+    assert done == (Appended(0, 1_000, 3), Appended(1, 1_000, 3))[:operations]
 
 
 def test_a_repeat_gets_the_first_result_and_appends_nothing(node: MachineOnLog) -> None:
