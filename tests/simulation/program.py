@@ -128,7 +128,7 @@ class SimulatedProducer(AsyncProducer[bytes, bytes]):
     def _has_pending(self) -> bool:
         return False
 
-    def _say_unclosed(self) -> None:
+    def _report_unclosed(self) -> None:
         """See AsyncProducer."""
 
 

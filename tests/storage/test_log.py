@@ -268,7 +268,7 @@ def test_dropping_needs_a_segment_and_its_snapshot_and_dropping_nothing_is_fine(
     model = Model(SimulatedDisk())
     for _ in range(3):
         model.append(10, rolls=True)
-    with pytest.raises(AssertionError, match="state"):
+    with pytest.raises(AssertionError, match="no snapshot"):
         model.log.drop_before(2)
     with pytest.raises(AssertionError, match="base"):
         model.log.drop_before(9)
