@@ -124,6 +124,14 @@ def test_names_are_swapped_so_that_the_leader_of_the_page_leads() -> None:
     assert meant("102 records of n3") == "102 records of n3"
 
 
+@pytest.mark.parametrize("kill", ["kill", "kill -0", "kill -9", "kill -STOP", "kill -s TERM"])
+def test_every_signal_goes_to_a_process_of_the_run(kill):
+    translate = to_run(LocalCluster.of(LOCAL), LocalCluster.of(OTHER_LOCAL))
+    assert translate(f"{kill} 101 2>/dev/null") == f"{kill} 902 2>/dev/null"
+    with pytest.raises(KeyError, match="777"):
+        translate(f"{kill} 777")
+
+
 # Running.
 
 

@@ -12,7 +12,7 @@ _NODE = re.compile(r"^(n\d): clients (\S+), peers (\S+), pid (\d+),", re.MULTILI
 _LEADER = re.compile(r"^leader: (n\d)", re.MULTILINE)
 _NAME = re.compile(r"\bn[1-3]\b")
 _ADDRESS = re.compile(r"\b(127\.0\.0\.1|localhost|host\d):(96\d\d|4317)\b")  # 4317: of a collector
-_KILL = re.compile(r"(?<=\bkill )\d+|(?<=\bkill -9 )\d+")
+_KILL = re.compile(r"(\bkill (?:-s \w+ |-\w+ )?)(\d+)")
 
 
 class Translation:
@@ -26,7 +26,7 @@ class Translation:
         """Return the run's text."""
         named = _NAME.sub(lambda match: self._names.get(match[0], match[0]), text)
         addressed = _ADDRESS.sub(lambda match: self._address(match[0]), named)
-        return _KILL.sub(lambda match: self._values[match[0]], addressed)
+        return _KILL.sub(lambda match: match[1] + self._values[match[2]], addressed)
 
     def _address(self, shown: str) -> str:
         local = shown.replace("localhost", "127.0.0.1")
