@@ -231,6 +231,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         self.term = 0
         self.role = Role.FOLLOWER
         self.is_leader = False
+        self.is_sole_voter = not peer_ids
         self._may_campaign = False
         self.no_op_index = 0  # the first entry of this node's newest leadership; 0: it has not led
         self._timeout_s = config.election_timeout_s_max  # as it was drawn last
@@ -273,11 +274,6 @@ class Engine(SyncObj):  # type: ignore[misc]
         """Whether this node leads and has applied its no-op, and with it every acknowledged entry (§8)."""
         return self.is_leader and self._raft_log.applied_index >= self.no_op_index
 
-    @property
-    def is_sole_voter(self) -> bool:
-        """Whether there is no other voter."""
-        return not self._SyncObj__otherNodes
-
     def election_deadline(self) -> float:
         """Return when to start a PreVote; infinite while this node leads or is about to campaign."""
         if self.is_leader or self._may_campaign:
@@ -298,7 +294,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         Returns False in that case, since role, term and leader are unchanged.
         """
         leader: Any = self._SyncObj__raftLeader
-        if redraws or term != self.term or leader is None or leader.id != peer_id or self._may_campaign:
+        if redraws or term != self.term or leader is not self._peers.get(peer_id, 0) or self._may_campaign:
             self.deliver(peer_id, {"type": "append_entries", "term": term, "commit_index": 0})
             return True
         self._SyncObj__raftElectionDeadline = now + self._timeout_s + self._extension_s
@@ -320,6 +316,7 @@ class Engine(SyncObj):  # type: ignore[misc]
             self._SyncObj__raftNextIndex[node] = 0
             self._SyncObj__lastResponseTime[node] = syncobj_module.monotonicTime()
         self._SyncObj__otherNodes: set[PeerNode] = nodes
+        self.is_sole_voter = not nodes
 
     def campaign(self) -> None:
         """Become a candidate at the next tick, unless a leader is heard before."""

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import Buffer
+from quorumlog.proto.entry_pb2 import SYNC_ALWAYS
 from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage
 from quorumlog.raft.base.messages import Append, short_ack
 from quorumlog.raft.context import ReplicaContext
@@ -62,7 +62,7 @@ class Follower:
     def forget_match(self) -> None:
         """Discard the match state, because this node has become the leader or its log was replaced."""
         self._match = None
-        self._durability.leader_policy = entry_pb2.SYNC_ALWAYS
+        self._durability.leader_policy = SYNC_ALWAYS
 
     def handle_append_entries(
         self, peer_id: str, session: int, append: Append, attachment: Buffer | None
@@ -87,7 +87,8 @@ class Follower:
         match = self._match_for(peer_id, session, self._engine.term)
         if checked.verified_index > match.index:
             match.index = checked.verified_index
-        self._acknowledge(match, round_number)
+        if round_number or not checked.frames or sync_policy != SYNC_ALWAYS:  # else after their fsync
+            self._acknowledge(match, round_number)
 
     def refuse_entries(self, peer_id: str, append: Append, *, wants_snapshot: bool) -> None:
         """Reply to AppendEntries while a snapshot is being installed, or while this node has none.
@@ -147,8 +148,8 @@ class Follower:
             match.acked_index = index
         elif not (round_number or always):
             return False
-        index, log = match.acked_index, self._log
-        entry_term = self._raft_log.term_or_none(index) or 0
+        index, log, raft_log = match.acked_index, self._log, self._raft_log
+        entry_term = raft_log.last_term if index == raft_log.last_index else raft_log.term_or_none(index) or 0
         is_short = not round_number and entry_term == match.term and index == log.durable_index
         if is_short and self._reported_voter and not log.archive.missing:
             has_waiters = self.reported_waiters = self._is_awaited()

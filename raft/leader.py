@@ -242,6 +242,8 @@ class Leader:
                 progress.contradicted(min(index, last_index))
             else:
                 progress.matched(index)
+                if index == commit_index and not round_number:  # a majority was faster: nothing to count
+                    return progress.is_due(last_index, commit_index)
                 self._stages.held(peer_id, progress.match, now)
         elif outcome == AppendReply.NO_SPACE:
             progress.refused()
@@ -346,6 +348,8 @@ class Leader:
 
         It is a cheaper `replicate` for the fast path. Returns False if `replicate` still has work.
         """
+        if not self.progress:
+            return True
         index, ready, are_all_ready = frame.index, [], True
         if self.is_silent or not self._fits_short(index - 1, frame.size):
             return False

@@ -184,8 +184,8 @@ class ProposalSet:
         group, proposed_under = self._take_in_flight(index, term)
         weaker = max(proposed_under, sync_policy)  # the setting may have changed on the way
         assert len(results) == len(group), f"entry {index}: {len(group)} commands, {len(results)} results"
-        for pending, result in zip(group, results, strict=True):
-            pending.resolve(Committed(index, term, result, weaker, times))
+        for number, pending in enumerate(group):
+            pending.resolve(Committed(index, term, results[number], weaker, times))
 
     def dropped(self, index: int, term: int) -> None:
         """Fail the commands of an entry that another leader replaced. It will never be applied."""

@@ -172,6 +172,7 @@ class SnapshotReceiver:
         reports that a log whose snapshots were lost has one again.
         """
         self.installs = 0  # finished since the node started
+        self.is_installing = False
         self._engine = context.engine
         self._raft_log = context.raft_log
         self._log = context.log
@@ -190,10 +191,6 @@ class SnapshotReceiver:
         self._restore: Callable[[], None] | None = None  # of the snapshot that is being installed
         self._waits_for_space = False  # to finish an install that has replaced the log
         self._poll_at = 0.0
-
-    @property
-    def is_installing(self) -> bool:
-        return self._installation is not None
 
     def on_install(
         self, peer_id: str, session: int, term: int, message: InstallSnapshot, attachment: Buffer | None
@@ -281,7 +278,7 @@ class SnapshotReceiver:
                 last_index,
             )
         state = bytes(incoming.data)
-        self._installation = self._log.begin_install(incoming.header, state)
+        self._installation, self.is_installing = self._log.begin_install(incoming.header, state), True
         self._worker.submit(partial(self._prepare, self._installation, state), self._prepared)
 
     def _prepare(self, installation: Installation, state: bytes) -> None:
@@ -296,7 +293,7 @@ class SnapshotReceiver:
         assert incoming is not None
         if isinstance(error, NoSpace):
             self._alarms.disk_full(error)
-            self._installation = None  # the leader's next request tries again
+            self._installation, self.is_installing = None, False  # the leader's next request tries again
             return
         if error is not None:
             fail(error)
@@ -322,6 +319,7 @@ class SnapshotReceiver:
         self._alarms.space_available()
         self._log.end_install(installation)
         self._installation = self._incoming = None
+        self.is_installing = False
         self.installs += 1
         base = incoming.header.base
         logger.warning("installed the snapshot: the log now starts at entry %d", base)
