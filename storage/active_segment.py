@@ -1,6 +1,4 @@
-"""The active segment: the last segment of the log, and the only one that is appended to, synced or
-truncated.
-"""
+"""The active segment: the last one of the log, and the only one that is appended to or truncated."""
 
 from __future__ import annotations
 
@@ -21,9 +19,9 @@ from quorumlog.storage.watermark import Watermark
 class ActiveSegment(Segment):
     """The segment at the end of the log.
 
-    - An entry is published in the index only after its bytes are in the file.
-    - The watermark never exceeds what an fdatasync has made durable.
-    - Nothing counts as durable until the previous segment is marked FOLLOWED on disk.
+    - An entry becomes visible in the index only after its bytes are in the file.
+    - The durable position in the header (the watermark) never exceeds what an fdatasync has covered.
+    - No entry counts as durable until the previous segment's header records that this segment exists.
     """
 
     def __init__(
@@ -51,12 +49,12 @@ class ActiveSegment(Segment):
             except BadFrame as bad:
                 raise AssertionError(f"append: {bad}") from bad
             assert bool(frame.flags & STARTS_SEGMENT) == (index == self.base), (
-                f"append of {index}: wrong segment"
+                f"cannot append entry {index}: its segment-start flag is wrong"
             )
             index, term, chain = index + 1, frame.term, frame.chain
 
     def append(self, frames: Sequence[Frame]) -> None:
-        """Write `frames` in one call and publish them. Raises NoSpace with nothing changed, or SyncFailed."""
+        """Write and index entries in one call. Raises NoSpace with nothing changed, or SyncFailed."""
         self.index.reserve(len(frames))
         buffers: list[Buffer] = []
         size = 0
@@ -76,10 +74,10 @@ class ActiveSegment(Segment):
         return self.store.end + payload_bytes + count * FRAME_HEADER_BYTES
 
     def cut_after(self, index: int, term: int, chain: int) -> None:
-        """Durably truncate the entries after `index`, which has that term and chain hash.
+        """Durably truncate the entries after `index`. Raises SyncFailed or OSError.
 
-        `index` is in this segment or directly before it. The watermark is lowered and synced first; otherwise
-        a power loss between the two steps would look like corruption. Raises SyncFailed or OSError.
+        `term` and `chain` (its hash) describe entry `index`, which is in this segment or directly before it.
+        The durable position in the header is lowered first, or a power loss could look like corruption.
         """
         end = self.end_of(index)
         if end < self.watermark.position:
@@ -105,7 +103,7 @@ class ActiveSegment(Segment):
             self.predecessor = None
 
     def finish(self) -> None:
-        """Trim and sync the segment before the next one begins. Raises SyncFailed or OSError."""
+        """Cut off unused preallocated space, fsync, and write the index. Raises SyncFailed or OSError."""
         self.announce()
         self.store.cut(self.store.end)
         self.index.seal(self.last_chain)

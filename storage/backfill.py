@@ -29,7 +29,7 @@ from quorumlog.storage.segment_header import SegmentHeader
 
 
 class _LogCopy(Copy):
-    """A copy of a log file. Transfer, verification and disk writes overlap, so `write` may raise Corrupt."""
+    """A download of a segment's log file that is verified as it arrives, so `write` may raise Corrupt."""
 
     def __init__(
         self, directory: SegmentDirectory, file: SealedFile, identity: LogIdentity, neighbours: Neighbours
@@ -87,7 +87,7 @@ class Backfill:
         return _LogCopy(self._directory, file, self._identity, neighbours)
 
     def begin_check(self, copy: Copy) -> FileCheck:
-        """Return the verification of a complete copy. For a log file, it is already partly done."""
+        """Return the checker for a downloaded file. A log file's has already begun, during the download."""
         if isinstance(copy, _LogCopy):
             return copy.check
         file = copy.file
@@ -97,10 +97,7 @@ class Backfill:
         return FileCheck(source, check_offset_index(source, file.base, self._following.base))
 
     def add_segment(self, log: Copy, offset_index: Copy) -> None:
-        """Rename a segment's verified and synced copies to their final names.
-
-        Raises NoSpace or SyncFailed.
-        """
+        """Give a segment's verified, fsynced copies their final names. Raises NoSpace or SyncFailed."""
         page = log.content.pread(SEGMENT_HEADER_BYTES, 0)
         header = SegmentHeader.decode(page, self._identity, log.file.base, log.file.name)
         _place(log)

@@ -105,9 +105,9 @@ class Source:
 
 
 class LogCheck:
-    """Verifies one log file. Iterate over `steps`, which may raise Corrupt, before reading the results.
+    """Verifies a segment's log file as the caller iterates over `steps`, which may raise Corrupt.
 
-    - All bytes below `verified` have passed every check that the file alone allows.
+    `verified` is the file position reached so far. The other results are valid only at the end.
     """
 
     def __init__(
@@ -275,7 +275,7 @@ class FileCheck:
 
     @property
     def verified(self) -> int:
-        """All bytes below this position have passed every check that the file alone allows."""
+        """The file position up to which the content has been verified so far."""
         if self.is_done:
             return self.size
         return self.log.verified if self.log is not None else 0
@@ -296,14 +296,14 @@ class FileCheck:
 
 
 def without_slots(page: bytes) -> bytes:
-    """Return a header page without the parts in which replicas may differ."""
+    """Return a segment's header page without its node-specific fields: durable position and inode."""
     first, second = SYNCED_SLOT_POSITIONS
     slotless = page[:first] + page[first + _SLOT_BYTES : second] + page[second + _SLOT_BYTES : STAMP_POSITION]
     return slotless + page[STAMP_POSITION + _STAMP_BYTES :]
 
 
 def check_index(source: Source, log: LogCheck) -> Steps:
-    """Compare an index file with the results of its log file's check. Raises Corrupt."""
+    """Verify a segment's entry index against the entries found in its log file. Raises Corrupt."""
     header = log.index_header
     found = source.read(0, INDEX_HEADER_BYTES)
     source.require(found == header, 0, "header: does not match the log file")
@@ -318,7 +318,7 @@ def check_offset_index(source: Source, base: int, next_base: int) -> Steps:
     size = source.file.size()
     header = OffsetIndexHeader.decode(source.read(0, OFFSET_INDEX_HEADER_BYTES), size, source.name)
     found = header.base, header.next_base
-    source.require(found == (base, next_base), 0, f"bases: expected {(base, next_base)}, got {found}")
+    source.require(found == (base, next_base), 0, f"entry range: expected {(base, next_base)}, got {found}")
     end = OFFSET_INDEX_HEADER_BYTES + header.directory_bytes
     directory, _ = header.split_directory(
         source.read(OFFSET_INDEX_HEADER_BYTES, header.directory_bytes), source.name
@@ -331,7 +331,7 @@ def check_offset_index(source: Source, base: int, next_base: int) -> Steps:
         end += count * OFFSET_INDEX_ROW.size
         end += (next_offset - first) * OFFSET_INDEX_ROW_NUMBER.size
         crc = yield from source.checksum(position, end)
-        source.require(crc == stated, position, f"tables crc: expected {stated:#010x}, got {crc:#010x}")
+        source.require(crc == stated, position, f"index crc: expected {stated:#010x}, got {crc:#010x}")
     source.require(end == size, end, f"size: expected {end}, got {size}")
 
 

@@ -15,7 +15,7 @@ from quorumlog.storage.watermark import write_stamp
 
 
 class Copy:
-    """A copy in progress. Any one thread may `write`, `sync` and `discard`; only the log's may `rename`."""
+    """A temporary file that receives a peer's copy of a file. Only the log's thread may `rename` it."""
 
     def __init__(self, directory: SegmentDirectory, file: SealedFile) -> None:
         """Start an empty copy, replacing any earlier attempt. Raises NoSpace or SyncFailed."""

@@ -82,8 +82,8 @@ class DerivedFiles:
             self._directory.replace(base, suffix, data)
         except OSError as error:
             if error.errno in NO_SPACE_ERRORS:
-                raise NoSpace(f"{suffix} of segment {base}: {error}") from error
-            raise SyncFailed(f"{suffix} of segment {base}: {error}") from error
+                raise NoSpace(f"cannot write the .{suffix} file of segment {base}: {error}") from error
+            raise SyncFailed(f"cannot write the .{suffix} file of segment {base}: {error}") from error
 
     def open_offset_index(self, base: int, report: Callable[[Corrupt], None]) -> SealedOffsetIndex:
         """Map an offset index. Corruption found in it later goes to `report`. Raises Corrupt."""

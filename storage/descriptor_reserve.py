@@ -1,8 +1,8 @@
-"""A reserve of file descriptors for storage.
+"""Keeps spare file descriptors, so that storage can open files when the process has reached its limit.
 
-One spare descriptor is closed when an open fails. Another thread can take the freed descriptor first, so the
-open can still fail, and callers retry it later. They cannot retry the sync of a directory after a rename, so
-directories stay open.
+When an open fails, a spare is closed and the open is retried. Another thread can take the freed descriptor
+first, so callers must still handle failure. The fsync of a directory after a rename must not fail that way,
+so directories are kept open.
 """
 
 from __future__ import annotations

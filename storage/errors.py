@@ -23,7 +23,7 @@ from __future__ import annotations
 
 
 class StorageError(Exception):
-    """Root of this layer's errors."""
+    """The base class of all storage errors."""
 
 
 class NoSpace(StorageError):

@@ -242,7 +242,7 @@ MAX_SEGMENT_BYTES = 2 * 1024 * 1024 * 1024
 
 
 def first_chain(cluster_id: bytes, group: int) -> int:
-    """Return the chain hash before entry 1, which differs between clusters."""
+    """Return the seed of the hash chain over the log's entries, which differs between clusters."""
     return int.from_bytes(blake2b(CHAIN_START.pack(cluster_id, group), digest_size=8).digest(), "little")
 
 

@@ -1,11 +1,11 @@
 """The entry index: the file position of each entry in a segment, in one fixed-size slot per entry.
 
-It is derived from the log file. While the segment is active, the index file only reserves space (except after
-a clean stop). A sealed index is trusted only if its checksums are valid and its chain matches the start of
-the next segment. So a stale index that reappears after a power loss is rejected, and rebuilt by a log scan.
+It is derived from the log file, and written when the segment is finished or the log is closed. On loading,
+its checksums must be valid and its last entry's hash must match the next segment's header. Otherwise, as with
+a stale index that reappears after a power loss, it is rebuilt by scanning the log file.
 
-The slots are copied into memory, not memory-mapped. A slot has no checksum of its own, and Raft relies on its
-term and truncates at its position: a mapping would expose both to later corruption of the file.
+The index is copied into memory, not memory-mapped. Raft relies on its terms and truncates at its positions,
+and a mapping would expose both to corruption of the file after it was verified.
 """
 
 from __future__ import annotations
@@ -28,8 +28,7 @@ from quorumlog.storage.format import (
 class Index:
     """The position, size and term of each entry of one segment, in slots of a fixed size.
 
-    - Slots below `count` are published: other threads may read them at any time.
-    - Positions rise from slot to slot without gaps.
+    Other threads may read the first `count` slots at any time. The entries are contiguous in the log file.
     """
 
     def __init__(self, file: File | None, base: int, data: bytes = b"", chain: int = 0) -> None:
@@ -73,7 +72,7 @@ class Index:
 
     @staticmethod
     def encode(base: int, slots: Sequence[tuple[int, int, int]], chain: int) -> bytes:
-        """Return the file of a sealed index, from position, frame size and term of each entry."""
+        """Serialize a sealed segment's entry index, from the position, size and term of each entry."""
         packed = b"".join(INDEX_SLOT.pack(*slot) for slot in slots)
         return Index.encode_header(base, chain, len(slots), crc32c(packed)) + packed
 
@@ -92,7 +91,7 @@ class Index:
 
     @property
     def size_bytes(self) -> int:
-        """Memory that the slots take."""
+        """The size of the index in memory."""
         return len(self._slots)
 
     def slot(self, index: int) -> tuple[int, int, int]:
@@ -100,7 +99,7 @@ class Index:
         return INDEX_SLOT.unpack_from(self._slots, (index - self.base) * INDEX_SLOT.size)
 
     def reserve(self, count: int) -> None:
-        """Preallocate `count` more slots, so that a full disk cannot make `seal` fail. Raises NoSpace."""
+        """Preallocate disk space for `count` more entries, so that `seal` has enough. Raises NoSpace."""
         missing = self.count + count - self._capacity
         if missing <= 0:
             return
@@ -110,7 +109,7 @@ class Index:
         self._capacity = _allocate(self._file, self._capacity + max(missing, self._capacity))
 
     def add(self, position: int, size: int, term: int) -> None:
-        """Publish the next entry. Its slot must have been reserved."""
+        """Add the next entry and make it visible to readers. Call `reserve` first."""
         at = self.count * INDEX_SLOT.size
         self._slots[at : at + INDEX_SLOT.size] = INDEX_SLOT.pack(position, size, term)
         self.count += 1
@@ -152,13 +151,13 @@ class Index:
 
 
 def _allocate(file: File, capacity: int) -> int:
-    """Preallocate at least `capacity` slots, and return the actual capacity. Raises NoSpace."""
+    """Preallocate an index file for `capacity` entries, and return how many fit. Raises NoSpace."""
     allocated, size = file.size(), INDEX_HEADER_BYTES + capacity * INDEX_SLOT.size
     try:
         if size > allocated:
             file.allocate(allocated, size - allocated)
     except OSError as error:
         if error.errno in NO_SPACE_ERRORS:
-            raise NoSpace(f"index of {capacity} entries: {error}") from error
+            raise NoSpace(f"cannot allocate an index of {capacity} entries: {error}") from error
         raise
     return (max(size, allocated) - INDEX_HEADER_BYTES) // INDEX_SLOT.size

@@ -33,10 +33,10 @@ def temporary_name(suffix: str) -> str:
 
 
 class Installation:
-    """One installation of a snapshot, in two phases. Log.begin_install creates it.
+    """Replaces the log with a snapshot, in two phases. Log.begin_install creates it.
 
-    The directory holds the old log until `prepare` returns, and the new log afterwards. Until `finish`,
-    nothing else writes to it, except to the spare files.
+    Once `prepare` has returned, crash recovery yields the new log instead of the old one. Until `finish`,
+    nothing else may write to the directory, except to preallocate the next segment.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class Installation:
         header: SegmentHeader,
         snapshot: bytes,
     ) -> None:
-        """`spare` must create files under temporary names. `snapshot` is as of entry header.base - 1."""
+        """`spare` creates the new segment's temporary files. `snapshot` is as of entry header.base - 1."""
         self.header = header
         self.manifest = Manifest(
             header.base, header.ordinal, header.previous_term, header.previous_chain, is_installing=True
@@ -73,9 +73,9 @@ class Installation:
             write_manifest(self._directory, self._identity, self.manifest)
         except (OSError, NoSpace) as error:
             if isinstance(error, OSError) and error.errno not in NO_SPACE_ERRORS:
-                raise SyncFailed(f"install of {self.header.base}: {error}") from error
+                raise SyncFailed(f"cannot install snapshot {self.header.base}: {error}") from error
             self._take_back()
-            raise NoSpace(f"install of {self.header.base}: {error}") from error
+            raise NoSpace(f"cannot install snapshot {self.header.base}: {error}") from error
         self.files = files
         self._snapshot = b""
 
@@ -95,7 +95,7 @@ class Installation:
                 if self._directory.files.exists(path):
                     self._directory.files.unlink(path)
         except OSError as error:
-            raise SyncFailed(f"install of {self.header.base}: {error}") from error
+            raise SyncFailed(f"cannot install snapshot {self.header.base}: {error}") from error
 
     def finish(self) -> None:
         """Delete the old files and rename the new ones. Any thread may call this.
@@ -107,13 +107,13 @@ class Installation:
             finish_install(self._directory, self._identity, self.manifest)
         except OSError as error:
             if error.errno in NO_SPACE_ERRORS:
-                raise NoSpace(f"install of {self.header.base}: {error}") from error
-            raise SyncFailed(f"install of {self.header.base}: {error}") from error
+                raise NoSpace(f"cannot install snapshot {self.header.base}: {error}") from error
+            raise SyncFailed(f"cannot install snapshot {self.header.base}: {error}") from error
         self.is_finished = True
 
 
 def finish_install(directory: SegmentDirectory, identity: LogIdentity, manifest: Manifest) -> None:
-    """Finish the installation that a flagged manifest records, from wherever it stopped.
+    """Complete a snapshot installation, even after a crash: delete the old files and rename the new.
 
     Raises Corrupt with nothing changed, or OSError.
     """
@@ -156,5 +156,5 @@ def _check_new_files(
 
 
 def write_manifest(directory: SegmentDirectory, identity: LogIdentity, manifest: Manifest) -> None:
-    """Replace the group's manifest. Raises OSError with nothing changed, or SyncFailed."""
+    """Replace the file that records the log start. Raises OSError with nothing changed, or SyncFailed."""
     replace_file(directory.files, directory.path.parent / MANIFEST_NAME, manifest.encode(identity))

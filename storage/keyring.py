@@ -5,8 +5,8 @@
     | u32 LE | 12 B  | n + 4 B                 | 16 B |
     +--------+-------+-------------------------+------+
 
-The size and checksum in a batch's row describe these bytes, so replication, scrub and repair need no key. The
-inner checksum is the producer's: the consumer receives it, so verification is end-to-end.
+The size and checksum in the offset index describe these encrypted bytes, so replication, scrub and repair
+need no key. The inner checksum is the producer's: the consumer receives it, so verification is end-to-end.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ _HEAD_BYTES: Final = _U32.size + _NONCE_BYTES
 
 
 class BadKeys(ValueError):
-    """The keys cannot be read. The message never contains one."""
+    """The encryption keys are invalid. The error message never contains a key."""
 
 
 class Keyring:
-    """Keys by id, in the order of their source. Immutable and thread-safe."""
+    """The encryption keys by id, in the order in which they were given. Immutable and thread-safe."""
 
     def __init__(self, keys: Iterable[bytes] = ()) -> None:
-        """Raises BadKeys, MissingExtra."""
+        """Raises BadKeys if two keys share an id, or MissingExtra if `cryptography` is not installed."""
         self._keys: dict[int, bytes] = {}
         for key in keys:
             if self._keys.setdefault(key_id_of(key), key) != key:
@@ -66,7 +66,7 @@ class Keyring:
 
     def encrypt(self, key_id: int, row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]:
         """Encrypt a batch for storage. Key 0 leaves it unencrypted. Raises KeyMissing."""
-        assert not row.flags & ROW_ENCRYPTED, "a batch is encrypted once"
+        assert not row.flags & ROW_ENCRYPTED, "the batch is already encrypted"
         if not key_id:
             return row, body
         body = self.encrypt_body(key_id, body, row.body_crc)
@@ -91,10 +91,7 @@ class Keyring:
         return row._replace(body_size=size, body_crc=crc, flags=row.flags & ~ROW_ENCRYPTED), plain[:size]
 
     def hash_secret(self, key_id: int) -> bytes:
-        """Return the secret for hashing record keys under an encryption key; key 0 has none.
-
-        Raises KeyMissing.
-        """
+        """Derive a secret for hashing record keys from key `key_id`; empty for 0. Raises KeyMissing."""
         if not key_id:
             return b""
         if key_id not in self._keys:

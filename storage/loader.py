@@ -16,16 +16,16 @@ _T = TypeVar("_T")
 
 
 class CacheMiss(Exception):
-    """A lookup needs a disk read. Reads with equal keys have equal results."""
+    """Raised when a lookup needs a disk read. The caller calls `run` in a thread, and then retries."""
 
     def __init__(self, key: Hashable, read: Callable[[], object]) -> None:
         self.key = key
         self._read = read
 
     def run(self) -> object:
-        """Perform the read, in any thread.
+        """Perform the disk read, in any thread, and return its result.
 
-        An error is returned as a result: the next attempt may not need the file.
+        A StorageError is returned, not raised, because the retried lookup may no longer need the file.
         """
         try:
             return self._read()
@@ -45,9 +45,9 @@ class Loader:
         return len(self._results or ())
 
     def attempt(self, lookup: Callable[[], _T], results: Mapping[Hashable, object]) -> _T:
-        """Run a lookup with the results of its earlier reads.
+        """Call `lookup` without blocking on the disk. `results` holds the disk reads already done for it.
 
-        Raises CacheMiss, and what the lookup raises.
+        Raises CacheMiss if it needs another read.
         """
         self._results = results
         try:
@@ -56,7 +56,7 @@ class Loader:
             self._results = None
 
     def load(self, key: Hashable, read: Callable[[], _T]) -> _T:
-        """Return the result of a thread-safe read. Raises CacheMiss, and what the read raises."""
+        """Return `read()`. Inside `attempt`, return the result stored for `key`, or raise CacheMiss."""
         if self._results is None:
             return read()
         if key not in self._results:

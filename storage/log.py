@@ -1,4 +1,4 @@
-"""Log: the segments of one group's directory as one sequence of entries."""
+"""Log: presents the segment files of one directory as one sequence of Raft entries."""
 
 from __future__ import annotations
 
@@ -61,10 +61,7 @@ class Drop:
             raise SyncFailed(f"manifest: {error}") from error
 
     def remove(self) -> None:
-        """Unlink the files once readers no longer use them.
-
-        Call this in the sealing thread. Raises SyncFailed.
-        """
+        """Delete the segments' files, after Log.forget. Run it in the sealing thread. Raises SyncFailed."""
         try:
             for base in self.bases:
                 for suffix in ("log", "index", "view", "state"):
@@ -96,7 +93,7 @@ class Log(LogWriter):
         *,
         create: bool = True,
     ) -> Log:
-        """Open the log in a group's directory. If there is none and `create` is set, create one.
+        """Open the log in `directory`. If there is none and `create` is set, create one.
 
         Raises CannotOpen (Locked, WrongIdentity, UnknownVersion), NoSpace, SyncFailed, or Corrupt if the end
         of the log cannot be found. Other corruption is listed in `recovery.quarantined`.
@@ -117,10 +114,10 @@ class Log(LogWriter):
         """
         bases = self._bases
         number = bisect_right(bases, base)
-        assert bases[number - 1] == base, f"{base} is no segment's base"
+        assert bases[number - 1] == base, f"no segment starts at entry {base}"
         assert number < len(bases), f"segment {base} is the active one"
         next_base = bases[number]
-        assert self.durable_index >= next_base - 1, f"seal up to {next_base}: durable is {self.durable_index}"
+        assert self.durable_index >= next_base - 1, f"cannot seal: fsynced only to entry {self.durable_index}"
         data = (
             offset_index.to_bytes(next_base) if isinstance(offset_index, ActiveOffsetIndex) else offset_index
         )
@@ -133,11 +130,8 @@ class Log(LogWriter):
             self.write_snapshot(next_base, snapshot)
 
     def write_snapshot(self, base: int, snapshot: bytes) -> None:
-        """Write the snapshot as of `base - 1`, where `base` begins a segment.
-
-        Raises NoSpace or SyncFailed.
-        """
-        assert number_of(self._bases, base) is not None, f"{base} is no segment's base"
+        """Write the snapshot for the segment that starts at entry `base`. Raises NoSpace or SyncFailed."""
+        assert number_of(self._bases, base) is not None, f"no segment starts at entry {base}"
         try:
             self._derived.write_snapshot(base, snapshot)
         except SyncFailed as error:
@@ -148,10 +142,8 @@ class Log(LogWriter):
         """Return the index at which replay starts and the newest usable snapshot, or (1, None).
 
         Snapshots that are corrupt, or whose earlier segments lack an offset index, are skipped: replay
-        rebuilds them.
-
-        Raises SnapshotLost if the log starts after entry 1 and has no snapshot. The newest usable snapshot
-        and that of the first segment are then quarantined, so that a repair fetches them.
+        rebuilds them. Raises SnapshotLost if none is usable and the log starts after entry 1. The oldest and
+        the newest expected snapshot are then marked as corrupt, so that a repair fetches them from a peer.
         """
         for base in self._derived.usable_snapshots(self._bases):
             if SealedFile(base, "state") in self.quarantined:
@@ -196,7 +188,7 @@ class Log(LogWriter):
         self.drop_before(header.base)
 
     def drop_before(self, base: int) -> None:
-        """Delete the segments before `base`, running all steps of `begin_drop`.
+        """Delete the segments before Raft index `base`, blocking until their files are gone.
 
         `base` must begin a segment that has a snapshot. Raises NoSpace with nothing changed, or SyncFailed.
         """
@@ -214,8 +206,8 @@ class Log(LogWriter):
         """Start deleting the segments before `base`. Then call Drop.record, `forget` and Drop.remove."""
         self._check_usable()
         number = number_of(self._bases, base)
-        assert number is not None, f"{base} is no segment's base"
-        assert number > 0, f"nothing stands before {base}"
+        assert number is not None, f"no segment starts at entry {base}"
+        assert number > 0, f"there is no segment to delete before entry {base}"
         assert self._derived.has_snapshot(base), f"segment {base} has no snapshot"
         header = self.header_of(base)
         manifest = replace(
@@ -228,7 +220,7 @@ class Log(LogWriter):
         return Drop(self._directory, self._identity, self._derived, manifest, self._bases[:number])
 
     def forget(self, drop: Drop) -> None:
-        """Stop serving the segments whose deletion a Drop has recorded."""
+        """Stop serving the segments that `drop` is about to delete from the disk."""
         self._manifest = drop.manifest
         self._bases = self._bases[len(drop.bases) :]
         assert self._bases[0] == drop.manifest.first_base
@@ -241,7 +233,7 @@ class Log(LogWriter):
     # Backfill
 
     def begin_backfill(self) -> Backfill:
-        """Start an empty backfill of the segments before the first one. Raises Corrupt."""
+        """Return a Backfill, which collects segments older than this log's first. Raises Corrupt."""
         return Backfill(self._directory, self._identity, self.header_of(self.first_index))
 
     def join(self, backfill: Backfill) -> None:
@@ -264,7 +256,7 @@ class Log(LogWriter):
     # Replacing the log
 
     def install(self, header: SegmentHeader, snapshot: bytes) -> None:
-        """Replace the log with a snapshot and an empty segment, running all steps of `begin_install`.
+        """Replace the log with a snapshot and an empty segment, blocking until that is durable.
 
         Raises NoSpace with nothing changed, or SyncFailed.
         """
@@ -284,15 +276,15 @@ class Log(LogWriter):
         nothing may be appended, synced, sealed or dropped, and no sync may be in flight.
         """
         self._check_usable()
-        assert not self._syncs, "an install during a sync"
-        assert header.base > max(self._derived.newest_snapshot, 1), f"install of {header.base} goes back"
+        assert not self._syncs, "cannot install a snapshot during an fsync"
+        assert header.base > max(self._derived.newest_snapshot, 1), f"snapshot {header.base} is too old"
         spare = Spare(self._directory, self._options, INSTALL_PREFIX)
         return Installation(self._directory, self._identity, spare, header, snapshot)
 
     def switch_to(self, installation: Installation) -> None:
-        """Switch reads to the new log. The state machine starts new offset indexes from the snapshot."""
+        """Switch reads to the empty log that follows the snapshot being installed."""
         self._check_usable()
-        assert not self._syncs, "an install during a sync"
+        assert not self._syncs, "cannot install a snapshot during an fsync"
         assert installation.files is not None, "switch_to before prepare"
         header = installation.header
         self._is_installing = True
@@ -318,27 +310,28 @@ class Log(LogWriter):
 
     @property
     def reserve_bytes(self) -> int:
-        """The disk space that only urgent writes may use."""
+        """The disk space that is kept free for essential writes, such as votes and snapshots."""
         return self._options.reserve_bytes
 
     @property
     def free_bytes(self) -> int:
-        """The free disk space beyond the reserve; negative within it."""
+        """The free disk space minus `reserve_bytes`. It can be negative."""
         return self._directory.files.free_bytes(self._directory.path) - self._options.reserve_bytes
 
     def check_space(self, size: int) -> None:
-        """Raise NoSpace if `size` more bytes would touch the reserve."""
+        """Raise NoSpace if writing `size` bytes would leave less than `reserve_bytes` of disk space."""
         self._spare.check_space(size, urgent=False)
 
     def begin_copy(self, file: SealedFile) -> Copy:
-        """Return an empty copy that is to replace a sealed file. Raises NoSpace or SyncFailed."""
+        """Create a temporary file for the replacement of a corrupt file. Raises NoSpace or SyncFailed."""
         return Copy(self._directory, file)
 
     def install_copy(self, copy: Copy, checked: Neighbours | None) -> None:
-        """Replace a sealed file with a verified and synced copy, and release it from quarantine.
+        """Replace a corrupt sealed file with a verified, fsynced copy, and allow reads of it again.
 
-        `checked` are the neighbours that a log file was verified against. Raises OutOfLog if they have
-        changed since, NoSpace with nothing changed, or SyncFailed.
+        For a `.log` file, `checked` holds the index range, terms and hashes that the copy was verified
+        against. Raises OutOfLog if the log no longer expects those values, for example after a truncation.
+        Also raises NoSpace with nothing changed, or SyncFailed.
         """
         file = copy.file
         is_busy = self._is_installing or any(pending.segment.base == file.base for pending in self._syncs)
@@ -361,7 +354,7 @@ class Log(LogWriter):
         self.release_from_quarantine(file)
 
     def release_from_quarantine(self, file: SealedFile) -> None:
-        """Release a file that has passed a full check. The next reader reopens it."""
+        """Allow reads of a file again after it has passed verification. The next reader reopens it."""
         self._sealed.drop(file.base)
         self.offset_indexes.forget(file.base)
         self._quarantine.release(file)
@@ -375,7 +368,6 @@ class Log(LogWriter):
         self._identity = identity
 
     def _write_manifest(self, manifest: Manifest, identity: LogIdentity) -> None:
-        """Raises NoSpace with nothing changed, or SyncFailed."""
         try:
             write_manifest(self._directory, identity, manifest)
         except OSError as error:
@@ -398,9 +390,9 @@ class Log(LogWriter):
             raise self._fail(error) from error
 
     def close(self) -> None:
-        """Sync, mark the log as closed on disk, and release the directory.
+        """Fsync, record a clean shutdown on disk, and unlock the directory.
 
-        After a failure, or during an install, only release it.
+        After a failure, or during a snapshot installation, only unlock the directory.
         """
         if self._is_closed:
             return

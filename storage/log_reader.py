@@ -1,7 +1,7 @@
 """LogReader: reads a log's entries by raft index, from any thread, while the log grows.
 
-Reads take no lock. The log replaces the objects that readers use (the last segment, the bases) and never
-mutates them. A file stays open as long as a reader holds it.
+Reads take no lock: the writer replaces the objects that readers use, such as the list of segments, instead of
+mutating them. A file stays open as long as a reader holds it.
 """
 
 from __future__ import annotations
@@ -43,14 +43,13 @@ from quorumlog.storage.snapshot import SnapshotFile
 class LogReader:
     """Read access to a log. LogWriter and Log add the write operations.
 
-    - Entries run from `first_index` to `last_index` without gaps; each continues the previous entry's chain.
-    - Reads return only verified bytes. `corruptions` records every corrupt location that they find.
+    Entries run from `first_index` to `last_index` without gaps. Reads return only verified bytes, and record
+    every corrupt location that they find in `corruptions`.
     """
 
     def __init__(
         self, directory: SegmentDirectory, identity: LogIdentity, options: LogOptions, opened: LogParts
     ) -> None:
-        """Use Log.open."""
         self._directory = directory
         self._identity = identity
         self._options = options
@@ -88,7 +87,7 @@ class LogReader:
 
     @property
     def last_chain(self) -> int:
-        """The chain hash of the last entry, which the next one continues."""
+        """The hash over all entries up to the last. The next entry's hash is computed from it."""
         return self._active.last_chain
 
     @property
@@ -102,7 +101,7 @@ class LogReader:
         return self._sizes.total
 
     def size_of(self, base: int) -> int:
-        """Return the bytes of a sealed segment's log file."""
+        """Return the size of a sealed segment's log file, in bytes."""
         return self._sizes[base]
 
     def overhead_of(self, base: int) -> int:
@@ -138,10 +137,7 @@ class LogReader:
         return self._header_of(bases, self._number_of(bases, base), active)
 
     def holds_segment(self, header: SegmentHeader) -> bool:
-        """Return whether a local segment has this header, and thus the same preceding entries.
-
-        Raises Corrupt.
-        """
+        """Return whether a local segment has this header, and so the same history. Raises Corrupt."""
         return number_of(self._bases, header.base) is not None and self.header_of(header.base) == header
 
     def _number_of(self, bases: tuple[int, ...], base: int) -> int:
@@ -204,10 +200,9 @@ class LogReader:
             raise
 
     def read_raw(self, first: int, max_bytes: int) -> tuple[bytes, int]:
-        """Return the verified bytes of whole frames starting at entry `first`, and their count.
+        """Return the verified, still encoded bytes of the entries from index `first` on, and their count.
 
-        The frames come from one segment and fit into `max_bytes`, but there is at least one. Raises Corrupt
-        or OutOfLog.
+        They come from one segment and fit `max_bytes`, but there is at least one. Raises Corrupt or OutOfLog.
         """
         truncations = self._truncations
         segment = self._locate(first)
@@ -236,10 +231,7 @@ class LogReader:
         return found
 
     def read_body(self, base: int, position: int, size: int) -> bytes:
-        """Return bytes of a segment's log file, whose crc the caller verifies.
-
-        Raises Corrupt or OutOfLog.
-        """
+        """Read a batch's body from a segment; the caller checks its crc. Raises Corrupt or OutOfLog."""
         try:
             if base >= self._active.base or self._sealed.if_open(base) is not None:
                 return self._segment(base).read_body(position, size)
@@ -316,10 +308,10 @@ class LogReader:
         return self._truncations
 
     def neighbours_of(self, base: int, *, whole: bool = True) -> Neighbours:
-        """Return a sealed segment's position in the log, according to the adjacent segments.
+        """Return the index range, terms and hashes that a segment must have to fit the adjacent ones.
 
-        Raises OutOfLog if `base` is not a sealed segment. If the next segment's header is unreadable, raises
-        Corrupt, or omits those fields if `whole` is False.
+        Raises OutOfLog if no sealed segment starts at `base`. If the next segment's header is unreadable,
+        raises Corrupt, or with `whole=False` sets the values that depend on that header to None.
         """
         active, bases = self._active, self._bases
         number = self._number_of(bases, base)
@@ -347,10 +339,10 @@ class LogReader:
         with_index: bool = False,
         whole: bool = True,
     ) -> FileCheck:
-        """Start verifying a sealed file, or a `copy` that will replace it.
+        """Start verifying a sealed file, or a `copy` that will replace it. Raises Corrupt, OutOfLog.
 
-        Verifying an index needs `log`, the finished check of its log file. For `whole`, see neighbours_of.
-        Raises Corrupt, OutOfLog.
+        Verifying an entry index needs `log`, the finished check of its log file. With `whole=False`, a log
+        file is verified even if the next segment's header, which confirms its end, is unreadable.
         """
         if file.suffix == "data":
             return self.archive.begin_check(file, copy)
@@ -369,7 +361,7 @@ class LogReader:
                 check = LogCheck(source, self._identity, neighbours, with_index=with_index)
                 return FileCheck(source, check.steps(), check)
             case "index":
-                assert log is not None, "an index is compared with its log"
+                assert log is not None, "verifying an index needs the check of its log file"
                 return FileCheck(source, check_index(source, log))
             case "view":
                 return FileCheck(source, check_offset_index(source, file.base, self._base_after(file.base)))
@@ -442,7 +434,7 @@ class LogReader:
 
     @contextmanager
     def _reading_log(self, base: int) -> Iterator[None]:
-        """Translate the errors of opening a sealed segment."""
+        """Convert an OSError from opening a sealed segment to Corrupt, or to OutOfLog if it was deleted."""
         try:
             with opening_to_read(file_name(base, "log")):
                 yield

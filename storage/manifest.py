@@ -48,7 +48,7 @@ class LogIdentity:
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """The first retained segment, and the entry before it (index `first_base - 1`), which is not retained."""
+    """Records where the log starts: its first segment, and the term and hash of the entry before it."""
 
     first_base: int
     first_ordinal: int
@@ -68,7 +68,7 @@ class Manifest:
         return cls(1, 1, 0, first_chain(identity.cluster_id, identity.group))
 
     def encode(self, identity: LogIdentity) -> bytes:
-        """Return the file's bytes."""
+        """Serialize the manifest, with its checksum."""
         fields = MANIFEST.pack(
             MANIFEST_MAGIC,
             MANIFEST_VERSION,
@@ -87,7 +87,7 @@ class Manifest:
 
     @classmethod
     def decode(cls, data: bytes, identity: LogIdentity) -> Manifest:
-        """Read the file's bytes. Raises Corrupt, UnknownVersion or WrongIdentity."""
+        """Parse and verify a manifest file. Raises Corrupt, UnknownVersion or WrongIdentity."""
         is_first_version = len(data) == MANIFEST_1.size + SUM.size
         layout = MANIFEST_1 if is_first_version else MANIFEST
         if len(data) != layout.size + SUM.size:

@@ -45,7 +45,7 @@ _SPAN_ROWS = 128  # a search by timestamp decodes this many rows at a time
 
 
 class BatchRow(NamedTuple):
-    """One batch: the position of its body, and its header. Fields in the order of the file."""
+    """A batch's row in an offset index: its header fields and the position of its body, in disk order."""
 
     raft_index: int
     base_offset: int
@@ -73,7 +73,7 @@ class BatchRow(NamedTuple):
         append_time_ms: int,
         position: int,
     ) -> BatchRow:
-        """Return the row of a batch whose body is at `position` in its segment's log file."""
+        """Build the index metadata of a batch whose body is at `position` in its segment's log file."""
         fields = (
             raft_index,
             base_offset,
@@ -95,7 +95,7 @@ class BatchRow(NamedTuple):
         return tuple.__new__(cls, fields)
 
     def header(self) -> batch_pb2.BatchHeader:
-        """Return the batch's header as its producer sent it, except for the changes that filtering made."""
+        """Rebuild the batch's protobuf header: the producer's, unless the batch was rewritten since."""
         return batch_pb2.BatchHeader(
             encoding=self.encoding,
             codec=self.codec,  # type: ignore[arg-type]
@@ -117,7 +117,7 @@ class BatchRow(NamedTuple):
 
 
 class Span(NamedTuple):
-    """A range of offsets, with an upper bound of the timestamps in its rows."""
+    """A range of offsets, with an upper bound on the timestamps of its records."""
 
     largest_ms: int
     first: int
@@ -125,7 +125,7 @@ class Span(NamedTuple):
 
 
 class Tables:
-    """One partition's part of an offset index: rows, and each offset's row number, in memory or in a file."""
+    """One partition's offset index: a row of metadata per batch, and a map from offset to row number."""
 
     __slots__ = ("first_offset", "numbers", "rows")
 
@@ -138,9 +138,10 @@ class Tables:
         self.numbers = numbers
 
     def select(self, offset: int, max_bytes: int, max_rows: int) -> list[BatchRow]:
-        """Return the row that holds `offset` and those after it, within both limits but at least one.
+        """Return the metadata of consecutive batches, starting with the one that holds `offset`.
 
-        If there are holes, it may be the first row after `offset`, or there may be none.
+        If that batch was removed, as by compaction, start with the next one, if any. At most `max_rows`
+        batches with `max_bytes` of bodies are returned, but the first batch may exceed `max_bytes`.
         """
         number = self._number_at(offset)
         self._require_rows(number - 1, number + max_rows)
@@ -158,7 +159,7 @@ class Tables:
         return selected
 
     def spans(self, offset: int) -> list[Span]:
-        """Return the next offset ranges from an offset on, each with its largest timestamp."""
+        """Divide a limited number of batches from `offset` on into ranges with their largest timestamps."""
         first = self._number_at(offset)
         end = min(first + _SCAN_ROWS, len(self.rows) // OFFSET_INDEX_ROW.size)
         self._require_rows(first - 1, end)
@@ -171,7 +172,7 @@ class Tables:
         return spans
 
     def largest_ms(self) -> int:
-        """Return the largest timestamp in the rows. It works in steps, so that other threads can run."""
+        """Return the largest timestamp of all batches, scanning in chunks so that other threads can run."""
         steps = range(0, len(self.rows) // OFFSET_INDEX_ROW.size, _SCAN_ROWS)
         return max((self._largest_ms(each, each + _SCAN_ROWS) for each in steps), default=NO_TIMESTAMP)
 
@@ -185,24 +186,24 @@ class Tables:
         return self.numbers[offset - self.first_offset]
 
     def _require_rows(self, first: int, last: int) -> None:
-        """Make sure that using these rows causes no page fault."""
+        """Hook for mapped files: load the metadata of batches `first` to `last` into the page cache."""
 
     def _confirm(self, first: int, last: int) -> None:
-        """Raise Corrupt if one of these rows has changed. For rows in memory, this does nothing."""
+        """Hook for mapped files: raise Corrupt if the metadata of batches `first` to `last` has changed."""
 
     def row(self, number: int) -> BatchRow:
-        """Return a row by its number."""
+        """Return the metadata of the partition's `number`th batch in this index."""
         return BatchRow._make(OFFSET_INDEX_ROW.unpack_from(self.rows, number * OFFSET_INDEX_ROW.size))
 
     def _end(self, number: int) -> int:
         return self.row(number).next_offset
 
     def body_bytes(self) -> int:
-        """Return the size of all bodies."""
+        """Return the total size of the partition's batch bodies in this file."""
         return sum(memoryview(self.rows).cast("I")[_BODY_SIZE_COLUMN :: OFFSET_INDEX_ROW.size // 4])
 
     def at_time(self, append_time_ms: int) -> BatchRow | None:
-        """Return the first row appended at or after this time. Append times never decrease."""
+        """Return the metadata of the first batch appended at or after this time, or None."""
         low, high = 0, len(self.rows) // OFFSET_INDEX_ROW.size
         if not high or self.row(high - 1).append_time_ms < append_time_ms:
             low = high
@@ -219,11 +220,10 @@ class Tables:
 
 
 class ActiveOffsetIndex:
-    """The offset index of a segment that is still being applied.
+    """The in-memory offset index of a segment whose entries are still being applied.
 
-    - A partition's rows are contiguous: each begins at the offset where the previous one ends.
-    - Append times never decrease.
-    - Memory: 80 bytes per batch and 4 per record.
+    A partition's batches have contiguous offsets, and append times never decrease. The index takes 80 bytes
+    per batch and 4 per record.
     """
 
     def __init__(self, base: int) -> None:
@@ -247,13 +247,13 @@ class ActiveOffsetIndex:
         self._next_offsets.setdefault((topic_id, partition), next_offset)
 
     def remove_topic(self, topic_id: int) -> None:
-        """Forget a deleted topic's partitions. Looks at all partitions."""
+        """Forget a deleted topic's partitions. This scans the partitions of all topics."""
         for key in [key for key in self._next_offsets if key[0] == topic_id]:
             del self._next_offsets[key]
             self._tables.pop(key, None)
 
     def add(self, topic_id: int, partition: int, row: BatchRow) -> None:
-        """Publish a batch. It must continue its partition, which `ensure` must have added."""
+        """Index a batch, which must start at its partition's next offset. Call `ensure` first."""
         key = topic_id, partition
         assert row.base_offset == self._next_offsets[key], (
             f"topic {topic_id}, partition {partition}: expected offset {self._next_offsets[key]}, got {row}"
@@ -307,12 +307,12 @@ class ActiveOffsetIndex:
         return self._tables[topic_id, partition].spans(offset)
 
     def body_bytes(self, topic_id: int, partition: int) -> int:
-        """Return the size of the partition's bodies in this segment."""
+        """Return the total size of the partition's batch bodies in this segment."""
         tables = self._tables.get((topic_id, partition))
         return tables.body_bytes() if tables else 0
 
     def to_bytes(self, next_base: int) -> bytes:
-        """Return the bytes of the file; `next_base` is the base of the segment that follows."""
+        """Serialize the offset index. `next_base` is the first Raft index of the following segment."""
         parts = [(key, self._next_offsets[key], self._tables.get(key)) for key in sorted(self._next_offsets)]
         flags = 0 if self.is_before_snapshot else OFFSET_INDEX_WITHOUT_SNAPSHOT
         flags |= OFFSET_INDEX_WITH_TIMESTAMPS if self.has_timestamps else 0
@@ -338,8 +338,8 @@ def encode_offset_index(
 ) -> bytes:
     """Encode an offset index file.
 
-    `bases` are those of the segment and the next one, and `times` those of the first and last append. `parts`
-    lists each partition in order, with its next offset, and its tables if it has rows.
+    `bases` holds the first Raft index of this segment and of the next, and `times` the first and last append
+    time. `parts` lists each partition in order, with its next offset and its batch metadata, if any.
     """
     largest = (tables.largest_ms() if tables else NO_TIMESTAMP for _, _, tables in parts)
     timestamps = (

@@ -58,7 +58,7 @@ class OffsetIndexSource(Protocol):
 
 @checked
 class OffsetIndexSet:
-    """All applied entries, readable by offset. Used by one thread.
+    """Finds batches by offset or time across all segments and archive files. Used by one thread.
 
     - The newest segments have their offset indexes in memory; all earlier ones have them on disk.
     - A partition's offsets increase from segment to segment without gaps.
@@ -102,10 +102,10 @@ class OffsetIndexSet:
         self.catalogue.clear()
 
     def begin(self, offset_index: ActiveOffsetIndex) -> None:
-        """Make `offset_index` the active one. The previous one stays in memory until `sealed`.
+        """Make `offset_index` the active one. The previous one stays in memory until `sealed` is called.
 
-        If its base is not above the active one's, this is a restart, and it replaces all offset indexes in
-        memory.
+        If its segment is not newer than the active one, replay has restarted: all in-memory indexes are
+        discarded first.
         """
         if self._in_memory and offset_index.base <= self.active.base:
             self._in_memory.clear()
@@ -131,11 +131,11 @@ class OffsetIndexSet:
         self.catalogue.repaired(base)
 
     def load_catalogue(self) -> None:
-        """Add all sealed segments to the catalogue. Raises Unreadable."""
+        """Load each partition's offset range in every sealed segment into memory. Raises Unreadable."""
         self.catalogue.load(self._source.bases, self._sealed_count(), lambda: False)
 
     def offset_at_segment(self, topic_id: int, partition: int, base: int) -> int:
-        """Return where a partition continues in the segments from `base` on. Raises Corrupt."""
+        """Return a partition's first offset in the segments from Raft index `base` on. Raises Corrupt."""
         bases = self._source.bases
         if (number := bisect_left(bases, base)) < self._sealed_count():
             return self._offset_index(bases[number]).first_offset(topic_id, partition) or 0
@@ -143,7 +143,7 @@ class OffsetIndexSet:
         return offset_index.first_offset(topic_id, partition) or 0
 
     def earliest_offset(self, topic_id: int, partition: int) -> int:
-        """Return the first offset whose bytes are kept here. Raises Corrupt, NotReplicated."""
+        """Return the first offset from which this node can read. Raises Corrupt, NotReplicated."""
         if self._archive_end(topic_id, partition):
             return 0  # records that the archive lacks are deleted on every node
         return self.first_logged_offset(topic_id, partition)
@@ -237,10 +237,9 @@ class OffsetIndexSet:
         )
 
     def _archive_end(self, topic_id: int, partition: int) -> int:
-        """Return where a partition's archive ends.
+        """Return the offset after a partition's archived records.
 
-        If an archive file is corrupt or missing, use the log instead: newer records do not depend on that
-        file.
+        If an archive file is corrupt or missing, derive it from the segments, so newer records stay readable.
         """
         archive = self._source.archive
         try:
@@ -253,10 +252,7 @@ class OffsetIndexSet:
     # Sizes count body bytes by whole files: an extent is retained until the start offset has passed it.
 
     def sizes(self, topic_id: int, partition: int, start: int) -> tuple[int, int]:
-        """Return a partition's retained bytes, and its obsolete bytes still on disk.
-
-        Raises Corrupt, NotReplicated.
-        """
+        """Return a partition's retained and obsolete bytes on disk. Raises Corrupt, NotReplicated."""
         self._require_all(topic_id)
         tiers = self._tiers((topic_id, partition), start)
         retained = sum(extents.size_from(first) for extents, first in tiers)
@@ -321,9 +317,9 @@ class OffsetIndexSet:
             yield from extents.spans(first, timestamp_ms)
 
     def block_spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """Return the next offset ranges from an offset on, each with its largest timestamp.
+        """Split the next batches from `offset` on into offset ranges, each with its largest timestamp.
 
-        Raises Corrupt, NotReplicated.
+        A search by timestamp uses them to skip batches. Raises Corrupt, NotReplicated.
         """
         key = topic_id, partition
         if (offset_index := self._offset_index_at(key, offset)) is None:
@@ -350,7 +346,7 @@ class OffsetIndexSet:
         return [(archived, offset), (logged, logged_from), (in_memory, max(logged_from, sealed_end))]
 
     def _require_all(self, topic_id: int) -> None:
-        """Raise Corrupt or NotReplicated if the catalogue lacks a file that may have records of the topic."""
+        """Raise Corrupt or NotReplicated if a file that may hold the topic's records is unavailable."""
         self.load_catalogue()
         if (archived := self.archive.topics.get(topic_id)) is not None:
             self.archive.require_all(topic_id)

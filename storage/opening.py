@@ -1,8 +1,8 @@
-"""Opens a group's directory. The order is: lock, manifest, file names, last segment.
+"""Opens a log directory: locks it, reads the manifest, lists the files and recovers the last segment.
 
-The time depends only on the last two segments. The others are only counted by name, and each segment's header
-records how many preceded it. A lost last segment is also detected, because its predecessor is marked
-FOLLOWED.
+Only the last two segments are read. A missing older segment is detected by counting files, since each header
+records how many segments preceded it. A missing last segment is detected because its predecessor's header
+records that another one follows.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ LOCK_NAME = "lock"
 
 @dataclass(slots=True)
 class LogParts:
-    """The parts that Log.open puts together."""
+    """The state read from a log directory, from which Log.open builds a Log."""
 
     recovery: Recovery
     manifest: Manifest
@@ -44,7 +44,7 @@ class LogParts:
 def open_directory(
     files: FileSystem, group: Path, identity: LogIdentity, options: LogOptions, *, create: bool
 ) -> tuple[Lock, LogParts]:
-    """Open a group's directory, or make a new one. Raises the errors of Log.open."""
+    """Lock and open a log directory, or create a new one. Raises the errors of Log.open."""
     files.make_directory(group / "log")
     lock = files.lock(group / LOCK_NAME)
     if lock is None:
@@ -184,7 +184,7 @@ class _Opening:
                 self._recovery.quarantined.append(Corrupt(missing, 0, header.previous_base, reason))
         if not self._recovery.quarantined:
             reason = (
-                f"first ordinal: {manifest.first_ordinal} is inconsistent with the last segment's, "
+                f"the first segment's number, {manifest.first_ordinal}, conflicts with the last segment's, "
                 f"{last.ordinal}"
             )
             self._recovery.quarantined.append(Corrupt(MANIFEST_NAME, 0, None, reason))

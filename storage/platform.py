@@ -64,7 +64,7 @@ class Linux:
         return os.pwritev(descriptor, buffers, position)
 
     def is_linked(self, descriptor: int) -> bool:
-        """Avoid fstat: from Linux 6.13 on, it makes the next write dirty the inode, which slows its sync."""
+        """Return whether the file still has a name. Avoids fstat, which slows fsync on Linux 6.13+."""
         try:
             if not os.readlink(b"/proc/self/fd/%d" % descriptor).endswith(b" (deleted)"):
                 return True
@@ -102,10 +102,7 @@ class PlainPosix:
         os.fsync(descriptor)
 
     def allocate(self, descriptor: int, position: int, size: int) -> None:
-        """Write zeros.
-
-        Merely extending a file allocates nothing, and a write to its map could kill the process.
-        """
+        """Reserve disk space by writing zeros, since merely extending a file allocates nothing."""
         before = os.fstat(descriptor).st_size
         at, end = before, position + size
         try:

@@ -94,7 +94,7 @@ class Quarantine:
             self._keep(lambda each: each != file)
 
     def forget(self, base: int) -> None:
-        """Release the deleted files of segment `base`."""
+        """Remove the files of the deleted segment `base` from quarantine."""
         with self._lock:
             self._keep(lambda each: each.base != base)
 
@@ -105,9 +105,9 @@ class Quarantine:
             self.corruptions[:] = self._quarantined.values()
 
     def _keep(self, is_kept: Callable[[SealedFile], bool]) -> None:
-        """Release all other files.
+        """Release the files for which `is_kept` is false.
 
-        If there are none, keep the same mapping: a new one would signal a change.
+        The mapping is replaced only if a file is released, because observers take a new one as a change.
         """
         kept = {each: why for each, why in self._quarantined.items() if is_kept(each)}
         if len(kept) < len(self._quarantined):

@@ -1,8 +1,8 @@
 """Recovery: opens the last segment, the only one that a crash can leave torn.
 
-After a power loss, any subset of its unsynced pages may be present. Above the watermark, a bad frame followed
-by good ones is therefore normal, and the log ends before it. Below the watermark, or among the entries that a
-snapshot covers, a bad frame is corruption: nothing is truncated, and the log rejects appends.
+The segment's header records the position up to which it was fsynced. After that position, a power loss can
+leave any subset of pages, so the log simply ends at the first invalid entry. An invalid entry before it, or
+one that a snapshot covers, is corruption: nothing is truncated, and the log rejects appends.
 
 A killed process leaves data in the page cache that is not on disk, and after a failed fsync the cache holds
 data that will never be written. So recovery syncs the file and evicts it from the cache before the scan.
@@ -30,7 +30,7 @@ from quorumlog.storage.watermark import ReadSlots, Watermark, decode_stamp
 
 @dataclass(slots=True)
 class Recovery:
-    """The findings of opening a log."""
+    """What crash recovery found and repaired when the log was opened."""
 
     is_clean: bool = False  # the log was closed cleanly, so nothing was scanned
     entries: int = 0  # in the last segment
@@ -63,14 +63,16 @@ class LastSegment:
         self._header = SegmentHeader.decode(page, identity, base, self._name)
         self._slots = ReadSlots(page, base)
         if self._slots.bad_count == len(SYNCED_SLOT_POSITIONS):
-            raise Corrupt(self._name, SYNCED_SLOT_POSITIONS[0], None, "both sync watermark slots are corrupt")
+            raise Corrupt(
+                self._name, SYNCED_SLOT_POSITIONS[0], None, "both stored fsync positions are corrupt"
+            )
         if self._slots.bad_count:
-            recovery.notes.append(f"{self._name}: one sync watermark slot is corrupt")
+            recovery.notes.append(f"{self._name}: one of two copies of the fsync position is corrupt")
         said, found = decode_stamp(page, base), self._file.stamp()
         if said.differs(found):
             recovery.copied = f"{self._name} is now {found}, but was written as {said}"
         if self._slots.is_followed:
-            reason = "the next segment is missing, although the sync watermark records it"
+            reason = "the next segment is missing, although this segment's header records that one follows"
             raise Corrupt(self._name, SYNCED_SLOT_POSITIONS[0], None, reason)
 
     def open(self, options: LogOptions) -> ActiveSegment:
@@ -135,7 +137,7 @@ class LastSegment:
         self._file.forget_cache()
 
     def _record_durable(self, active: ActiveSegment) -> None:
-        """Record these entries as durable, so that a bad frame among them counts as corruption."""
+        """Record the recovered entries as fsynced, so later damage is not mistaken for a torn write."""
         active.watermark.raise_to(active.store.end)
         active.watermark.record()
         active.sync_data()

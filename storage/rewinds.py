@@ -1,8 +1,7 @@
-"""Rewinds: entries that set the log's clock back, and their effect on earlier append times.
+"""Corrects append times after an operator has set the cluster's clock back (a *rewind*).
 
-Files are immutable, so a batch keeps its stored time. Reads report the time of the next rewind if that is
-earlier. The batch was appended before that rewind, so it never appears older than it is, and reported append
-times never decrease.
+Files are immutable, so an earlier batch keeps its stored time, which may lie in the future. Reads cap it at
+the time to which the clock was set. So append times never decrease, and no batch appears older than it is.
 """
 
 from __future__ import annotations
@@ -17,12 +16,12 @@ Rewinds: TypeAlias = Sequence[tuple[int, int]]
 
 
 def rewound_ms(rewinds: Rewinds, raft_index: int, time_ms: int) -> int:
-    """Return the effective time of an entry that was stored with `time_ms`."""
+    """Return an entry's append time, capped at the time to which the clock was later set back, if any."""
     return next((min(time_ms, to_ms) for index, to_ms in rewinds if raft_index < index), time_ms)
 
 
 def rewound(rewinds: Rewinds, row: BatchRow) -> BatchRow:
-    """Return a stored row with its effective append time."""
+    """Return a batch's metadata with its append time capped by any later rewind of the log's clock."""
     if not rewinds:
         return row
     return row._replace(append_time_ms=rewound_ms(rewinds, row.raft_index, row.append_time_ms))

@@ -1,4 +1,4 @@
-"""Scan: reads a segment's frames up to the last complete one, to find the end of the log."""
+"""Reads a segment's entries up to the last complete one, to find the end of the log."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ WINDOW_BYTES = 1024 * 1024
 
 @dataclass(slots=True)
 class ScanResult:
-    """The result of a scan. All bytes below `end` are valid, consecutive frames."""
+    """The entries and any corruption that a scan of a segment found. The last entry ends at byte `end`."""
 
     end: int  # position after the last of them
     last_term: int
@@ -49,10 +49,10 @@ class Window:
 def scan(
     file: File, name: str, header: SegmentHeader, size: int, synced_end: int, max_count: int | None = None
 ) -> ScanResult:
-    """Read frames from the start. A bad one before `synced_end` is corrupt; a later one ends the log.
+    """Read a segment's entries. An invalid one before `synced_end` is corrupt; a later one ends the log.
 
-    If only the payload of a synced frame is bad, the scan records it and continues. A bad header ends the
-    scan, because the next frame cannot be found.
+    If only the payload of an fsynced entry is invalid, the scan records that and continues. An invalid header
+    ends the scan, because the next entry cannot be found.
     """
     found = ScanResult(SEGMENT_HEADER_BYTES, header.previous_term, header.previous_chain)
     window = Window(file, size)

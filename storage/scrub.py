@@ -19,7 +19,7 @@ from quorumlog.storage.quarantine import SealedFile
 
 
 class ScrubPosition(NamedTuple):
-    """The last archive file or segment that a pass has finished. Positions ascend during a pass."""
+    """The last archive file or segment that a scrub has verified. Positions sort in scrub order."""
 
     stage: int
     number: int  # an archive file's content hash, or a segment's base
@@ -33,7 +33,7 @@ END: Final = ScrubPosition(3, 0)
 
 @dataclass(frozen=True, slots=True)
 class ScrubProgress:
-    """The progress of a pass."""
+    """The progress of one scrub of the log's files."""
 
     base: int  # of the segment that is being read; 0: it has not begun
     bytes_done: int  # of log files
@@ -42,7 +42,7 @@ class ScrubProgress:
 
 
 class Scrub:
-    """One pass over the files that exist at its first step: the archive, then the segments, oldest first.
+    """Verifies each file that exists when it starts: archive files, then segments, oldest first.
 
     Call `step` from a single thread; `progress` and `is_done` may be used from any.
     """
@@ -59,12 +59,12 @@ class Scrub:
 
     @property
     def progress(self) -> ScrubProgress:
-        """The progress of this pass."""
+        """The bytes verified and the corrupt files found so far."""
         total = self._log.sealed_bytes
         return ScrubProgress(self._base, min(self._bytes_done, total), total, self._found)
 
     def step(self, budget: int) -> int:
-        """Continue for about `budget` bytes (see check.py), or to the end, and return the actual cost."""
+        """Verify about `budget` more bytes. Return the bytes read, plus a fixed cost for each entry."""
         spent = 0
         while spent < budget and not self.is_done:
             cost = next(self._steps, None)
@@ -85,7 +85,7 @@ class Scrub:
         self.position = END
 
     def _costs(self) -> dict[ScrubPosition, int]:
-        """Estimate the cost of each archive file and segment. Another thread may be changing the log."""
+        """Estimate the work to verify each archive file and segment. The log may change concurrently."""
         log, bases = self._log, self._log.bases
         sizes: dict[int, int] = {}
         for topic in list(log.archive.topics.values()):
@@ -109,7 +109,7 @@ class Scrub:
     def _check(
         self, file: SealedFile, log_check: LogCheck | None = None
     ) -> Generator[int, None, FileCheck | None]:
-        """Check a file; return the check if it passed."""
+        """Verify a file and report any corruption. Return its FileCheck if it is intact, else None."""
         log = self._log
         truncations = log.truncations
         if file in log.quarantined or not log.has_file(file):

@@ -40,9 +40,10 @@ class _NotCached(Exception):
 
 
 class _MappedTables(Tables):
-    """Tables in a file. The kernel may read a page again at any time, so each use checks its rows again.
+    """One partition's offset index in a memory-mapped file.
 
-    Mapped bytes are first read by a system call: a page fault holds the GIL, so it would stall all threads.
+    Each access verifies checksums, because the kernel may have reread the page from disk. Pages are first
+    loaded with a system call, because a page fault holds the GIL and would stall all threads.
     """
 
     __slots__ = ("_place", "_read", "_sums")
@@ -50,10 +51,7 @@ class _MappedTables(Tables):
     def __init__(
         self, tables: Tables, sums: array[int], place: tuple[str, int], read: Callable[[int, int], object]
     ) -> None:
-        """`sums` are the checksums of the blocks of rows.
-
-        `place` is the file name and the tables' position.
-        """
+        """`sums` has a checksum per block of the index. `place` is its file name and file position."""
         super().__init__(tables.first_offset, tables.rows, tables.numbers)
         self._place = place
         self._sums = sums
@@ -99,13 +97,13 @@ class OffsetIndexHeader(NamedTuple):
 
     @classmethod
     def decode(cls, data: Buffer, size: int, name: str) -> OffsetIndexHeader:
-        """Read the first bytes of a file of that name and size. Raises Corrupt or UnknownVersion."""
+        """Parse and verify the header; `size` is the whole file's. Raises Corrupt or UnknownVersion."""
         found = min(size, len(data))
         _require(
             found >= OFFSET_INDEX_HEADER_BYTES,
             name,
             0,
-            f"size: at least {OFFSET_INDEX_HEADER_BYTES}, got {found}",
+            f"size: expected at least {OFFSET_INDEX_HEADER_BYTES} bytes, got {found}",
         )
         magic, version, flags, _, base, next_base, first, last, stated, count, crc, times_crc = (
             OFFSET_INDEX_HEADER.unpack_from(data)
@@ -134,7 +132,7 @@ class OffsetIndexHeader(NamedTuple):
         size = self.partitions * OFFSET_INDEX_DIRECTORY.size
         parts = data[:size], data[size:]
         for crc, actual in zip((self.directory_crc, self.timestamps_crc), map(crc32c, parts), strict=True):
-            reason = f"directory crc: expected {crc:#010x}, got {actual:#010x}"
+            reason = f"partition list crc: expected {crc:#010x}, got {actual:#010x}"
             _require(crc == actual, name, OFFSET_INDEX_HEADER_BYTES, reason)
         return parts
 
@@ -147,8 +145,8 @@ def _require(holds: bool, name: str, position: int, reason: str) -> None:
 class SealedOffsetIndex:
     """The memory-mapped offset index of a sealed segment. Checksums are verified before content is used.
 
-    The header and directory are verified on open and kept in memory, because retention uses them to decide
-    what all nodes delete. A partition's tables are verified on first read, and rows at each use.
+    The header and partition list are verified on open and kept in memory, because retention uses them to
+    decide what all nodes delete. The metadata of a partition's batches is verified at each use.
     """
 
     def __init__(
@@ -182,7 +180,7 @@ class SealedOffsetIndex:
             end <= size,
             self._name,
             OFFSET_INDEX_HEADER_BYTES,
-            f"directory: ends at position {end}, beyond the file size {size}",
+            f"the partition list ends at position {end}, beyond the file size {size}",
         )
         data = self._read(OFFSET_INDEX_HEADER_BYTES, header.directory_bytes)
         self._directory, timestamps = header.split_directory(data, self._name)
@@ -211,7 +209,7 @@ class SealedOffsetIndex:
         return (each[:3] for each in self.extents())
 
     def extents(self) -> Iterator[tuple[PartitionKey, int, int, int]]:
-        """Like `ends`, but also yield an upper bound of each partition's timestamps."""
+        """Yield (partition, end offset, bytes, timestamp upper bound) for each partition with records."""
         for slot, entry in enumerate(OFFSET_INDEX_DIRECTORY.iter_unpack(self._directory)):
             if entry[2]:
                 largest_ms = self._largest_ms[slot] if self._largest_ms else ANY_TIMESTAMP
@@ -262,14 +260,14 @@ class SealedOffsetIndex:
         return None if slot is None else self._ask(slot, Tables.at_time, append_time_ms)
 
     def body_bytes(self, topic_id: int, partition: int) -> int:
-        """Return the size of the partition's bodies in this segment. Raises Corrupt."""
+        """Return the total size of the partition's batch bodies in this segment. Raises Corrupt."""
         slot = self._find(topic_id, partition)
         if slot is None:
             return 0
         return self._entry(slot)[7] or self._ask(slot, Tables.body_bytes)
 
     def _entry(self, slot: int) -> tuple[int, int, int, int, int, int, int, int]:
-        """Topic id, partition, rows, first and next offset, position and crc of the tables, body bytes."""
+        """Return (topic id, partition, batches, first offset, next offset, position, crc, body bytes)."""
         return OFFSET_INDEX_DIRECTORY.unpack_from(self._directory, slot * OFFSET_INDEX_DIRECTORY.size)
 
     def _find(self, topic_id: int, partition: int) -> int | None:
@@ -283,7 +281,7 @@ class SealedOffsetIndex:
         return low if low < self.partition_count and self._entry(low)[:2] == (topic_id, partition) else None
 
     def _ask(self, slot: int, question: Callable[..., _Answer], *arguments: int) -> _Answer:
-        """Query a partition's tables: at once if they are in the page cache, else through the loader."""
+        """Call `question` on one partition's index. May raise CacheMiss if that needs a disk read."""
         answer = partial(self._answer, slot, question, arguments)
         if self.loader is None:
             return answer(self._read)
@@ -337,12 +335,12 @@ class SealedOffsetIndex:
             fits,
             self._name,
             position,
-            f"tables: invalid bounds {position}, {rows_end}, {end} in a file of {size} bytes",
+            f"a partition's index has invalid bounds {position}, {rows_end}, {end} in a file of {size} bytes",
         )
         rows, numbers = self._data[position:rows_end], self._data[rows_end:end]
         copied = memoryview(read(position, end - position))
         actual = crc32c(copied)
-        _require(crc == actual, self._name, position, f"tables crc: expected {crc:#010x}, got {actual:#010x}")
+        _require(crc == actual, self._name, position, f"index crc: expected {crc:#010x}, got {actual:#010x}")
         tables = Tables(first_offset, rows, None if self._has_holes else numbers.cast("I"))
         copied, starts = copied[: len(rows)], range(0, len(rows), _BLOCK_BYTES)
         return tables, array("I", [crc32c(copied[start : start + _BLOCK_BYTES]) for start in starts])

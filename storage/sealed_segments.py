@@ -171,7 +171,7 @@ class SealedSegments:
             raise
 
     def _chain_before(self, bases: tuple[int, ...], number: int, active: ActiveSegment) -> int | None:
-        """Return the chain hash that the segment `bases[number]` continues, or None if it is unknown."""
+        """Return the hash of the entry before segment `bases[number]`, or None if it cannot be read."""
         try:
             return self.header_of(bases, number, active).previous_chain
         except (Corrupt, FileNotFoundError):
@@ -205,7 +205,7 @@ class SealedSegments:
         return Index(None, header.base, data, found.last_chain)
 
     def _write_index(self, base: int, data: bytes) -> File:
-        """Write an index file and return the index. Raises OSError.
+        """Write a segment's entry index, and return the open file. Raises OSError.
 
         It is written under a temporary name first, because the scrub may be reading the old file.
         """

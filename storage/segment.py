@@ -43,11 +43,7 @@ class SegmentInfo:
 
 
 class Segment:
-    """A segment that is open for reading.
-
-    - Its entries are `base` to `last_index`, without gaps.
-    - Its first frame, and no other, carries STARTS_SEGMENT.
-    """
+    """A segment that is open for reading: entries `base` to `last_index`, without gaps."""
 
     def __init__(self, directory: Path, header: SegmentHeader, store: Store, index: Index) -> None:
         self.directory = directory
@@ -92,7 +88,7 @@ class Segment:
         return frame
 
     def read_raw(self, first: int, max_bytes: int) -> tuple[bytes, int]:
-        """Read whole frames from entry `first` in one call, and return their bytes and count.
+        """Read the encoded entries from index `first` on in one call, and return their bytes and count.
 
         They fit into `max_bytes`, but there is at least one. Raises Corrupt; a smaller `max_bytes` returns
         the entries before the corruption.

@@ -24,7 +24,7 @@ class Listing:
     leftovers: list[str] = field(default_factory=list)  # names of unfinished files
 
     def names(self) -> list[str]:
-        """Return the names of all files but unfinished ones."""
+        """Return the names of all segment files, except temporary ones."""
         by_suffix = {
             "log": self.logs,
             "index": self.indexes,
@@ -35,7 +35,7 @@ class Listing:
 
 
 class SegmentDirectory:
-    """`<group directory>/log` and the operations on whole files in it. Raises OSError."""
+    """Lists, replaces and deletes the files in a log or archive directory. Methods raise OSError."""
 
     def __init__(self, files: FileSystem, path: Path) -> None:
         self.files = files

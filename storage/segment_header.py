@@ -1,4 +1,4 @@
-"""The first page of a segment's log file, except for its sync watermark (watermark.py)."""
+"""The immutable header fields in the first page of a segment's log file."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class SegmentHeader:
     generation: int = 0  # grows when the cleaner rewrites the segment
 
     def encode(self, identity: LogIdentity) -> bytes:
-        """Return the fixed part of the page."""
+        """Serialize the header's fields, followed by their checksum."""
         fields = SEGMENT_HEADER.pack(
             SEGMENT_MAGIC,
             VERSION,
@@ -47,7 +47,7 @@ class SegmentHeader:
 
     @classmethod
     def decode(cls, page: bytes, identity: LogIdentity, base: int, name: str) -> SegmentHeader:
-        """Read the page. Raises Corrupt, UnknownVersion or WrongIdentity."""
+        """Parse and verify a segment's first page. Raises Corrupt, UnknownVersion or WrongIdentity."""
         if len(page) < SEGMENT_HEADER_BYTES:
             raise Corrupt(name, 0, None, f"header: expected {SEGMENT_HEADER_BYTES} bytes, got {len(page)}")
         fields = SEGMENT_HEADER.unpack_from(page)

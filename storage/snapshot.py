@@ -11,7 +11,7 @@ from quorumlog.storage.format import SNAPSHOT_HEADER, SNAPSHOT_HEADER_BYTES, SNA
 
 
 def encode_snapshot(base: int, snapshot: bytes) -> bytes:
-    """Return the file's bytes; `snapshot` is as of `base - 1`."""
+    """Return the content of a snapshot file: a header, then `snapshot`, the state at entry `base - 1`."""
     header = SNAPSHOT_HEADER.pack(
         SNAPSHOT_MAGIC, VERSION, 0, SNAPSHOT_HEADER_BYTES, base, len(snapshot), crc32c(snapshot)
     )
@@ -27,9 +27,9 @@ class SnapshotHeader:
 
     @classmethod
     def decode(cls, data: bytes, base: int, name: str) -> SnapshotHeader:
-        """Read the first bytes of the file of that name. Raises Corrupt or UnknownVersion."""
+        """Parse and verify the header of the snapshot file `name`. Raises Corrupt or UnknownVersion."""
         if len(data) < SNAPSHOT_HEADER_BYTES:
-            raise Corrupt(name, 0, None, f"size: at least {SNAPSHOT_HEADER_BYTES}, got {len(data)}")
+            raise Corrupt(name, 0, None, f"size: expected at least {SNAPSHOT_HEADER_BYTES}, got {len(data)}")
         magic, version, _, _, stated_base, size, crc = SNAPSHOT_HEADER.unpack_from(data)
         (stated,) = SUM.unpack_from(data, SNAPSHOT_HEADER.size)
         actual = masked(crc32c(data[: SNAPSHOT_HEADER.size]))
@@ -42,12 +42,12 @@ class SnapshotHeader:
         if version != VERSION:
             raise UnknownVersion(f"{name}: version: expected {VERSION}, got {version}")
         if stated_base != base:
-            raise Corrupt(name, 0, None, f"base: expected {base}, got {stated_base}")
+            raise Corrupt(name, 0, None, f"snapshot index: expected {base}, got {stated_base}")
         return cls(size, crc)
 
 
 def decode_snapshot(data: bytes, base: int, name: str) -> bytes:
-    """Return the snapshot in the file of that name. Raises Corrupt or UnknownVersion."""
+    """Verify a snapshot file's bytes, and return the state in it. Raises Corrupt or UnknownVersion."""
     header = SnapshotHeader.decode(data, base, name)
     snapshot = data[SNAPSHOT_HEADER_BYTES:]
     if header.size != len(snapshot):
@@ -64,7 +64,7 @@ class SnapshotFile:
     """
 
     def __init__(self, file: File, base: int, name: str) -> None:
-        """Raises Corrupt or UnknownVersion."""
+        """Read and verify the file's header. Raises Corrupt or UnknownVersion."""
         header = SnapshotHeader.decode(file.pread(SNAPSHOT_HEADER_BYTES, 0), base, name)
         self.size, self.crc = header.size, header.crc
         if file.size() != SNAPSHOT_HEADER_BYTES + self.size:

@@ -23,7 +23,7 @@ LOG_NAME = f"{PREFIX}.log.tmp"
 
 @dataclass(frozen=True, slots=True)
 class SpareFiles:
-    """Two preallocated files that still have temporary names."""
+    """The preallocated log file and index file of the next segment, still under temporary names."""
 
     log: File
     allocated: int  # bytes of the log file
@@ -31,12 +31,10 @@ class SpareFiles:
 
 
 class Spare:
-    """Holds at most one pair of prepared files.
+    """Preallocates the next segment's log and index files, so that a roll cannot run out of disk space.
 
-    - Any thread may call `prepare`; the other methods run in the log's thread.
-    - Prepared files are preallocated, so a roll cannot fail for lack of space.
-    - Nothing is prepared from `take` to the end of `install`, because the names still refer to the taken
-      files.
+    Any thread may call `prepare`; the other methods run in the log's thread. `prepare` does nothing between
+    `take` and the end of `install`, because the temporary file names are still in use.
     """
 
     def __init__(self, directory: SegmentDirectory, options: LogOptions, prefix: str = PREFIX) -> None:
@@ -50,18 +48,18 @@ class Spare:
 
     @property
     def is_ready(self) -> bool:
-        """Whether prepared files are available."""
+        """Whether the next segment's files have been preallocated."""
         return self._files is not None
 
     def check_space(self, size: int, urgent: bool) -> None:
-        """Raise NoSpace if `size` more bytes would touch the reserve, unless it is `urgent`."""
+        """Raise NoSpace unless `size` bytes fit on the disk. Only `urgent` may use the reserved space."""
         free = self._directory.files.free_bytes(self._directory.path)
         reserve = 0 if urgent else self._options.reserve_bytes
         if free - size < reserve:
             raise NoSpace(f"need {size} bytes plus a reserve of {reserve}, but only {free} are free")
 
     def prepare(self, min_size: int, urgent: bool) -> None:
-        """Make sure that files are ready, with `min_size` bytes of log. Raises NoSpace or SyncFailed."""
+        """Preallocate the next segment with at least `min_size` bytes. Raises NoSpace or SyncFailed."""
         with self._lock:
             if self._is_taken:
                 return  # the log's thread has priority; preparing ahead can wait
@@ -91,11 +89,11 @@ class Spare:
             self._unlink()
             if isinstance(error, OSError) and error.errno not in NO_SPACE_ERRORS:
                 raise SyncFailed(f"next segment: {error}") from error
-            raise NoSpace(f"next segment of {size} bytes: {error}") from error
+            raise NoSpace(f"cannot preallocate the next segment of {size} bytes: {error}") from error
         return SpareFiles(log, size, index)
 
     def take(self, header: SegmentHeader, identity: LogIdentity) -> SpareFiles:
-        """Return the files with their header written and synced. Raises NoSpace or OSError."""
+        """Return the next segment's files, with `header` written and fsynced. Raises NoSpace or OSError."""
         self.prepare(0, True)
         with self._lock:
             spare, self._files, self._is_taken = self._files, None, True
@@ -104,10 +102,7 @@ class Spare:
         return spare
 
     def install(self, spare: SpareFiles, header: SegmentHeader) -> ActiveSegment:
-        """Durably rename the files to their final names, and return the segment.
-
-        Raises OSError or SyncFailed.
-        """
+        """Durably give a new segment's files their final names; return it. Raises OSError, SyncFailed."""
         files = self._directory.files
         try:
             files.rename(self._index_path, self._directory.file(header.base, "index"))
@@ -121,7 +116,7 @@ class Spare:
         return empty_segment(self._directory, header, spare)
 
     def discard(self) -> None:
-        """Remove the files. Raises OSError."""
+        """Delete the preallocated files of the next segment. Raises OSError."""
         with self._lock:
             if self._files is not None:
                 self._files = None
@@ -134,7 +129,7 @@ class Spare:
 
 
 def write_first_page(file: File, header: SegmentHeader, identity: LogIdentity) -> None:
-    """Durably write the header and the sync watermark of a new segment."""
+    """Write and fsync the header page of a new segment."""
     page = bytearray(SEGMENT_HEADER_BYTES)
     fields = header.encode(identity)
     page[: len(fields)] = fields

@@ -1,4 +1,4 @@
-"""Stamps detect that a file was copied.
+"""Detects that a file was copied, by its *stamp*: its inode number and birth time.
 
 A file may record its own stamp. If the recorded stamp differs from the actual one, the file is a copy: `cp`,
 rsync, tar and a restore from backup create files with new inodes and birth times. Renaming preserves both.
@@ -54,16 +54,16 @@ class Stamp:
         return f"inode {self.inode}, created {self.born_ns / 1e9:.3f}"
 
     def differs(self, other: Stamp) -> bool:
-        """Return whether both stamps are known and differ."""
+        """Return whether both file identities (inode and birth time) are known and differ."""
         return bool(self) and bool(other) and self != other
 
     def encode(self) -> bytes:
-        """Encode the stamp as 16 bytes."""
+        """Encode the inode and birth time as 16 bytes."""
         return _FIELDS.pack(self.inode, self.born_ns)
 
     @classmethod
     def decode(cls, data: bytes) -> Stamp:
-        """Decode a stamp from 16 bytes."""
+        """Decode an inode and birth time from 16 bytes."""
         return cls(*_FIELDS.unpack(data))
 
 
@@ -71,7 +71,7 @@ NO_STAMP: Final = Stamp()
 
 
 def file_system_of(descriptor: int) -> str | None:
-    """Return the name of an open file's file system, if its stamps can be relied on."""
+    """Return the name of a file's file system if it has stable inodes and birth times, else None."""
     if _libc is None:
         return None
     buffer = ctypes.create_string_buffer(_BUFFER_BYTES)
@@ -82,7 +82,7 @@ def file_system_of(descriptor: int) -> str | None:
 
 
 def stamp_of(descriptor: int) -> Stamp:
-    """Return the stamp of an open file; NO_STAMP if its file system is not known to keep it."""
+    """Return an open file's inode and birth time, or NO_STAMP if its file system may not preserve them."""
     if _libc is None or file_system_of(descriptor) is None:
         return NO_STAMP
     buffer = ctypes.create_string_buffer(_BUFFER_BYTES)

@@ -41,7 +41,7 @@ class Store:
         return position
 
     def _write_rest(self, buffers: Sequence[Buffer], size: int, taken: int) -> None:
-        """Write the remainder after a short write of `taken` bytes, or of too many buffers for one call."""
+        """Write the rest of `buffers`, after the first system call wrote only `taken` bytes."""
         position = self.end
         while taken != size:
             if taken <= 0:
@@ -77,7 +77,7 @@ class Store:
 
     def cut(self, end: int) -> None:
         """Durably truncate the file at `end`. Raises SyncFailed."""
-        assert end <= self.end or self.allocated >= end, f"cut at {end}: behind the end {self.end}"
+        assert end <= self.end or self.allocated >= end, f"cannot truncate at {end}: size is {self.end}"
         try:
             self.file.truncate(end)
             self.file.fsync()

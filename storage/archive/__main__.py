@@ -1,4 +1,4 @@
-"""The rewrite process: python -m quorumlog.storage.archive GROUP BYTES_PER_S.
+"""The child process that writes archive files: python -m quorumlog.storage.archive RAFT_DIR BYTES_PER_S.
 
 It reads one request per line from stdin, up to an empty line, and writes one outcome per line to stdout. It
 exits when stdin closes, because the caller no longer waits for the result.

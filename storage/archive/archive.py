@@ -78,7 +78,7 @@ class Archive:
         self._unlink(listing.leftovers)
 
     def remove_unfinished(self, mark: str) -> None:
-        """Remove the temporary files whose names contain this mark. Thread-safe. Raises OSError."""
+        """Delete the temporary files whose names contain `mark`. Thread-safe. Raises OSError."""
         self._unlink(name for name in self.directory.list().leftovers if mark in name)
 
     def _unlink(self, names: Iterable[str]) -> None:
@@ -88,16 +88,16 @@ class Archive:
     # Reading
 
     def files_of(self, topic_id: int) -> TopicFiles:
-        """Return the catalogue of a topic in `topics`. Raises Unreadable."""
+        """Return an archived topic's files, with the offsets that each holds. Raises Unreadable."""
         return self.catalogue.topic(topic_id, self.topics[topic_id])
 
     def require_all(self, topic_id: int) -> None:
-        """Raise NotReplicated or Corrupt if the catalogue lacks one of the topic's files."""
+        """Raise NotReplicated or Corrupt if one of the topic's archive files is missing or corrupt."""
         for file in self.files_of(topic_id).holes:
             self._require(file)
 
     def end(self, topic_id: int, partition: int) -> int:
-        """Return the offset at which a partition continues in the log. Raises NotReplicated, Corrupt."""
+        """Return the offset after a partition's archived records, or 0. Raises NotReplicated, Corrupt."""
         if topic_id not in self.topics:
             return 0
         self.require_all(topic_id)
@@ -173,9 +173,9 @@ class Archive:
         return file
 
     def read_origins(self, sums: Iterable[int]) -> None:
-        """Read which topic and files each of these files replaces, into `origins`. Thread-safe.
+        """Read each file's topic id, and the Raft index of the file list that it replaces, into `origins`.
 
-        Corrupt files are quarantined.
+        `sums` are the content hashes that name the files. Corrupt files are quarantined. Thread-safe.
         """
         for each in sums:
             with suppress(Corrupt, NotReplicated):
@@ -190,7 +190,7 @@ class Archive:
 
     @property
     def differences(self) -> Differences:
-        """The missing and the unlisted files. They are recomputed only after a change."""
+        """The archive files that this node lacks, and the local ones that no topic uses (cached)."""
         found = self._differences
         if found is None or self._compared != self.topics:
             listed = {file for topic in self.topics.values() for file in topic.all_files}
@@ -201,7 +201,7 @@ class Archive:
 
     @property
     def lacks_any(self) -> bool:
-        """Whether a file in the replicated list has not arrived on this node yet."""
+        """Whether the log refers to an archive file that has not been copied to this node yet."""
         return bool(self.differences.lacking)
 
     def prepare(self) -> None:
@@ -215,7 +215,7 @@ class Archive:
             self.found(file)
 
     def adopt_all(self, requests: Sequence[RewriteRequest], outcomes: Sequence[Outcome]) -> None:
-        """Adopt the new files of each topic whose requests all succeeded. Raises OSError."""
+        """Rename and register the new files of each topic whose rewrites all succeeded. Raises OSError."""
         pairs = list(zip(requests, outcomes, strict=True))
         failed = {request.topic_id for request, outcome in pairs if not isinstance(outcome, RewriteResult)}
         for request, outcome in pairs:
@@ -223,7 +223,7 @@ class Archive:
                 self.adopt(outcome)
 
     def found(self, sum_: int) -> None:
-        """Register a file that now has its final name."""
+        """Register a complete archive file, by its content hash, as present on this node."""
         self._here.add(sum_)
         self.catalogue.found(sum_)
         self._differences = None
@@ -284,7 +284,7 @@ class Archive:
         self.found(copy.file.base)
 
     def release_from_quarantine(self, file: SealedFile) -> None:
-        """Release a file that has passed a full check. The next reader reopens it."""
+        """Allow reads of a file again after it has passed verification. The next reader reopens it."""
         self._open.pop(file.base, None)
         self._repairs += file in self._quarantine.quarantined
         self._quarantine.release(file)
@@ -292,7 +292,7 @@ class Archive:
 
 
 def no_archive() -> Archive:
-    """Return an empty archive, for offset indexes that are never read."""
+    """Return an empty placeholder archive, for callers that never read records."""
     nowhere = SegmentDirectory(OsFiles(), Path())
     return Archive(nowhere, Quarantine([], lambda _: False))
 

@@ -19,7 +19,7 @@ class CompactionProgress(NamedTuple):
     tombstones: tuple[int, ...] = ()
 
     def partitions_of(self, group: int) -> range:
-        """Return the partitions in one step of a compaction. The last range may exceed the topic's."""
+        """Return the `group`th range of partitions that are compacted together. Some may not exist."""
         return range(group * self.group_size, (group + 1) * self.group_size)
 
 
@@ -50,7 +50,7 @@ class ArchivedTopic(NamedTuple):
 
     @property
     def running_compaction(self) -> CompactionProgress | None:
-        """The progress of a compaction that has steps left."""
+        """The progress of the topic's unfinished compaction, or None if none is running."""
         return self.progress if self.progress is not None and self.progress.pending else None
 
     @property

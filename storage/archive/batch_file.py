@@ -29,9 +29,7 @@ _GAP_BYTES: Final = 16 * 1024
 
 
 class BatchFile:
-    """An immutable file of batches with its offset index. Any thread may read it, even after it is
-    unlinked.
-    """
+    """An immutable file of batches with its offset index. Any thread may read it, even once unlinked."""
 
     __slots__ = ("_file", "name", "offset_index", "origin")
 
@@ -45,10 +43,7 @@ class BatchFile:
 
     @classmethod
     def of_archive(cls, files: FileSystem, path: Path, report: Report | None = None) -> BatchFile:
-        """Open an archive file.
-
-        Corruption found later goes to `report`. Raises Corrupt, FileNotFoundError.
-        """
+        """Open an archive file; `report` gets corruption found later. Raises Corrupt, FileNotFoundError."""
         file = files.open(path, writable=False)
         size = file.size()
         if size < ARCHIVE_HEADER_BYTES + ARCHIVE_FOOTER_BYTES:
@@ -90,11 +85,13 @@ def check_body(name: str, row: BatchRow, body: bytes) -> None:
 
 
 def _checked(file: File, name: str, position: int, size: int) -> bytes:
-    """Return bytes that are followed by their checksum."""
+    """Read `size` bytes and verify them against the checksum that follows them. Raises Corrupt."""
     data = read_exactly(file, name, position, size + SUM.size)
     (stated,) = SUM.unpack_from(data, size)
     if stated != (actual := masked(crc32c(data[:size]))):
-        raise Corrupt(name, position + size, None, f"crc: expected {stated:#010x}, got {actual:#010x}")
+        raise Corrupt(
+            name, position + size, None, f"invalid crc: expected {stated:#010x}, got {actual:#010x}"
+        )
     return data[:size]
 
 

@@ -41,7 +41,7 @@ class _Newest(NamedTuple):
 
 
 class _Products:
-    """The output batches of a partition. Merged ones are split, unless they were merged in the source."""
+    """Reads a partition's rewritten batches, splitting newly merged ones to match the source batches."""
 
     def __init__(self, batches: Iterator[Batch], first: int) -> None:
         self._batches = batches
@@ -172,10 +172,7 @@ class Comparison:
 
 
 def _positions(row: BatchRow, columns: BatchColumns, found: Batch | None) -> Collection[int]:
-    """Return the positions of the source records that are in the output.
-
-    Raises RewriteMismatch if one was altered.
-    """
+    """Return the positions of the records that a rewrite kept. Raises RewriteMismatch if one changed."""
     if found is None:
         return ()
     kept = decode_checked_batch(found[0].header(), found[1])

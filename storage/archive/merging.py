@@ -1,8 +1,8 @@
 """Merged batches: consecutive small native batches of a partition, stored as one.
 
-The body lists the original batches (its parts), so `split` restores their offsets, append times and raft
-indexes exactly. The row has the largest append time, raft index and timestamp of the parts, which keeps
-searches over rows valid. Producer ids and sequences are dropped: deduplication never reads the archive.
+The body lists the original batches, so `split` restores their offsets, append times and Raft indexes exactly.
+The offset index stores their largest append time, Raft index and timestamp, which keeps searches valid.
+Producer ids and sequences are dropped, because deduplication never reads the archive.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ _TIMESTAMP_MS_MAX: Final = 1 << 62  # the difference of any two must fit 64 bits
 
 
 class Merger:
-    """Merges runs of small batches. It takes the decrypted batches of one partition, in order."""
+    """Merges consecutive small batches. It takes the decrypted batches of one partition, in order."""
 
     def __init__(self) -> None:
         self._run: list[tuple[BatchRow, bytes, BatchColumns]] = []
         self._size = self._count = 0
 
     def add(self, row: BatchRow, body: bytes) -> list[Batch]:
-        """Take the next batch, and return those that are complete."""
+        """Add the partition's next batch, and return the batches that are now ready to be written."""
         columns = _decode_if_small(row, body)
         if columns is None:
             return [*self.flush(), (row, body)]
@@ -59,7 +59,7 @@ class Merger:
         return complete
 
     def flush(self) -> list[Batch]:
-        """End the current run, and return its batch if there is one."""
+        """Merge the buffered batches into one, and return it in a list; empty if none are buffered."""
         run, self._run = self._run, []
         self._size = self._count = 0
         return [_merge(run)] if len(run) > 1 else [(row, body) for row, body, _ in run]
@@ -74,15 +74,12 @@ class Merger:
 
 
 def first_append_time_ms(row: BatchRow) -> int:
-    """Return the append time of a batch's first part, without reading its body."""
+    """Return a batch's append time; for a merged batch, that of the first batch merged into it."""
     return min(row.producer_id, row.append_time_ms) if row.encoding == ENCODING_MERGED else row.append_time_ms
 
 
 def oldest(row: BatchRow, body: bytes) -> BatchRow:
-    """Return a merged batch's row, with the append time and Raft index of its oldest part.
-
-    Raises BadBatch.
-    """
+    """Return `row` with the time and Raft index of the oldest batch merged into it. Raises BadBatch."""
     if row.encoding != ENCODING_MERGED:
         return row
     parts = parts_of(row, decode_checked_batch(row.header(), body))
@@ -91,7 +88,7 @@ def oldest(row: BatchRow, body: bytes) -> BatchRow:
 
 
 def must_split(request: RewriteRequest, row: BatchRow, body: bytes, start: int) -> bool:
-    """Return whether a compaction's lag, tombstone limit or start offset falls inside a merged batch."""
+    """Return whether compaction must split a merged batch, to treat its old and new records differently."""
     if row.encoding != ENCODING_MERGED or not request.newest_only:
         return False
     first = oldest(row, body)
@@ -103,9 +100,9 @@ def must_split(request: RewriteRequest, row: BatchRow, body: bytes, start: int) 
 
 
 def split(row: BatchRow, body: bytes, offset: int = 0) -> Iterator[Batch]:
-    """Yield the parts of a decrypted merged batch that end after `offset`, as uncompressed plain batches.
+    """Split a decrypted merged batch into its original batches, and yield those that end after `offset`.
 
-    Raises BadBatch, MissingExtra.
+    They are not compressed. Raises BadBatch, MissingExtra.
     """
     columns = decode_checked_batch(row.header(), body)
     values, keys, timestamps = columns.values[:], _keys(columns), _timestamps_ms(columns)
@@ -126,9 +123,10 @@ def split(row: BatchRow, body: bytes, offset: int = 0) -> Iterator[Batch]:
 def parts_of(
     row: BatchRow, columns: BatchColumns, offset: int = 0
 ) -> Iterator[tuple[int, int, int, int, int, int]]:
-    """Yield the parts that still have records and end after `offset`. A plain batch is its only part.
+    """Describe each original batch in a merged batch that still has records and ends after `offset`.
 
-    Each is its base offset, span, append time, raft index, and first and end position in the columns.
+    Yields (base offset, number of offsets, append time, Raft index, start, end), where start and end are
+    record positions in `columns`. A batch that was never merged yields one tuple, for itself.
     """
     parts, deltas = columns.parts, columns.offset_deltas[:]
     if parts is None:

@@ -32,9 +32,7 @@ _GOES: Final = 1 << 63  # the record is deleted even if it is the newest
 
 
 class NewestRecords:
-    """Tells whether a record is the newest of its key. `add` all batches and call `finish` before
-    querying.
-    """
+    """Tells whether a record is the newest of its key. First `add` all batches, then call `finish`."""
 
     def __init__(self, directory: Path, memory_bytes: int = MEMORY_BYTES) -> None:
         """The temporary file is created in `directory`."""
@@ -55,11 +53,11 @@ class NewestRecords:
     def add(
         self, partition: int, columns: BatchColumns, *, tombstones_go: bool, keeps_last: bool = False
     ) -> None:
-        """Add the records of the next batch.
+        """Register the keys of the next batch. Partitions must come in order. Keyless records are retained.
 
-        Partitions must come in order. Records without a key are retained. With `keeps_last`, the batch's last
-        record is treated as a value. If it counted in `tombstones`, the planner would compact the topic
-        repeatedly to delete it.
+        With `tombstones_go`, the batch's tombstones have expired and are deleted. `keeps_last` exempts the
+        last record. That record is then not counted as a tombstone either, because a topic with remaining
+        tombstones is scheduled for another compaction.
         """
         while len(self._first_numbers) <= partition:
             self._first_numbers.append(self.count)
@@ -118,7 +116,7 @@ class NewestRecords:
             self._spilled.close()
 
     def _drain(self, bucket: int) -> Iterator[bytes | bytearray]:
-        """Yield a bucket's entries in chunks: one hot key can put most of the topic into one bucket."""
+        """Yield and clear a bucket's key hashes, in chunks, since one hot key can make a bucket huge."""
         for position, size in self._pieces[bucket]:
             assert self._spilled is not None
             self._spilled.seek(position)

@@ -17,7 +17,7 @@ class RewriteFailed(StorageError):
 
 @dataclass(frozen=True, slots=True)
 class RewriteRequest:
-    """A request to rewrite a topic's older records. The files that it names are final."""
+    """A request to rewrite a topic's older records into new archive files. Its inputs are immutable."""
 
     topic_id: int
     replaces: int  # raft index of the entry that names these files; 0: there are none
@@ -37,10 +37,7 @@ class RewriteRequest:
     with_timestamps: bool = False  # the files store each partition's largest timestamp: feature level 4
 
     def compacts(self, row: BatchRow) -> bool:
-        """Return whether the batch takes part in compaction.
-
-        If not, it neither loses nor replaces records.
-        """
+        """Return whether a batch is compacted. If not, its records all stay and supersede no others."""
         time_ms = rewound_ms(self.rewinds, row.raft_index, row.append_time_ms)
         return self.newest_only and not 0 < self.young_after_ms < time_ms
 

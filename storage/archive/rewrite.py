@@ -32,7 +32,7 @@ _LOOK_BYTES = 1 << 20  # between two checks of the free space
 def rewrite_all(
     requests: Sequence[RewriteRequest], opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
 ) -> Iterator[int | Outcome]:
-    """Execute requests in order. Yield the bytes read at each step, and each request's outcome at its end."""
+    """Run the rewrites in order. Yield byte counts as progress, and then each one's result or error."""
     archive = opened.archive
     for number, request in enumerate(requests):
         try:

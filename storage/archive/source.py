@@ -55,7 +55,7 @@ class TopicSource:
 
 
 class OpenFiles:
-    """A cache of recently used files. Topics share segments, so their sources share this cache."""
+    """A cache of open segments and archive files, shared by the rewrites of several topics."""
 
     def __init__(self, log: SegmentDirectory, archive: SegmentDirectory) -> None:
         self.archive = archive
@@ -65,7 +65,7 @@ class OpenFiles:
         self._mapped = 0  # bytes of their offset indexes
 
     def open(self, place: Place) -> BatchFile:
-        """Return a file. Raises Corrupt."""
+        """Open a segment or archive file, or return it from the cache. Raises Corrupt."""
         file = self._files.get(place)
         if file is not None:
             self._files.move_to_end(place)

@@ -31,7 +31,7 @@ _BUFFER_BYTES: Final = 1 << 20
 
 
 def mark_of(pid: int) -> str:
-    """Return the mark that makes a process's temporary file names unique."""
+    """Return the suffix that makes a process's temporary file names unique."""
     return f"by-{pid}"
 
 
@@ -44,8 +44,8 @@ def name_files(directory: SegmentDirectory, names: Iterable[str], sums: Iterable
 class ArchiveWriter:
     """Writes a topic's batches, ordered by partition and offset, to archive files of bounded size.
 
-    - `finish` completes the last file. The files are then durable, but invisible until `name_files`.
-    - Each file lists all partitions, so a partition's next offset never decreases within one request.
+    After `finish`, the files are durable, but keep temporary names until `name_files`. Each file records an
+    end offset for every partition, even one without records in it, so these never decrease from file to file.
     """
 
     def __init__(
@@ -95,8 +95,8 @@ class ArchiveWriter:
         self._write(fields + SUM.pack(masked(crc32c(fields))))
 
     def add(self, partition: int, row: BatchRow, body: bytes) -> None:
-        """Append a batch. `row` is its row in the source file. Raises OSError."""
-        assert partition >= self._partition, "partitions come in order"
+        """Append a batch. `row` is its metadata from the source file's offset index. Raises OSError."""
+        assert partition >= self._partition, "batches must be added in partition order"
         self._pass_to(partition)
         position = self._written + len(self._buffer)
         if self._batches and (position + len(body) > self._file_bytes or self._batches == FILE_BATCHES):
@@ -116,7 +116,7 @@ class ArchiveWriter:
         self._write(body)
 
     def finish(self) -> None:
-        """Complete the last file, which extends to the end of every partition. Raises OSError, SyncFailed."""
+        """Write the last archive file's offset index and fsync the file. Raises OSError, SyncFailed."""
         self._pass_to(len(self._ends))
         self._end_file()
 

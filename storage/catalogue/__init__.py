@@ -1,11 +1,11 @@
 """The catalogue: which file holds an offset or a time of a partition, and how large the partition is.
 
-It is built from the directories of offset indexes and kept only in memory. Each file is read once, in small
-steps: in the background, or earlier if a lookup needs the file. OffsetIndexSet combines its parts.
+It is built from the partition lists in the offset indexes, and kept only in memory. Each file is read once:
+in the background, or earlier if a lookup needs it. OffsetIndexSet queries it.
 
-    extents.py    one partition's parts of a sequence of files
+    extents.py    the range of one partition's offsets (an extent) that each file holds
     segments.py   the extents in sealed segments
     archived.py   the extents in archive files
 
-An unreadable file leaves a hole. Only the lookups that depend on that file fail.
+If a file is unreadable, only the lookups that depend on that file fail.
 """

@@ -42,7 +42,7 @@ class TopicFiles:
         self._partitions: dict[int, tuple[Extents, int]] = {}
 
     def partition(self, number: int) -> tuple[Extents, int]:
-        """Return where a partition's offsets are, and its size in all retained files. Raises CacheMiss."""
+        """Return a partition's offset range in each archive file, and its total bytes. Raises CacheMiss."""
         if number not in self._partitions:
             build = partial(self._build, number)
             is_small = len(self.summaries) <= STEP_FILES

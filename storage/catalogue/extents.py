@@ -30,36 +30,36 @@ class Extents:
         return len(self.ends)
 
     def append(self, file: int, end: int, size: int, largest_ms: int) -> None:
-        """Add the newest extent."""
+        """Add the partition's end offset, size and largest timestamp in a file after all known ones."""
         self.files.append(file)
         self.ends.append(end)
         self._largest_ms.append(largest_ms)
         self._totals.append(self._totals[-1] + size)
 
     def prepend(self, file: int, end: int, size: int, largest_ms: int) -> None:
-        """Add the oldest extent."""
+        """Add the partition's end offset, size and largest timestamp in a file before all known ones."""
         self.files.insert(0, file)
         self.ends.insert(0, end)
         self._largest_ms.insert(0, largest_ms)
         self._totals.insert(0, self._totals[0] - size)
 
     def drop(self, count: int) -> None:
-        """Remove the oldest extents."""
+        """Forget the `count` oldest files."""
         del self.files[:count], self.ends[:count], self._largest_ms[:count], self._totals[:count]
 
     def file_at(self, offset: int) -> int | None:
-        """Return the first file that reaches beyond an offset."""
+        """Return the first file that holds `offset` or a later offset, or None."""
         number = bisect_right(self.ends, offset)
         return self.files[number] if number < len(self.files) else None
 
     def size_from(self, offset: int) -> int:
-        """Return the bytes of the extents that reach beyond an offset."""
+        """Return the partition's bytes in the files that hold `offset` or later offsets."""
         return self._totals[-1] - self._totals[bisect_right(self.ends, offset)]
 
     def in_segments(self, first_base: int, end_base: int) -> tuple[int, int]:
-        """Return the partition's bytes in a range of segments, and the first of them that has any.
+        """Return the partition's bytes in the segments from Raft index `first_base` to before `end_base`.
 
-        If none has, the second value is `end_base`.
+        Also return the first of those segments that has records of the partition, or `end_base` if none has.
         """
         first, end = bisect_left(self.files, first_base), bisect_left(self.files, end_base)
         return self._totals[end] - self._totals[first], self.files[first] if first < end else end_base
@@ -72,15 +72,15 @@ class Extents:
     def skip_older(self, offset: int, time_ms: int, last_ms: Callable[[int], int]) -> int:
         """Advance an offset past the files whose last append time, `last_ms(file)`, is before `time_ms`.
 
-        The times of archive files need not ascend, since other partitions count too. Bisection still ends
-        after a file that is too old, and this partition's earlier records are no newer than that.
+        Binary search is safe although the times of archive files, which cover all partitions, may be
+        unsorted: it stops after a file that is too old, and the partition's earlier records are no newer.
         """
         first = bisect_right(self.ends, offset)
         number = bisect_left(self.files, time_ms, first, key=last_ms)
         return self.ends[number - 1] if number > first else offset
 
     def spans(self, offset: int, timestamp_ms: int) -> Iterator[Span]:
-        """Yield the extents from an offset on that may have a record with at least this timestamp."""
+        """Yield each file's offset range from `offset` on, if it may have a timestamp >= `timestamp_ms`."""
         first = bisect_right(self.ends, offset)
         for number in compress(range(first, len(self)), map(timestamp_ms.__le__, self._largest_ms[first:])):
             begin = self.ends[number - 1] if number > first else offset

@@ -18,7 +18,7 @@ _NONE = Extents()
 
 
 class SegmentTimes(NamedTuple):
-    """Times from the header of an offset index. They are 0 if the segment has no records."""
+    """A segment's first and last append time (0 without records), and the next segment's first index."""
 
     first_append_time_ms: int
     last_append_time_ms: int
@@ -43,13 +43,13 @@ class SegmentCatalogue:
         self._version = 0  # part of a step's key: no result is used twice, or after a repair
 
     def extents(self, key: PartitionKey) -> Extents:
-        """Return a partition's extents, as far as they are loaded."""
+        """Return a partition's offset range in each of the segments that are loaded so far."""
         return self._extents.get(key) or _NONE
 
     def load(self, bases: tuple[int, ...], sealed: int, is_enough: Callable[[], bool]) -> None:
-        """Load the first `sealed` segments: all new ones, then older ones as needed.
+        """Load the offset ranges of newly sealed segments, then of older ones until `is_enough()`.
 
-        Raises CacheMiss, Corrupt.
+        `bases` lists all segments, of which the first `sealed` are sealed. Raises CacheMiss, Corrupt.
         """
         while self._newest and (first := bisect_right(bases, self._newest)) < sealed:
             self._step(bases[first : min(sealed, first + STEP_FILES)], Extents.append)
@@ -57,7 +57,7 @@ class SegmentCatalogue:
             self._step(bases[max(0, end - STEP_FILES) : end][::-1], Extents.prepend)
 
     def forget_before(self, base: int) -> None:
-        """Remove dropped segments."""
+        """Forget the segments before Raft index `base`, which retention has deleted."""
         if base > self._newest:
             self.clear()
             return
@@ -77,7 +77,7 @@ class SegmentCatalogue:
             self.clear()
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Discard the loaded offset ranges of all segments."""
         self.times, self.holes = {}, {}
         self._version += 1
         self._extents.clear()

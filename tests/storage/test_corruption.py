@@ -59,7 +59,7 @@ def try_all(disk: SimulatedDisk, frames: list[Frame]) -> bool:
         log = open_log(disk)
     except (CannotOpen, Corrupt):
         return True
-    noticed = bool(log.recovery.quarantined or any("slot" in note for note in log.recovery.notes))
+    noticed = bool(log.recovery.quarantined or any("fsync" in note for note in log.recovery.notes))
     for frame in frames:
         noticed |= not serves(log, frame)
     for base in (1, 3):
@@ -257,7 +257,7 @@ def test_both_synced_slots_bad_leaves_the_end_unknown() -> None:
     disk, _ = three_segments()
     disk.flip(path(5, "log"), 1024, 0)
     disk.flip(path(5, "log"), 2048, 0)
-    with pytest.raises(Corrupt, match="both sync watermark slots"):
+    with pytest.raises(Corrupt, match="both stored fsync positions"):
         open_log(disk)
 
 

@@ -180,7 +180,7 @@ def test_room_is_asked_for_with_the_reserve_left_alone() -> None:
     disk = SimulatedDisk()
     model = old_log(disk)
     disk.capacity = disk.used() + 20_000
-    with pytest.raises(NoSpace, match="install of 9"):
+    with pytest.raises(NoSpace, match="cannot install snapshot 9"):
         model.log.install(header_of(BASE, 7), bytes(50_000))
     model.check()
 
@@ -206,7 +206,7 @@ def test_a_disk_that_fails_while_room_is_given_back_ends_the_log_too() -> None:
     model = old_log(disk)
     disk.fail("rename", errno.ENOSPC)
     disk.fail("unlink", errno.EIO)
-    with pytest.raises(SyncFailed, match="install of 9"):
+    with pytest.raises(SyncFailed, match="cannot install snapshot 9"):
         model.log.install(header_of(BASE, 7), snapshot_of(BASE))
 
 
@@ -266,7 +266,7 @@ def test_a_log_that_is_closed_amid_an_install_is_finished_when_it_is_opened() ->
 def test_what_only_a_bug_would_ask_for() -> None:
     model = old_log(SimulatedDisk())
     log = model.log
-    with pytest.raises(AssertionError, match="goes back"):
+    with pytest.raises(AssertionError, match="is too old"):
         log.begin_install(header_of(7, 7), snapshot_of(7))
     installation = log.begin_install(header_of(BASE, 7), snapshot_of(BASE))
     with pytest.raises(AssertionError, match="before prepare"):
@@ -276,10 +276,10 @@ def test_what_only_a_bug_would_ask_for() -> None:
     with pytest.raises(AssertionError, match="before finish"):
         log.end_install(installation)
     pending = log.begin_sync()
-    with pytest.raises(AssertionError, match="during a sync"):
+    with pytest.raises(AssertionError, match="during an fsync"):
         log.begin_install(header_of(BASE, 7), snapshot_of(BASE))
     installation.prepare()
-    with pytest.raises(AssertionError, match="during a sync"):
+    with pytest.raises(AssertionError, match="during an fsync"):
         log.switch_to(installation)
     pending.run()
     log.finish_sync(pending)

@@ -88,7 +88,7 @@ def test_it_asks_for_the_next_segment_when_half_full() -> None:
 
 def test_the_first_entry_must_start_a_segment_and_no_other_may_unasked() -> None:
     log = open_log(SimulatedDisk())
-    with pytest.raises(AssertionError, match="starts a segment"):
+    with pytest.raises(AssertionError, match="must start a segment"):
         log.append([next_frame(log, b"", rolls=False)])
     fill(log, 1)
 
@@ -270,7 +270,7 @@ def test_dropping_needs_a_segment_and_its_snapshot_and_dropping_nothing_is_fine(
         model.append(10, rolls=True)
     with pytest.raises(AssertionError, match="no snapshot"):
         model.log.drop_before(2)
-    with pytest.raises(AssertionError, match="base"):
+    with pytest.raises(AssertionError, match="no segment starts"):
         model.log.drop_before(9)
     model.seal()
     model.log.drop_before(2)
@@ -288,7 +288,7 @@ def test_a_seal_is_of_a_finished_durable_segment() -> None:
         model.log.seal(0, b"", b"")
     with pytest.raises(AssertionError, match="active"):
         model.log.seal(2, b"", b"")
-    with pytest.raises(AssertionError, match="base"):
+    with pytest.raises(AssertionError, match="no segment starts"):
         model.log.write_snapshot(5, b"")
 
 

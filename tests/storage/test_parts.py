@@ -180,7 +180,7 @@ def test_every_flipped_bit_of_a_snapshot_or_manifest_is_noticed() -> None:
 
 
 def test_a_snapshot_of_another_segment_or_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(Corrupt, match="base"):
+    with pytest.raises(Corrupt, match="snapshot index"):
         decode_snapshot(encode_snapshot(5, b""), 6, "s")
     with monkeypatch.context() as context:
         context.setattr("quorumlog.storage.snapshot.VERSION", 2)
