@@ -69,10 +69,7 @@ class BatchTooLarge(BatchError):
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A record to produce.
-
-    `None` differs from `b""`: a null value is a tombstone, and a null key is no key.
-    """
+    """A record to produce. `None` differs from `b""`: a null value is a tombstone, a null key no key."""
 
     value: bytes | None
     key: bytes | None = None
@@ -98,15 +95,15 @@ class Parts(NamedTuple):
 
     @classmethod
     def read(cls, stored: batch_pb2.BatchParts) -> Parts:
-        """Decode the parts. Raises BadBatch."""
+        """Decode a merged batch's list of original batches from protobuf. Raises BadBatch."""
         steps = stored.offset_steps, stored.append_time_steps, stored.raft_index_steps
         deltas, times_ms, indexes = (list(accumulate(each[:])) for each in steps)
         if deltas[:1] != [0] or not len(deltas) == len(stored.spans) == len(times_ms) == len(indexes):
-            raise BadBatch("parts: expected columns of equal length, starting at the batch's base offset")
+            raise BadBatch("invalid merged batch: its list of original batches is inconsistent")
         return cls(deltas, stored.spans[:], times_ms, indexes)
 
     def write(self, stored: batch_pb2.BatchParts) -> None:
-        """Encode the parts into an empty message."""
+        """Encode a merged batch's list of original batches into an empty protobuf message."""
         stored.spans.extend(self.spans)
         for steps, column in (
             (stored.offset_steps, self.offset_deltas),
@@ -116,11 +113,11 @@ class Parts(NamedTuple):
             steps.extend(map(sub, column, (0, *column)))
 
     def number_at(self, offset_delta: int) -> int:
-        """Return which of the original batches held a record."""
+        """Return the number of the original batch that held the merged batch's record at `offset_delta`."""
         return bisect_right(self.offset_deltas, offset_delta) - 1
 
     def times_at(self, offset_deltas: Sequence[int], latest_ms: int) -> Sequence[int]:
-        """Return the append times of these records. `latest_ms` is that of the merged batch."""
+        """Return the original append times of records in a merged batch, capped at `latest_ms`."""
         bases, times_ms = self.offset_deltas, self.append_times_ms
         if isinstance(offset_deltas, range) and bases[-1] + self.spans[-1] == len(bases):  # one offset each
             found = times_ms[offset_deltas.start : offset_deltas.stop]
@@ -252,7 +249,7 @@ def columns_body(
     timestamps_ms: Sequence[int],
     headers: Mapping[int, Iterable[Header]],
 ) -> batch_pb2.BatchBody:
-    """Return the body of these records, with timestamps relative to the first."""
+    """Build a columnar BatchBody message from records, with timestamps relative to the first."""
     count, first = len(values), timestamps_ms[0]
     body = batch_pb2.BatchBody()
     body.values.extend(_without_nulls(values, body.null_values))
@@ -325,7 +322,7 @@ def check_batch_header(
     _check_known(header)
     if header.span != header.count:
         raise BadBatch(
-            f"span: expected the record count ({header.count}) in a produced batch, got {header.span}"
+            f"span: a produced batch must cover one offset per record ({header.count}), got {header.span}"
         )
     if header.offset_deltas:
         raise BadBatch("offset_deltas: must be empty in a produced batch")
@@ -410,10 +407,7 @@ def body_of(
 
 
 def readable_encodings() -> tuple[int, ...]:
-    """Return the batch encodings that this client can decode, for a read request.
-
-    Kafka's is included only if all its codecs are installed.
-    """
+    """Return the optional batch encodings that this client can decode. Kafka's needs all its codecs."""
     return (ENCODING_KAFKA, ENCODING_MERGED) if has_all_codecs() else (ENCODING_MERGED,)
 
 
@@ -469,10 +463,7 @@ def seal(
 
 
 def _pack(codec: batch_pb2.Codec, body: bytes, min_bytes: int) -> tuple[batch_pb2.Codec, bytes]:
-    """Compress a body, unless that saves nothing or yields less than `min_bytes`.
-
-    Also return the codec used.
-    """
+    """Return the codec used and the body: compressed if that is smaller, but not below `min_bytes`."""
     if codec == batch_pb2.CODEC_NONE or len(body) < _MIN_COMPRESSED_BYTES:
         return batch_pb2.CODEC_NONE, body
     if codec not in _CODECS:
@@ -553,7 +544,7 @@ def _part(
 
 
 def _offset_deltas(deltas: Sequence[int], header: batch_pb2.BatchHeader) -> Sequence[int]:
-    """Return each record's offset relative to the batch's. Only a filtered batch stores these explicitly."""
+    """Return each record's offset relative to the batch's. Only a batch with gaps stores these."""
     if header.span == header.count:
         _check_column("offset_deltas", len(deltas), 0)
         return range(header.count)

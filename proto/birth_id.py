@@ -1,7 +1,7 @@
 """The birth id: a cluster's unique id, which distinguishes clusters with the same name.
 
-It is a hash of the first membership entry, which binds node names to random directory ids. In a restored
-cluster it begins with the origin, a hash of the backup, which the nodes know before that entry exists.
+It is a hash of the first membership entry, which contains the random ids of the nodes' data directories. In a
+restored cluster it begins with a hash of the backup, which the nodes know before that entry exists.
 """
 
 from __future__ import annotations

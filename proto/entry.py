@@ -40,12 +40,12 @@ class BadEntry(ValueError):
 
 
 def command_fragment(command: entry_pb2.Command) -> bytes:
-    """Return the bytes of an EntryHeader that holds `command` alone; fragments join into one header."""
+    """Serialize an EntryHeader with one command. Concatenating such bytes gives a header with several."""
     return entry_pb2.EntryHeader(commands=[command]).SerializeToString()
 
 
 def append_fragment(topic_id: int, partition: int, batch_header: bytes) -> bytes:
-    """Return the `command_fragment` of a command that appends one batch, from its serialized header."""
+    """Serialize an EntryHeader whose only command appends one batch, given that batch's header bytes."""
     return _before_batch(topic_id, partition, len(batch_header)) + batch_header
 
 
@@ -69,13 +69,13 @@ def entry_parts(
 
 
 def parse_entry(payload: Buffer) -> tuple[entry_pb2.EntryHeader, int]:
-    """Return the header and the position of the first body, from a payload or its first part."""
+    """Parse an entry's payload: return its header, and the position of its first batch body."""
     if len(payload) < SIZE_BYTES:
-        raise BadEntry(f"payload: at least {SIZE_BYTES} bytes, got {len(payload)}")
+        raise BadEntry(f"entry payload: expected at least {SIZE_BYTES} bytes, got {len(payload)}")
     (size,) = _SIZE.unpack_from(payload)
     end = SIZE_BYTES + size
     if end > len(payload):
-        raise BadEntry(f"header size: at most {len(payload) - SIZE_BYTES}, got {size}")
+        raise BadEntry(f"entry header size: expected at most {len(payload) - SIZE_BYTES}, got {size}")
     try:
         header = entry_pb2.EntryHeader.FromString(bytes(payload[SIZE_BYTES:end]))
     except DecodeError as error:

@@ -17,7 +17,7 @@ _TYPE_URL = f"type.googleapis.com/{_TYPE}"
 
 
 def pack(code: int, message: str, reason: str, metadata: Mapping[str, str]) -> bytes:
-    """Return the value of DETAILS_KEY. `code` and `message` are those of the gRPC status."""
+    """Serialize a gRPC status and its ErrorInfo for the `grpc-status-details-bin` trailer."""
     info = ErrorInfo(reason=reason, domain=DOMAIN, metadata=metadata)
     packed = any_pb2.Any(type_url=_TYPE_URL, value=info.SerializeToString())
     return ErrorStatus(code=code, message=message, details=[packed]).SerializeToString()

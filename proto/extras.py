@@ -34,10 +34,7 @@ class MissingExtra(ImportError):
 
 
 def require(extra: str, purpose: str, *modules: str) -> None:
-    """Raise MissingExtra unless the given modules of an extra (default: all) are installed.
-
-    Imports nothing.
-    """
+    """Raise MissingExtra unless an extra's `modules` (default: all) are installed. Imports nothing."""
     missing = [module for module in modules or EXTRAS[extra] if find_spec(module) is None]
     if missing:
         raise _missing(extra, purpose, missing)

@@ -42,7 +42,7 @@ _changing: set[int] = set()  # ids of the objects that a public method is changi
 
 
 def checked(cls: type[T]) -> type[T]:
-    """Register a class, so that `enforce` makes its methods check their object."""
+    """Register a class whose `_check` asserts its invariants. Tests run it after each public method."""
     _classes.append(cls)
     if _is_enforced:
         _wrap_methods(cls)
@@ -50,7 +50,7 @@ def checked(cls: type[T]) -> type[T]:
 
 
 def enforce() -> None:
-    """Check the objects of all registered classes from now on, those of modules imported later included."""
+    """Turn on invariant checks for all `@checked` classes, including those that are imported later."""
     global _is_enforced
     if not _is_enforced:
         _is_enforced = True

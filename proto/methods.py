@@ -14,7 +14,7 @@ from quorumlog.proto import identity
 
 
 class Scope(Enum):
-    """The grant that a caller needs."""
+    """The resources on which a caller needs a grant to call an RPC method."""
 
     PUBLIC = auto()  # none, over HTTP; the response shows only granted topics and groups
     OPEN = auto()  # none, but the caller must be authenticated
@@ -25,7 +25,7 @@ class Scope(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Permission:
-    """Any of `roles`, within `scope`. No role implies another: an administrator cannot read records."""
+    """What an RPC method requires: one of `roles`, within `scope`. No role, even admin, implies another."""
 
     scope: Scope
     roles: frozenset[str] = frozenset(identity.ROLES)

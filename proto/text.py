@@ -30,7 +30,7 @@ class BadText(ValueError):
 
 
 class TextStream:
-    """Converts the chunks of one file to UTF-8 without a BOM. All other bytes stay, valid or not."""
+    """Converts a file, chunk by chunk, to UTF-8 without a BOM. Invalid UTF-8 passes through unchanged."""
 
     def __init__(self, *, crlf: bool = True) -> None:
         """If `crlf` is set, also convert CRLF to LF."""

@@ -1,4 +1,4 @@
-"""The compression codecs of Kafka batches. Unlike native frames, theirs may omit the content size."""
+"""The compression codecs of Kafka batches. Unlike in native batches, the uncompressed size may be absent."""
 
 from __future__ import annotations
 

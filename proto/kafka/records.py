@@ -83,7 +83,7 @@ def length_of(body_size: int) -> int:
 
 
 def prefix(base_offset: int, body_size: int, crc: int) -> bytes:
-    """Return the bytes before a body. The leader epoch is unknown (-1)."""
+    """Build a Kafka batch's first fields: base offset, length, leader epoch (-1), magic and crc."""
     return PREFIX.pack(base_offset, length_of(body_size), -1, MAGIC, crc)
 
 
@@ -135,7 +135,7 @@ def _read_records(records: Records, count: int) -> None:
         records.timestamp_deltas.append(timestamp_delta)
         records.offset_deltas.append(offset_delta)
     if at != len(data):
-        raise BadBody(f"{count} records take {at} bytes, got {len(data)}")
+        raise BadBody(f"the batch's {count} records take {at} bytes, but its body has {len(data)}")
 
 
 def _read_headers(data: bytes, at: int, count: int) -> tuple[tuple[tuple[str, bytes], ...], int]:
@@ -183,7 +183,7 @@ def encode_record(
     value: bytes | None,
     headers: Sequence[tuple[str, bytes]] = (),
 ) -> bytes:
-    """Return one record of a batch."""
+    """Encode one record in Kafka's batch format."""
     parts = [b"\x00", _zigzag(timestamp_delta), _zigzag(offset_delta)]
     parts += (_NULL,) if key is None else (varint(len(key) << 1), key)
     parts += (_NULL,) if value is None else (varint(len(value) << 1), value)
@@ -202,7 +202,7 @@ def encode_body(
     base_timestamp_ms: int,
     max_timestamp_ms: int,
 ) -> bytes:
-    """Return an uncompressed body without a producer."""
+    """Build an uncompressed Kafka batch body from encoded records, with no producer id."""
     head = HEAD.pack(0, last_offset_delta, base_timestamp_ms, max_timestamp_ms, -1, -1, -1, count)
     return b"".join([head, *records])
 

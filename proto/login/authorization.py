@@ -33,17 +33,17 @@ def user_of(token: str) -> str:
 
 
 def basic(user: str, password: str) -> str:
-    """Return the authorization for a password."""
+    """Return the `authorization` header value for a user and password."""
     return f"Basic {base64.b64encode(f'{user}:{password}'.encode()).decode()}"
 
 
 def bearer(token: str) -> str:
-    """Return the authorization for a token."""
+    """Return the `authorization` header value for a token."""
     return f"Bearer {token}"
 
 
 def credentials_in(authorization: str) -> tuple[str, bytes] | None:
-    """Return user and password; None if the text is malformed."""
+    """Parse an `authorization` header into the user and the password or token; None if it is malformed."""
     scheme, _, value = authorization.partition(" ")
     if scheme.lower() == "bearer":
         return (user, value.encode()) if (user := user_of(value)) else None

@@ -22,10 +22,7 @@ SALT_BYTES_MAX: Final = 64
 
 
 def derive(mechanism: str, password: bytes, salt: bytes, iterations: int = ITERATIONS_MAX) -> ScramVerifier:
-    """Derive the verifier of a password.
-
-    This is deliberately slow (milliseconds): keep it off the event loop.
-    """
+    """Derive a password's SCRAM verifier. This takes milliseconds, so keep it off the event loop."""
     name = HASHES[mechanism]
     salted = hashlib.pbkdf2_hmac(name, password, salt, iterations)
     return ScramVerifier(
