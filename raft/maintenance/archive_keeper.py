@@ -1,9 +1,9 @@
 """Keeps exactly the archive files that the log refers to. The Repairer fetches the missing ones.
 
-A file that no applied entry refers to may still be needed by a later entry. Each file records which files it
-was written to replace; once something else has replaced those, it is obsolete and is deleted. Until then it
-is *unpublished*, and the node reports it to the leader. If the attempt that wrote it was abandoned, the
-leader's cleaner proposes such a replacement.
+A new archive file is *unpublished* until an entry refers to it. It is kept while such an entry can still
+come, that is, until the files that it was written to replace are replaced by others. Nodes report their
+unpublished files to the leader. If the rewrite that produced them was abandoned, the leader proposes another
+replacement, so that they can be deleted.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _READ_FILES: Final = 256  # in one job of the worker, which also seals segments
 
 
 class ArchiveKeeper:
-    """Finds missing, unpublished and obsolete archive files, once a second."""
+    """Once a second, compares this node's archive files with those that the log refers to."""
 
     def __init__(self, context: ReplicaContext) -> None:
         self._archive = context.log.archive
@@ -51,7 +51,7 @@ class ArchiveKeeper:
         return self._poll_at
 
     def tick(self, now: float) -> None:
-        """Mark the missing files, delete the obsolete ones, and report the unpublished ones."""
+        """Mark missing archive files for fetching, delete obsolete ones, and report those not yet used."""
         self._poll_at = now + POLL_S
         archive = self._archive
         lacking, unlisted, named_index = archive.differences
@@ -69,7 +69,7 @@ class ArchiveKeeper:
         self._durability.wanted_index = max((named_index, *self._useless_since.values()))
 
     def on_hold(self, peer_id: str, message: HoldFiles) -> None:
-        """Tell the leader which of the requested files are here, and fetch the others."""
+        """Tell the leader which of the archive files in `message` this node has, and fetch the others."""
         self._offered = dict.fromkeys(message.files, self._clock() + WANTED_S)
         self._poll_at = self._clock()
         self._wake()
@@ -77,12 +77,15 @@ class ArchiveKeeper:
         self._network.send(peer_id, PeerMessage(term=self._engine.term, files_held=held))
 
     def on_held(self, message: FilesHeld) -> None:
-        """Record the unpublished files that a peer reports."""
+        """Record the topics for which a peer has new archive files that no log entry refers to yet."""
         for topic_id, replaces in zip(message.unpublished_topics, message.unpublished_replaces, strict=False):
             self._unpublished[topic_id] = max(replaces, self._unpublished.get(topic_id, 0))
 
     def take_unpublished(self) -> dict[int, int]:
-        """Return and clear the topics with unpublished files, each with the newest entry they replace."""
+        """Return and clear the ids of the topics with archive files that no log entry refers to yet.
+
+        Each id maps to the Raft index of the file list that those files were written to replace.
+        """
         taken, self._unpublished = self._unpublished, {}
         return taken
 
@@ -99,7 +102,7 @@ class ArchiveKeeper:
             self._network.send(leader_id, PeerMessage(term=self._engine.term, files_held=report))
 
     def _useless(self, unlisted: Iterable[int]) -> Sequence[int]:
-        """Return the obsolete files, once the entry that made them so is durable here."""
+        """Return the archive files that can be deleted: the entry that replaced them is fsynced here."""
         applied = self._raft_log.applied_index
         useless = [file for file in unlisted if file not in self._offered and not self._may_be_named(file)]
         self._useless_since = {file: self._useless_since.get(file, applied) for file in useless}

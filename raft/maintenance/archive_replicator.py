@@ -34,7 +34,7 @@ class _Replication:
 
 
 class ArchiveReplicator:
-    """Asks the peers to fetch a set of files, and waits for them. One set at a time."""
+    """Asks the peers to fetch new archive files, one set at a time, and waits until a majority has it."""
 
     def __init__(self, context: ReplicaContext, leader: Leader) -> None:
         self._node_id = context.config.node_id
@@ -51,18 +51,18 @@ class ArchiveReplicator:
     def begin(
         self, files: Sequence[int], timeout_s: float, resolve: Callable[[RaftError | None], None]
     ) -> None:
-        """Resolve when a majority has the files, or after `timeout_s` without progress. Raises Busy."""
+        """Call `resolve` when a majority has `files`, or after `timeout_s` of no progress. Raises Busy."""
         if self._replication is not None:
             raise Busy("other archive files are being replicated")
         self._replication = _Replication(files, timeout_s, self._clock() + timeout_s, resolve)
         self._poll_now()
 
     def deadline(self) -> float:
-        """Return when to repeat the request."""
+        """Return when to ask the peers again to fetch the new archive files."""
         return self._ask_at if self._replication is not None else math.inf
 
     def tick(self, now: float) -> None:
-        """Repeat the request; finish when the peers have the files, or on timeout."""
+        """Ask the peers again to fetch the new archive files, or report success or failure."""
         replication = self._replication
         if replication is None:
             return
@@ -81,7 +81,7 @@ class ArchiveReplicator:
                     self._network.send(peer_id, message)
 
     def on_held(self, peer_id: str, message: FilesHeld) -> None:
-        """Record which files a peer has."""
+        """Record which of the new archive files a peer has fetched."""
         replication = self._replication
         if replication is None:
             return
@@ -93,12 +93,12 @@ class ArchiveReplicator:
             self._poll_now()
 
     def on_fetch(self, peer_id: str, request: FetchSegment) -> None:
-        """Count a peer's request for a chunk as progress, since it has received the earlier chunks."""
+        """Extend the replication timeout when a peer requests a further chunk of a new archive file."""
         if self._replication is not None and request.base in self._replication.files:
             self._advance(self._replication, peer_id, request.base, request.position)
 
     def _advance(self, replication: _Replication, peer_id: str, file: int, position: float) -> None:
-        """Extend the deadline, unless the peer only repeats a copy that has failed."""
+        """Extend the timeout if the peer's download of `file` has got further than in any earlier try."""
         if position > replication.positions.get((peer_id, file), 0):
             replication.positions[peer_id, file] = position
             replication.deadline = self._clock() + replication.timeout_s

@@ -1,8 +1,8 @@
 """Fetches the old segments that a new node lacks.
 
-A new node of a long log starts from a recent snapshot, so it need not apply years of entries. It remains a
-learner until it has copied the older segments from its peers, newest first. They are added to its log in
-runs, each of which starts with a snapshot.
+A node that joins a cluster with a long log starts from a recent snapshot, so it need not apply years of
+entries. It remains a learner until it has copied the older segments from its peers, newest first. Whenever it
+reaches a segment that has a snapshot, it prepends the segments copied so far to its log.
 """
 
 from __future__ import annotations
@@ -29,10 +29,9 @@ RETRY_S: Final = 10.0  # after no peer could help, or the disk was full
 
 
 class Backfiller:
-    """Copies runs of segments. `tick`, `on_chunk` and the worker's callbacks share one thread."""
+    """Copies older segments from peers to a new node. All methods and callbacks run on one thread."""
 
     def __init__(self, context: ReplicaContext, is_installing: Callable[[], bool]) -> None:
-        """`is_installing` says whether a snapshot is replacing the log."""
         self._context = context
         self._log = context.log
         self._sessions = context.peers.sessions
@@ -44,12 +43,12 @@ class Backfiller:
         self._is_stopped = False
 
     def stop(self) -> None:
-        """Abandon the current run, and start no other."""
+        """Abandon the backfill in progress, and fetch no more segments."""
         self._is_stopped = True
         self._runner.stop()
 
     def deadline(self) -> float:
-        """Return when to give up on a peer, or to begin."""
+        """Return when the pending request to a peer times out, or when to fetch more segments."""
         if self._runner.is_running or self._is_stopped:
             return self._runner.deadline()
         if not self._context.lacks_files:  # retention has deleted the segments that were still missing
@@ -57,17 +56,17 @@ class Backfiller:
         return self._next_at
 
     def tick(self, now: float) -> None:
-        """Start the next run, or give up on an unresponsive peer."""
+        """Start fetching more of the missing segments, or time out a request to a peer."""
         self._runner.tick(now)
         if not self._runner.is_running and self.deadline() <= now:
             self._runner.begin(self._complete() if self._context.lacks_files else self._give_up())
 
     def peer_connected(self) -> None:
-        """Retry, since the new peer may have the missing segments."""
+        """Retry the backfill at once, since the newly connected peer may have the missing segments."""
         self._next_at = -math.inf
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
-        """Handle a reply, unless it was not requested."""
+        """Receive a chunk of a file from a peer. Ignore it if the backfill did not request it."""
         self._runner.on_chunk(peer_id, chunk, attachment)
 
     def _ended(self, has_joined: bool) -> None:
@@ -76,7 +75,7 @@ class Backfiller:
     # The script ------------------------------------------------------------------------------
 
     def _complete(self) -> Script:
-        """Fetch a run of older segments, and prepend them to the log."""
+        """Fetch older segments back to one that has a snapshot, and prepend them to the log."""
         backfill = self._backfill
         # Retention may have passed the oldest one; then no node has the segments before it.
         is_late = backfill is not None and backfill.oldest.base < self._context.machine.log_start
@@ -100,7 +99,7 @@ class Backfiller:
         return True
 
     def _give_up(self) -> Script:
-        """Delete the files of an abandoned run."""
+        """Delete the segments that were fetched but not yet added to the log."""
         backfill, self._backfill = self._backfill, None
         if backfill is not None:
             yield backfill.discard

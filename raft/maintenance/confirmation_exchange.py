@@ -1,8 +1,8 @@
 """Shares which term and entries each node has acknowledged, so that any node can detect a stale peer.
 
-A peer is stale if its data directory was rolled back to an older copy. Every node records this history at
-handshakes. The leader also records it from replies, and broadcasts it once a second, since a member may meet
-a peer whose history only the leader knows.
+A peer is stale if its data directory was rolled back to an older copy. Every node records a peer's term at
+the handshake. Only the leader sees which entries the followers acknowledge, so it broadcasts that once a
+second.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ BROADCAST_S: Final = 1.0  # how often a leader sends them to its peers
 
 
 class ConfirmationExchange:
-    """Updates `confirmations` from handshakes, replies and the leader's broadcasts."""
+    """Tracks the highest term and entry that each peer acknowledged; a leader also broadcasts them."""
 
     def __init__(self, context: ReplicaContext, leader: Leader, confirmations: Confirmations) -> None:
         self.confirmations = confirmations
@@ -38,11 +38,11 @@ class ConfirmationExchange:
         self._broadcast_at = 0.0
 
     def deadline(self) -> float:
-        """Return when to broadcast."""
+        """Return when the leader next broadcasts what each node has acknowledged."""
         return self._broadcast_at if self._leader.leads_others else math.inf
 
     def tick(self, now: float) -> None:
-        """Broadcast the records."""
+        """Send all peers the highest term and entry that each node has acknowledged."""
         self._broadcast_at = now + BROADCAST_S
         confirmed = self.record_progress()
         for peer_id in sorted(self._peers.sessions) if confirmed else ():
@@ -50,7 +50,7 @@ class ConfirmationExchange:
             self._network.send(peer_id, PeerMessage(term=self._engine.term, confirmations=message))
 
     def record_progress(self) -> list[Confirmed]:
-        """Record the peers' progress if this node leads. Return the acknowledged history of all nodes."""
+        """On the leader, update and return the highest term and entry that each node has acknowledged."""
         if not self._engine.is_leader:
             return []
         term, leader = self._engine.term, self._leader
@@ -71,12 +71,12 @@ class ConfirmationExchange:
         return [*self.confirmations.to_wire(), encode(self._config.directory_id, own)]
 
     def why_stale(self, identity: PeerIdentity) -> str | None:
-        """Return why a peer's Hello shows that its directory is stale; None if it does not."""
+        """Return evidence from a peer's handshake that its data directory was rolled back, or None."""
         self.record_progress()
         return self.confirmations.why_stale(identity)
 
     def session_opened(self, peer_id: str, identity: PeerIdentity) -> None:
-        """Record a peer's Hello, and log entries that it lost under a weak sync policy."""
+        """Record a new peer connection's term, and log an error if the peer has lost fsynced entries."""
         if (lost := self.confirmations.take_loss(identity)) is not None:
             logger.error(
                 "%s has lost entries %d to %d, which its disk had confirmed: "
@@ -88,5 +88,5 @@ class ConfirmationExchange:
         self.confirmations.add(identity.directory_id, met)
 
     def on_message(self, message: ConfirmationsMessage) -> bool:
-        """Merge the leader's records. Return whether they show that a connected peer is stale."""
+        """Merge the leader's acknowledgement history. Return whether it exposes a rolled-back peer."""
         return self.confirmations.take(message.confirmed, self._peers.identities.values())

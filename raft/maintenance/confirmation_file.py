@@ -1,20 +1,16 @@
 """The file `confirmed`: the highest term and entry that each peer's data directory has acknowledged.
 
-    0   8  magic "QLCONF\\0\\0"
+    0   8  magic "QLCONF" and two zero bytes
     8   2  u16 format version, 1
     10  2  0
-    12  4  u32 size of the Confirmations
-    16  16 which file this is: inode u64, born u64 ns; zeros: not said (storage/stamp.py)
-    32  n  Confirmations (proto/peer.proto)
-    ..  4  u32 masked crc32c of all before
+    12  4  u32 size of the Confirmations message
+    16  16 this file's u64 inode and u64 birth time in ns, to detect a copy; zeros if unknown
+    32  n  Confirmations message (proto/peer.proto)
+    ..  4  u32 masked crc32c of all preceding bytes
 
-Without the file, or with one that cannot be read, the node knows nothing of its peers' past, and learns
-again.
-
-ConfirmationWriter: keeps what the data directories of peers have confirmed in a file.
-
-It is rewritten when a segment begins here, and when a peer connects with another directory or process. So it
-lags by one segment at most, and costs little.
+A node uses this history to detect a peer whose data directory was rolled back. If the file is missing or
+corrupt, the history starts empty. The file is rewritten when a new segment begins, and when a peer connects
+after a restart or with a new directory. So it lags by at most one segment.
 """
 
 from __future__ import annotations
@@ -49,14 +45,14 @@ _CRC: Final = struct.Struct("<I")
 
 
 def load(files: FileSystem, path: Path) -> list[Confirmed]:
-    """Return the records in the file; none if it is missing or cannot be read."""
+    """Read the highest term and entry that each peer acknowledged; [] for a missing or corrupt file."""
     content = read_file(files, path)
     if content is None:
         return []
     try:
         return decode(content)[0]
     except ValueError as error:
-        logger.warning("%s: %s: discarding the recorded history of peers' directories", path, error)
+        logger.warning("%s: %s: discarding the saved history of peers' acknowledgements", path, error)
         return []
 
 
@@ -80,16 +76,16 @@ def why_copied(files: FileSystem, path: Path) -> str:
 
 
 def encode(confirmed: list[Confirmed], stamp: Stamp = NO_STAMP) -> bytes:
-    """Return the file's bytes."""
+    """Serialize the peers' acknowledgement history, with a header and a checksum."""
     body = Message(confirmed=confirmed).SerializeToString(deterministic=True)
     content = _HEAD.pack(MAGIC, FORMAT_VERSION, 0, len(body), stamp.encode()) + body
     return content + _CRC.pack(masked(crc32c(content)))
 
 
 def decode(content: bytes) -> tuple[list[Confirmed], Stamp]:
-    """Parse the file: the peers' records, and the inode and birth time that it had. Raises ValueError."""
+    """Parse the peers' acknowledgement history and the stored inode and birth time. Raises ValueError."""
     if len(content) < _HEAD.size + _CRC.size:
-        raise ValueError(f"{len(content)} bytes, at least {_HEAD.size + _CRC.size} expected")
+        raise ValueError(f"file too short: {len(content)} bytes, at least {_HEAD.size + _CRC.size} expected")
     (stated,) = _CRC.unpack(content[-_CRC.size :])
     actual = masked(crc32c(content[: -_CRC.size]))
     magic, version, _, size, stamp = _HEAD.unpack_from(content)
@@ -108,7 +104,7 @@ RETRY_S: Final = 1.0  # after the disk was full
 
 
 class ConfirmationWriter:
-    """Loads the file at startup, and rewrites it in the sealing thread."""
+    """Loads the peers' acknowledgement history at startup, and saves it to disk in a worker thread."""
 
     def __init__(self, context: ReplicaContext, confirmations: Confirmations) -> None:
         self.busy = False
@@ -125,12 +121,12 @@ class ConfirmationWriter:
         confirmations.is_urgent = False
 
     def deadline(self) -> float:
-        """Return when to write."""
+        """Return when the peers' acknowledgement history must next be saved."""
         is_needed = self._confirmations.is_urgent or self._log.bases[-1] != self._base
         return self._retry_at if is_needed and not self.busy else math.inf
 
     def tick(self, now: float) -> None:
-        """Start a write."""
+        """Start saving the peers' acknowledgement history in the worker thread."""
         base = self._log.bases[-1]
         self.busy = True
         self._confirmations.is_urgent = False

@@ -33,13 +33,13 @@ class Record:
     weak_index: int = 0  # synced there and committed, under any policy
 
     def is_copy(self, identity: PeerIdentity) -> bool:
-        """Return whether a process runs on a copied directory: it is new, but its start count is not."""
+        """Return whether a peer runs on a copied directory: a new process without a higher start count."""
         return identity.incarnation != self.incarnation and _starts(identity.incarnation) <= _starts(
             self.incarnation
         )
 
     def why_stale(self, identity: PeerIdentity) -> str | None:
-        """Return why a later process on the directory is stale; None if it is not."""
+        """Return an error message if a restarted peer has lost an acknowledged term or entry, or None."""
         if _starts(identity.incarnation) <= _starts(self.incarnation):
             return None
         if identity.term < self.term:
@@ -53,7 +53,7 @@ class Record:
         return None
 
     def joined(self, other: Record) -> Record:
-        """Return the two records merged."""
+        """Merge two histories of one data directory, keeping the higher term and indexes."""
         # Of two that were started equally often the first counts: the other is a copy.
         newest = self if _starts(self.incarnation) >= _starts(other.incarnation) else other
         return Record(
@@ -67,19 +67,19 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """A process that was found stale, and the reason to show."""
+    """A peer process whose data directory was found to be rolled back, and the error message for it."""
 
     incarnation: int
     why: str
 
 
 class Confirmations:
-    """The records, by directory id.
+    """The highest term and entry that each peer has acknowledged, by the id of its data directory.
 
-    - A record never decreases, except for `weak_index` after a reported loss.
-    - `forgotten` has the last stale process of each directory. An old image may run as a clone beside the
-      original, with the same directory id; only the clone is refused.
-    - There is one record per member, or a few while its id is not bound to a directory.
+    - The values never decrease, except for `weak_index` after a peer has lost entries in a power failure.
+    - `forgotten` holds, per directory, the last process that was found to run on rolled-back data. An old
+      disk image may run beside the original with the same directory id; only that clone is refused.
+    - A member has one directory here, or several until the membership records its directory id.
     """
 
     def __init__(self, own_directory_id: bytes) -> None:
@@ -93,7 +93,7 @@ class Confirmations:
         return self._records
 
     def add(self, directory_id: bytes, record: Record) -> None:
-        """Merge a record of a directory."""
+        """Merge `record` into the acknowledgement history of a peer's data directory."""
         if directory_id == self._own:
             return
         known = self._records.get(directory_id)
@@ -102,7 +102,7 @@ class Confirmations:
         self._records[directory_id] = joined
 
     def why_stale(self, identity: PeerIdentity) -> str | None:
-        """Return why a new Hello shows that a directory is stale; None if it does not."""
+        """Return evidence from a peer's handshake that its data directory is an old copy, or None."""
         if (verdict := self.why_refuse(identity)) is not None:
             return verdict
         known = self._records.get(identity.directory_id)
@@ -120,11 +120,11 @@ class Confirmations:
         return None
 
     def why_refuse(self, identity: PeerIdentity) -> str | None:
-        """Return why this process, or an earlier one on its directory, was found stale; otherwise None.
+        """Return the error message if this peer was earlier found to have rolled-back data, or None.
 
-        A later process may have fetched the lost entries, but not the lost votes, so the verdict stands. The
-        exception is a directory with another known process that was started at least as often: this one may
-        descend from that, and is checked on its own.
+        The refusal outlasts a restart of the peer, which can fetch lost entries but not lost votes. There is
+        one exception: if the refused process was a clone and the original is also known, a restarted peer may
+        be the original, so it does not inherit the refusal.
         """
         verdict, known = self.forgotten.get(identity.directory_id), self._records.get(identity.directory_id)
         if verdict is None or identity.incarnation == verdict.incarnation:
@@ -139,7 +139,7 @@ class Confirmations:
         return None if has_original else verdict.why
 
     def take_loss(self, identity: PeerIdentity) -> tuple[int, int] | None:
-        """Return the range of entries that a node has lost under a weak sync policy, only once; else None."""
+        """Return the first and last fsynced entry that a restarted peer lost, once per loss; else None."""
         known = self._records.get(identity.directory_id)
         if known is None or known.incarnation == identity.incarnation:
             return None
@@ -149,7 +149,7 @@ class Confirmations:
         return identity.durable_index + 1, known.weak_index
 
     def keep_members(self, members: Mapping[str, Member]) -> None:
-        """Forget the directories that a committed membership excludes for good."""
+        """Forget the data directories of removed members, and those that members no longer use."""
         self._records = {
             directory_id: record
             for directory_id, record in self._records.items()
@@ -158,11 +158,11 @@ class Confirmations:
         }
 
     def to_wire(self) -> list[Confirmed]:
-        """Return the records as messages, in a fixed order."""
+        """Return each peer's acknowledgement history as a protobuf message, sorted by directory id."""
         return [encode(directory_id, self._records[directory_id]) for directory_id in sorted(self._records)]
 
     def take(self, messages: Iterable[Confirmed], identities: Iterable[PeerIdentity] = ()) -> bool:
-        """Merge records from a peer or the file. Return whether they show that a connected peer is stale."""
+        """Merge acknowledgement histories. Return whether they expose a connected peer as rolled back."""
         present = {identity.directory_id: identity for identity in identities}
         is_new = False
         for message in messages:
@@ -177,7 +177,7 @@ class Confirmations:
 
 
 def encode(directory_id: bytes, record: Record) -> Confirmed:
-    """Return a record as a message."""
+    """Convert a data directory's acknowledgement history to a protobuf message."""
     return Confirmed(
         node_id=record.node_id,
         directory_id=directory_id,
@@ -189,7 +189,7 @@ def encode(directory_id: bytes, record: Record) -> Confirmed:
 
 
 def decode(message: Confirmed) -> Record:
-    """Return the record in a message."""
+    """Read a data directory's acknowledgement history from a protobuf message."""
     return Record(message.node_id, message.incarnation, message.term, message.index, message.weak_index)
 
 

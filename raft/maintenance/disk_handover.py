@@ -1,12 +1,12 @@
 """Transfers leadership away from a full or persistently slow disk. disk_watch.py handles a hung one.
 
-The leader transfers only if the other voters form a majority without it, and their disks are better:
+The leader transfers only if a majority of the voters, not counting itself, have better disks:
 
-    full   a write found no space here, and they report space for the largest entry
-    slow   they make the same entries durable much sooner
+    full   a write failed on the leader for lack of space, and they have space for the largest entry
+    slow   they fsync the same entries much sooner
 
-So leadership stays where it is if all disks are alike. A fault can also follow the leader's role: its extra
-I/O may slow any disk, and free space does not show a quota. Such transfers back off exponentially.
+So leadership stays if all disks are alike. The new leader may develop the same problem, because a leader does
+more I/O and a disk quota does not show in the free space. Repeated transfers back off exponentially.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ class SyncComparison:
     """Compares this leader's fsync latency with its followers', by sampling one entry at a time.
 
     A sample is slow if a majority without the leader acknowledged the entry SLOW_FACTOR times sooner than the
-    leader synced it. A slow sample adds its delay to a total, and any other sample halves the total.
+    leader synced it. A slow sample adds its delay to a total, and any other sample halves the total. The disk
+    counts as slow when the total reaches SUSTAINED_S.
     """
 
     def __init__(self, context: ReplicaContext) -> None:

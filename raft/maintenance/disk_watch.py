@@ -47,11 +47,11 @@ class DiskWatch:
 
     @property
     def is_stalled(self) -> bool:
-        """Whether the running fsync has exceeded the limit."""
+        """Whether the running fsync has taken so long that this node must not be the leader."""
         return self._syncer.busy_s(self._clock()) >= self._limit_s
 
     def deadline(self) -> float:
-        """Return when the next check is due: at half the limit, and frequently while the alarm is raised."""
+        """Return when to check next whether an fsync has stalled."""
         if Alarm.DISK_STALLED in self._alarms.raised or self._leader.is_silent:
             return self._poll_at
         return self._syncer.began + self._limit_s / 2 if self._syncer.busy else math.inf

@@ -33,7 +33,7 @@ class LeaderWatch:
         return 0.0 if self._lost_at is None else self._clock() - self._lost_at
 
     def changed(self, before: Leadership, after: Leadership) -> None:
-        """Record a change of role, term or leader. The replica logs this node's own leadership."""
+        """Log that another node became or ceased to be the leader, and track the time without one."""
         if after.leader_id is not None:
             self._lost_at, self._warn_at = None, math.inf
             if after.leader_id != self._node_id:
@@ -49,7 +49,7 @@ class LeaderWatch:
         return self._warn_at
 
     def tick(self, now: float) -> None:
-        """Warn, and name the voters that this node cannot reach."""
+        """Log a warning that there is no leader, naming the voters that this node cannot reach."""
         self._warn_at = now + REPEAT_S
         voters = self._members.current.voters
         missing = sorted(voters - {self._node_id, *self._sessions})

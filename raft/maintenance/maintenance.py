@@ -45,7 +45,7 @@ class DirectoryWatch:
 
 
 class Maintenance:
-    """Owns the background tasks. `parts` has those with timed work, by name."""
+    """Owns the background tasks that maintain the log's files. `parts` lists those that need a timer."""
 
     def __init__(
         self,
@@ -101,17 +101,17 @@ class Maintenance:
         self.archive_keeper.on_held(message)
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
-        """Handle a requested chunk of a file."""
+        """Pass a file chunk from a peer to the repair and backfill tasks."""
         self.repairer.on_chunk(peer_id, chunk, attachment)
         self.backfiller.on_chunk(peer_id, chunk, attachment)
 
     def reset(self) -> None:
-        """Forget the segments to seal and the scrubber's pass, after a snapshot has replaced the log."""
+        """Cancel pending sealing and scrubbing of the old segments, after a snapshot replaced the log."""
         self.sealer.clear()
         self.scrubber.abandon()
 
     def stop(self) -> None:
-        """Start no further work."""
+        """Stop scrubbing, repair and backfill."""
         self.scrubber.stop()
         self.repairer.stop()
         self.backfiller.stop()

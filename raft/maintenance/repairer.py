@@ -39,15 +39,12 @@ _ORDER: Final = ("log", "index", "view", "state", "data")
 
 
 class Repairer:
-    """Repairs quarantined files. `tick`, `on_chunk` and the worker's callbacks share one thread."""
+    """Replaces corrupt files with copies from peers. All methods and callbacks run on one thread."""
 
     def __init__(
         self, context: ReplicaContext, repaired: Callable[[], None], leader_commit: Callable[[], int]
     ) -> None:
-        """`repaired` is called whenever a file leaves quarantine.
-
-        `leader_commit` returns the highest commit index that a leader has sent.
-        """
+        """`repaired` is called after each repair. `leader_commit` returns the leader's commit index."""
         self._engine = context.engine
         self._raft_log = context.raft_log
         self._leader_commit = leader_commit
@@ -66,7 +63,7 @@ class Repairer:
 
     @property
     def has_failed(self) -> bool:
-        """Whether the last attempt failed for every quarantined file."""
+        """Whether the latest repair attempt has failed for every corrupt file."""
         return all(file in self._not_before for file in self._log.quarantined)
 
     @property
@@ -81,7 +78,7 @@ class Repairer:
         self._runner.stop()
 
     def deadline(self) -> float:
-        """Return when to give up on a peer, or to begin: at once if a file waits."""
+        """Return when the pending request to a peer times out, or when the next repair is due."""
         if self._runner.is_running or self._is_stopped:
             return self._runner.deadline()
         return min((self._not_before.get(file, -math.inf) for file in self._wanted), default=math.inf)
@@ -93,11 +90,11 @@ class Repairer:
             self._begin(now)
 
     def peer_connected(self) -> None:
-        """Retry, since the new peer may have an intact copy."""
+        """Retry failed repairs at once, since the newly connected peer may have intact copies."""
         self._not_before.clear()
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
-        """Handle a reply, unless it was not requested."""
+        """Receive a chunk of a file from a peer. Ignore it if the repair did not request it."""
         self._runner.on_chunk(peer_id, chunk, attachment)
 
     def _begin(self, now: float) -> None:
@@ -123,7 +120,7 @@ class Repairer:
             self._not_before[file] = self._clock() + RETRY_S
 
     def _is_still_needed(self, file: SealedFile) -> bool:
-        """Return False for an archive file that the peers deleted because of an entry not applied here."""
+        """Return whether a file that no peer has is surely needed: unapplied entries may replace it."""
         if file in self._log.quarantined:
             return True
         if self._engine.leader_id is None or file.base not in self._log.archive.differences.lacking:
@@ -191,7 +188,7 @@ class Repairer:
         return True
 
     def _check_index(self, check: FileCheck) -> Script:
-        """Check a repaired segment's entry index, which may be corrupt too, or have been the cause."""
+        """Verify the entry index of a segment whose log file was just repaired, and report corruption."""
         if check.log is not None:
             file = SealedFile(check.log.neighbours.base, "index")
             try:

@@ -1,10 +1,8 @@
-"""Deletes the segments before the log's replicated start, the same ones on every node.
+"""Deletes old segments, the same ones on every node.
 
-The leader's cleaner proposes the start. Each node then deletes its older segments, once the snapshot of the
-new first segment is durable there, also after a restart.
-
-A follower that lacks deleted entries gets a snapshot. A connected one delays the proposal by up to
-PATIENCE_S.
+The leader proposes a new log start index through Raft. Each node deletes the segments before that index once
+its own snapshot at that index is durable. The leader delays the proposal by up to PATIENCE_S while a
+connected follower still needs the entries; after that, the follower gets a snapshot.
 """
 
 from __future__ import annotations
@@ -34,14 +32,13 @@ CATCH_UP: Final = 0.1
 
 
 class RetentionClock:
-    """The time that decides what is old enough to delete. Read it once a second.
+    """The clock by which records expire. Read it once a second.
 
-    A record's age counts from the time in its entry. A clock that jumps ahead could delete records early, so
-    this clock approaches a jump gradually, and is never ahead of a majority of the voters.
+    A wall clock that jumps ahead would delete records early, so this clock limits it:
 
-    - If the wall clock is set back, it follows at once, and returns at once when that is corrected.
-    - It gains on the time that really passed at most CATCH_UP of it.
-    - One node whose clock is a year ahead makes nothing old, even as the leader.
+    - After a forward jump, it catches up gradually, running faster than real time by the fraction CATCH_UP.
+    - It follows a backward jump at once, and also the correction of that jump.
+    - It is never ahead of a majority of the voters, so one wrong clock, even the leader's, expires nothing.
     """
 
     def __init__(
@@ -58,11 +55,11 @@ class RetentionClock:
         self._reached_ms: float = wall_clock_ms()  # up to this time the wall clock is believed
 
     def advance_to(self, time_ms: int) -> None:
-        """Jump forward to that time at once, in case this node's clock was far behind when it started."""
+        """Let the clock jump forward to `time_ms`, in case the wall clock was far behind at startup."""
         self._reached_ms = max(self._reached_ms, time_ms)
 
     def rewind(self) -> None:
-        """Discard the later times seen so far, because an operator has set the log's time back."""
+        """Reset this clock to the wall clock, after an operator has set the cluster's time back."""
         self._reached_ms = min(self._reached_ms, self._wall_clock_ms())
 
     def now_ms(self) -> int:
@@ -76,11 +73,7 @@ class RetentionClock:
 
 
 class Retention:
-    """One node's deletion of old segments.
-
-    - At most one deletion is in progress.
-    - Nothing at or after the replicated start is ever deleted.
-    """
+    """Deletes this node's segments before the replicated log start index, one deletion at a time."""
 
     def __init__(self, context: ReplicaContext, leader: Leader, cluster_clock: ClusterClock) -> None:
         host = context.host
@@ -107,7 +100,7 @@ class Retention:
         return self._next_check
 
     def tick(self, now: float) -> None:
-        """Drop the segments before the agreed start."""
+        """Update the retention clock, and delete the segments before the replicated log start index."""
         self._next_check = now + CHECK_S
         if self._machine.time_ms < self._log_time_ms:
             self.clock.rewind()
@@ -147,7 +140,7 @@ class Retention:
         return now < self._waiting_since + PATIENCE_S
 
     def _follow(self) -> None:
-        """Begin to drop the segments before the agreed start."""
+        """Start deleting the segments before the replicated log start index."""
         if self._drop is not None:
             return
         start = self._machine.log_start

@@ -1,7 +1,7 @@
-"""Runs multi-step copies between this node's disk and its peers.
+"""Runs the repair and backfill procedures, which copy files from peers, without blocking the node.
 
-A script is a generator. It yields a job for the worker's thread, or a request for a chunk of a file, and
-receives the result. So it reads from top to bottom, though the node does other work between its steps.
+Each procedure is a generator, called a *script*. It yields either a function to run in the worker thread or a
+request for a chunk of a peer's file, and is resumed with the result.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _KINDS: Final = {suffix: kind for kind, suffix in SUFFIXES.items()}
 
 @dataclass(frozen=True, slots=True)
 class SegmentRequest:
-    """A script's request for a chunk. The result is None if the peer does not respond."""
+    """A request to a peer for a file chunk. The generator that yields it gets None on a timeout."""
 
     peer_id: str
     session: int
@@ -53,10 +53,10 @@ def _chunk_key(peer_id: str, session: int | None, message: FetchSegment | Segmen
 
 
 class ScriptRunner:
-    """Runs one script at a time. All calls, and the worker's callbacks, come on one thread."""
+    """Drives one repair or backfill generator (a script) at a time. All calls must be on one thread."""
 
     def __init__(self, context: ReplicaContext, ended: Callable[[bool], None]) -> None:
-        """`ended` is called with the script's result; False also if it failed."""
+        """`ended` is called when a repair or backfill generator ends, with whether it succeeded."""
         self._log = context.log
         self._network = context.host.network
         self._sessions = context.peers.sessions
@@ -75,17 +75,17 @@ class ScriptRunner:
         self.is_running = False
 
     def begin(self, script: Script) -> None:
-        """Run a script; none is running."""
-        assert not self.is_running, "two scripts at a time"
+        """Start a repair or backfill generator. No other may be running."""
+        assert not self.is_running, "a repair or backfill is already running"
         self._script, self.is_running = script, True
         self._advance(None)
 
     def stop(self) -> None:
-        """Abandon the running script."""
+        """Abandon the running repair or backfill generator."""
         self._script = self._request = None
 
     def deadline(self) -> float:
-        """Return when to give up on a peer: at once if it is gone."""
+        """Return when the pending chunk request times out: at once if the peer has disconnected."""
         request = self._request
         if request is None:
             return math.inf
@@ -97,14 +97,14 @@ class ScriptRunner:
             self._advance(None)
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
-        """Handle a reply, unless it was not requested."""
+        """Receive a chunk of a file from a peer. Ignore it if it was not requested."""
         piece = _chunk_key(peer_id, self._sessions.get(peer_id), chunk)
         if piece in self._chunks:
             self._chunks[piece] = chunk, attachment or b""
             self._take_chunk()
 
     def _take_chunk(self) -> None:
-        """Resume the script if the chunk that it waits for has arrived."""
+        """Resume the running generator if the file chunk that it waits for has arrived."""
         request = self._request
         if request is not None:
             piece = _chunk_key(request.peer_id, request.session, request.fetch)
@@ -216,7 +216,7 @@ class ScriptRunner:
 
 
 def checked(check: FileCheck) -> Script:
-    """Run a file check in small steps. Raises Corrupt."""
+    """Verify a file in the worker thread, yielding one short job at a time. Raises Corrupt."""
     while not check.is_done:
         yield partial(check.step, STEP_COST)
     return True

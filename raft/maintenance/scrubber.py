@@ -49,7 +49,7 @@ class ScrubCheckpoint(NamedTuple):
         return found if content.startswith(found._encoded()) else None
 
     def save(self, files: FileSystem, path: Path) -> None:
-        """Store it. Raises OSError."""
+        """Write the checkpoint to `path`, without fsync. Raises OSError."""
         write_all(files.open(path, create=not files.exists(path)), self._encoded(), 0)
 
     def _encoded(self) -> bytes:
@@ -66,10 +66,10 @@ BYTES_PER_S_MAX: Final = 32 * 10**6  # with tiny entries, a third of the interpr
 
 
 class Scrubber:
-    """Verifies all sealed files once per `scrub_period_s`, and resumes an unfinished pass after a restart.
+    """Verifies all sealed files once per `scrub_period_s`, resuming after a restart.
 
-    It reads at `scrub_bytes_per_s`, or by default at the rate that ends the pass in time. Each step is small
-    (STEP_COST), because it shares its thread with the sealing of segments.
+    It reads at `scrub_bytes_per_s`, or by default fast enough to finish in time. It reads only about
+    STEP_COST bytes at once, because it shares its thread with the sealing of segments.
     """
 
     def __init__(self, context: ReplicaContext) -> None:
@@ -128,7 +128,7 @@ class Scrubber:
         self._is_stopped = True
 
     def deadline(self) -> float:
-        """Return when the next step is due."""
+        """Return when the scrub may next read, according to its rate limit and period."""
         return self._next_at if self._has_work and not self._busy else math.inf
 
     def tick(self, now: float) -> None:
@@ -143,11 +143,11 @@ class Scrubber:
         self._worker.submit(lambda: costs.append(step()), partial(self._stepped, walk, costs))
 
     def abandon(self) -> None:
-        """The log is being replaced: continue from the same position with its new files."""
+        """Discard the list of files to scrub, but keep the position, when a snapshot replaces the log."""
         self._walk = None
 
     def _step(self, walk: Scrub, now: float, now_ms: int) -> int:
-        """Read a little and save the position, in the worker's thread. Returns the cost."""
+        """Verify some more data and save a checkpoint, in the worker thread. Return the work in bytes."""
         before = walk.position
         cost = walk.step(self._budget)
         if walk.position != before or before == START:

@@ -48,7 +48,7 @@ class Sealer:
         self._next()
 
     def clear(self) -> None:
-        """Forget the queue: the log was replaced."""
+        """Discard the segments that wait to be sealed, after a snapshot has replaced the log."""
         assert not self.busy
         self._queue.clear()
 
@@ -65,7 +65,7 @@ class Sealer:
     def _done(self, sealable: Sealable, error: BaseException | None) -> None:
         self.busy = False
         if isinstance(error, NoSpace):
-            logger.warning("segment %d is not sealed yet: %s", sealable.base, error)
+            logger.warning("cannot seal segment %d, will retry: %s", sealable.base, error)
             self._retry_at = self._clock() + RETRY_S
             return
         if error is not None:

@@ -57,9 +57,9 @@ class ServedFile:
         self._check: FileCheck | None = None
 
     def read(self, position: int) -> tuple[bytes, int] | None:
-        """Return the chunk at `position` and the file's size, or None to be called again.
+        """Return the chunk at `position` and the file's size. Raises Corrupt or OutOfLog.
 
-        Raises Corrupt or OutOfLog.
+        Return None if the file is not yet verified that far; each call verifies more of it.
         """
         if self.file in self._log.quarantined or not self._log.has_file(self.file):
             raise OutOfLog(self.file.base, self._log.first_index, self._log.last_index)
@@ -91,7 +91,7 @@ class SegmentServer:
         self._busy = False
 
     def on_request(self, peer_id: str, session: int, request: FetchSegment) -> None:
-        """Queue a request."""
+        """Queue a peer's request for a chunk of a file."""
         waiting = self._requests.setdefault((peer_id, request.file == SEGMENT_ARCHIVE), deque())
         if waiting and not _is_same_file(waiting[-1], (session, request)):
             waiting.clear()
@@ -100,13 +100,13 @@ class SegmentServer:
         self.serve_next()
 
     def forget(self, peer_id: str) -> None:
-        """Discard the requests of a closed session."""
+        """Discard the pending chunk requests of a peer that has disconnected."""
         for lane in ((peer_id, False), (peer_id, True)):
             self._requests.pop(lane, None)
             self._files.pop(lane, None)
 
     def serve_next(self) -> None:
-        """Read the next requested chunk whose connection has capacity."""
+        """Read and send the next requested file chunk, skipping peers whose send buffer is full."""
         if self._busy:
             return
         lane = next((each for each in self._requests if self._network.has_capacity(each[0])), None)

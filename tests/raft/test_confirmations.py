@@ -148,7 +148,7 @@ class TestTheFile:
         disk = SimulatedDisk()
         disk.open(Path("/confirmed"), create=True).pwritev([content[:-1]], 0)
         assert recorder.load(disk, Path("/confirmed")) == []
-        assert "discarding the recorded history" in caplog.text
+        assert "discarding the saved history" in caplog.text
         assert recorder.load(disk, Path("/nothing")) == []
 
 
