@@ -1,12 +1,11 @@
 """Accepts connections, and limits the resources that unauthenticated ones can hold.
 
-Each accepted connection is a task here until its TLS handshake is over. HANDSHAKES_MAX of them may be under
-way, each for HANDSHAKE_TIMEOUT_S, and one more ends the oldest. A member's handshake takes a few
-milliseconds, so it gets through however many others come and go. asyncio's own server has neither bound: a
-thousand silent connections would each hold a descriptor for a minute.
+At most HANDSHAKES_MAX TLS handshakes run at once, each for up to HANDSHAKE_TIMEOUT_S; a further connection
+aborts the oldest. A real peer needs only milliseconds, so idle connections cannot lock it out. With asyncio's
+own server, a thousand idle connections would each hold a file descriptor for a minute.
 
-To end a handshake, the acceptor shuts its socket down. If it cancelled the task in the turn in which the
-handshake succeeds, uvloop would close the transport and never tell the protocol.
+A handshake is aborted by shutting down its socket. If its task were cancelled just as it succeeded, uvloop
+would close the transport without notifying the protocol.
 """
 
 from __future__ import annotations
@@ -32,12 +31,12 @@ _PAUSE_S: Final = 0.1
 
 
 class Acceptor:
-    """Listens at one address and hands each connection to a protocol of its own, after its TLS handshake."""
+    """Listens at one address, performs TLS handshakes, and creates an asyncio protocol per connection."""
 
     def __init__(
         self, make: Callable[[], asyncio.BaseProtocol], tls: Callable[[], ssl.SSLContext] | None
     ) -> None:
-        """`tls` is called for each connection: a certificate may have been replaced."""
+        """`tls` returns the TLS context. It is called per connection, to pick up renewed certificates."""
         self._make = make
         self._tls = tls
         self._sockets: list[socket.socket] = []
@@ -131,7 +130,7 @@ def _accepted(listening: socket.socket) -> socket.socket:
 
 
 def _is_among_last(accepted: socket.socket) -> bool:
-    """Return whether descriptors are running out. The system assigns the lowest free number."""
+    """Return whether file descriptors are running out: the new socket's number is near the limit."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return limit != resource.RLIM_INFINITY and accepted.fileno() >= limit - HEADROOM
 

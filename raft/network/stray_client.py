@@ -19,7 +19,7 @@ _BYTES_MAX = 64 * 1024  # of a frame that is not complete
 
 
 class StrayClient:
-    """Responds to every request with the address for clients."""
+    """Answers gRPC requests sent to the peer port with an error that names the correct client address."""
 
     def __init__(self, write: Callable[[bytes], None], message: str) -> None:
         self._write = write
@@ -35,7 +35,7 @@ class StrayClient:
         write(_frame(_SETTINGS, 0, 0, b""))
 
     def received(self, data: bytes) -> None:
-        """Buffer the client's bytes. Raises ValueError if there are too many."""
+        """Parse HTTP/2 frames and answer requests with an error. Raises ValueError for a huge frame."""
         self._pending = (self._pending + data).removeprefix(PREFACE)
         while len(self._pending) >= _FRAME_HEADER_BYTES:
             end = _FRAME_HEADER_BYTES + int.from_bytes(self._pending[:3])
