@@ -21,7 +21,7 @@ _DAYS_MAX = 100_000.0
 
 
 def _files(days: int) -> tuple[click.Option, ...]:
-    """Return the options that all three commands share."""
+    """Return the --directory and --days options, which all `certs` commands share."""
     return (
         click.Option(
             ["-d", "--directory"],
@@ -31,7 +31,7 @@ def _files(days: int) -> tuple[click.Option, ...]:
             help="directory of the certificate authority (default: certs)",
         ),
         click.Option(
-            ["--days"], type=real(_DAYS_MAX), default=days, help=f"days until it expires (default: {days})"
+            ["--days"], type=real(_DAYS_MAX), default=days, help=f"validity in days (default: {days})"
         ),
     )
 

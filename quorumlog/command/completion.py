@@ -107,7 +107,7 @@ def completion(options: Options) -> int:
 
 
 def complete(parser: click.Command, arguments: Sequence[str]) -> int:
-    """Print completions for a script: ("bash", line up to the cursor), or ("words", word, ...)."""
+    """Print shell completions. `arguments` is "bash" and the line so far, or "words" and its words."""
     if len(arguments) < 2 and arguments[:1] != ["words"]:
         return 0
     how, *given = arguments

@@ -137,4 +137,4 @@ def _print_result(copier: Copier, name: str, output: str) -> None:
         places = ", ".join(f"{name}/{number} at {offset}" for number, offset in sorted(offsets.items()))
         print_result(f"group {group} resumes in {places}")
     if shifted := sum(source != target for source, target in copier.positions.values()):
-        print_info(f"note: the source has gaps, so offsets shift down in {pluralize(shifted, 'partition')}")
+        print_info(f"note: the source has gaps, so offsets are lower in {pluralize(shifted, 'partition')}")

@@ -65,7 +65,7 @@ def health(options: Options) -> int:
 
 
 def _ask(address: str, tls: Tls | None, service: str, timeout_s: float) -> tuple[str, str]:
-    """Return the status of the health protocol, or UNREACHABLE and the cause."""
+    """Call the gRPC health check. Return the status, or UNREACHABLE, and the cause of any failure."""
     import grpc
     from grpc_health.v1 import health_pb2, health_pb2_grpc
 

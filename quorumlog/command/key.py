@@ -65,7 +65,7 @@ def _append_line(path: str, line: str) -> None:
     "ls", "list the keys of the nodes", CONNECTION, OUTPUT, aliases=("list",), example="quorumlog key ls"
 )
 async def list_keys(options: Options) -> int:
-    """List the ids of the nodes' keys, the active key, and the progress of a rewrite."""
+    """List the ids of the nodes' keys, the active key, and the progress of re-encryption."""
     async with client_of(options) as client:
         status = await client.status()
     current = max(status.nodes, key=lambda node: node.applied_index).key_id
@@ -111,12 +111,12 @@ def _holders(status: ClusterStatus, current: str) -> dict[str, list[str]]:
     "--rewrite", is_flag=True, help="also re-encrypt all stored records, and wait until that is done"
 )
 @click.option(
-    "--no-wait", is_flag=True, help="return once the rewrite has started; `key ls` shows its progress"
+    "--no-wait", is_flag=True, help="return once re-encryption has started; `key ls` shows progress"
 )
 async def use(options: Options) -> int:
     """Encrypt new records with another key, which every node must have. The ID `none` turns encryption off.
 
-    Stored records need their old keys until a rewrite has finished. Older backups always need theirs.
+    Stored records need their old keys until --rewrite re-encrypts them. Older backups always need theirs.
     """
     if not options.rewrite:
         warn_ignored("without --rewrite", "no_wait")
@@ -137,7 +137,7 @@ async def use(options: Options) -> int:
 
 
 async def _await_rewrite(client: AsyncClient) -> None:
-    """Wait until every node, even an unreachable one, has finished: the caller may delete a key next."""
+    """Wait until all nodes are reachable and have re-encrypted their records, so old keys are unused."""
     import asyncio
 
     shown = ""

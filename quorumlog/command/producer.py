@@ -13,7 +13,7 @@ from quorumlog.command.terminal.output import print_info, print_result, print_st
 
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog producer ls")
 async def list_producers(options: Options) -> int:
-    """List producers with a persistent name, and the last row number (mark) that each has committed."""
+    """List named producers, with the last database row (MARK) that each has relayed as an outbox."""
     async with client_of(options) as client:
         producers = await client.list_producers(consistency=options.consistency)
     if print_structured(producers, options.output):
@@ -38,16 +38,23 @@ async def list_producers(options: Options) -> int:
     return 0
 
 
-@command("forget", "", OUTPUT, CONFIRMATION, CONNECTION, example="quorumlog producer forget orders-relay")
+@command(
+    "forget",
+    "delete named producers",
+    OUTPUT,
+    CONFIRMATION,
+    CONNECTION,
+    example="quorumlog producer forget orders-relay",
+)
 @click.argument("names", nargs=-1, required=True, metavar="NAME")
 def forget(options: Options) -> int:
-    """Delete producer names and their marks (the last committed row numbers).
+    """Delete named producers and their saved progress.
 
-    An outbox (a relay of database rows) that reopens the name starts at mark 0, and sends every row again.
+    An outbox (a relay of database rows) that uses the name again starts over, and resends every row.
     """
     names = ", ".join(options.names)
     code = declined(
-        options, f"forgetting {names}", f"delete {names}, including the mark that prevents duplicate rows"
+        options, f"forgetting {names}", f"delete {names}, and the saved progress that prevents duplicates"
     )
     return run(_forget, options) if code is None else code
 

@@ -70,7 +70,7 @@ def create(options: Options) -> int:
 
 
 def _given(options: Options) -> Profile:
-    """Return the profile of the command line, with absolute paths: it must work in every directory."""
+    """Build a profile from the command line's options. Paths become absolute, to work from anywhere."""
     from quorumlog.client.connection.endpoints import parse_servers
     from quorumlog.command.shell.profiles import Profile
 

@@ -137,7 +137,7 @@ async def _set(options: Options, password: str | None, *, exists: bool) -> int:
 
 
 async def _expect(client: AsyncClient, name: str, *, exists: bool) -> None:
-    """Check whether the user exists, so that a typo cannot lock out a user or leave a leaked password."""
+    """Raise InvalidRequest unless the user's existence matches `exists`, to catch a mistyped name."""
     from quorumlog.client.base.errors import InvalidRequest
 
     found = any(each.name == name for each in await client.list_users(consistency="linearizable"))

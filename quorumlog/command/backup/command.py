@@ -201,7 +201,7 @@ backup = _BackupGroup(
     metavar="DIR",
     help="create this data directory for a node of a new cluster",
 )
-@click.option("--node-id", default="n1", metavar="ID", help="id of that node (default: n1)")
+@click.option("--node-id", default="n1", metavar="ID", help="id of the restored node (default: n1)")
 @click.option(
     "--cluster", default="", metavar="NAME", help="name of the new cluster (default: the original name)"
 )

@@ -19,7 +19,7 @@ class BackupFailed(Exception):
 
 
 def run_job(**job: Any) -> Any:
-    """Run a job, print its progress, and return its result. Raises BackupFailed."""
+    """Run a backup or restore in a child process, print progress, return the result. Raises BackupFailed."""
     child = python_child("quorumlog.backup")
     # A new session: Ctrl-C reaches only this process, which stops the child without a traceback.
     process = subprocess.Popen(

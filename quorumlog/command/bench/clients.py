@@ -19,24 +19,24 @@ clock = time.perf_counter
 
 
 class _Abandoned(Exception):
-    """A load was stopped, and did not end in time."""
+    """The benchmark was stopped, and its batches in flight did not finish in time."""
 
 
 class Stop:
-    """Ends a load early: after Ctrl-C, or a failure that retries cannot solve."""
+    """Signals the benchmark to end early: after Ctrl-C, or a failure that retries cannot solve."""
 
     def __init__(self) -> None:
         self.event = asyncio.Event()
         self.failure: QuorumlogError | None = None
 
     def fail(self, error: QuorumlogError) -> None:
-        """End the load, and keep the first failure."""
+        """Stop the benchmark because of an error. Only the first error is kept."""
         self.failure = self.failure or error
         self.event.set()
 
 
 class Producers:
-    """Sends the records of a load; `meter` counts the acknowledged ones."""
+    """Sends the benchmark's records; `meter` counts the acknowledged ones."""
 
     def __init__(self, topic: str, load: Load, values: Values, stop: Stop) -> None:
         self.meter = Meter(clock())
@@ -48,9 +48,9 @@ class Producers:
         self._turn = asyncio.Lock()  # one worker waits for its planned time, the others for the lock
 
     async def run(self, client: AsyncClient, compression: str | None, *, open_first: bool = True) -> None:
-        """Send until the load is complete or stopped.
+        """Send records until the benchmark is complete or stopped.
 
-        `open_first`: first send an empty record, which opens the producer and is not measured.
+        With `open_first`, an empty record is sent before the timing starts, to initialize the producer.
         """
         with suppress(_Abandoned):
             async with client.producer(compression_type=compression) as producer:
@@ -103,7 +103,7 @@ class Consumers:
         self._stop = stop
 
     async def run(self, client: AsyncClient) -> None:
-        """Read until the load is complete or stopped."""
+        """Read the topic until the benchmark is complete or stopped."""
         self.meter.began_s = clock()
         readers = [asyncio.create_task(self._read(client)) for _ in range(self._load.concurrency)]
         await _all_ended(readers, self._stop)
@@ -122,7 +122,7 @@ class Consumers:
 
 
 class TailReader:
-    """Reads records while they are sent. A latency counts from the planned time of sending."""
+    """Measures end-to-end latency: from each record's scheduled send time until it is consumed."""
 
     def __init__(self, topic: str, run: bytes) -> None:
         self.meter = Meter(clock())
@@ -176,7 +176,7 @@ async def _all_ended(tasks: list[asyncio.Task[None]], stop: Stop) -> bool:
 
 
 async def _until(time_s: float) -> None:
-    """Sleep until `time_s`. Event loop timers are accurate to 1 ms, threads to 0.1 ms."""
+    """Sleep until `time_s` in a thread, which is accurate to 0.1 ms; event loop timers only to 1 ms."""
     if time_s > clock():
         await asyncio.to_thread(_sleep_until, time_s)
 

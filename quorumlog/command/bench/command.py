@@ -74,7 +74,7 @@ def _size(text: str) -> int:
 
 
 def _options_of(mode: str) -> Parameters:
-    """Return the options of a mode, in the order of its help."""
+    """Return the options of `bench produce`, `consume` or `both`, in the order of the help page."""
     number = whole(1, MAX_INT32)
     if mode == "consume":
         what = "number of readers; each reads the whole topic (default: 1)"
@@ -232,7 +232,7 @@ async def _delete(client: AsyncClient, topic: str) -> None:
 async def _measure(
     client: AsyncClient, topic: str, load: Load, options: Options, stop: Stop
 ) -> dict[str, Results]:
-    """Run the load. Return the results of producing and consuming, by row name."""
+    """Run the benchmark. Return its results under the keys "produce", "consume" or "end to end"."""
     import secrets
     from dataclasses import replace
     from random import Random

@@ -63,10 +63,7 @@ def _upper_us(bucket: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """The size of a load.
-
-    It ends at `records` or `duration_s`, whichever comes first; None means no limit.
-    """
+    """A benchmark's workload. It ends after `records` or `duration_s`, whichever is set and comes first."""
 
     records: int | None
     duration_s: float | None
@@ -78,14 +75,14 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class Ticket:
-    """One operation of a load: send `count` records at `intended_s`, or immediately if that is None."""
+    """One batch for the benchmark to send: `count` records at time `intended_s`, or at once if None."""
 
     count: int
     intended_s: float | None
 
 
 class Tickets:
-    """Hands out the operations of a load, in order."""
+    """Schedules the batches that the benchmark sends."""
 
     def __init__(self, load: Load, began_s: float) -> None:
         self._load = load
@@ -93,7 +90,7 @@ class Tickets:
         self.given = 0  # records
 
     def take(self, now_s: float) -> Ticket | None:
-        """Return the next operation, or None if the load is complete."""
+        """Return the size and send time of the next batch, or None if the benchmark is complete."""
         load = self._load
         count = load.batch if load.records is None else min(load.batch, load.records - self.given)
         intended_s = None if load.rate is None else self._began_s + self.given / load.rate
@@ -107,7 +104,7 @@ class Tickets:
 
 @dataclass(slots=True)
 class Meter:
-    """The counters of one side: producing or consuming."""
+    """Counts the records, bytes and latencies of a benchmark's producers or consumers."""
 
     began_s: float
     records: int = 0
@@ -125,7 +122,7 @@ class Meter:
 
 @dataclass(frozen=True, slots=True)
 class Results:
-    """The result of one side. Latencies are None if nothing was measured."""
+    """The throughput and latency of producing or consuming. Latencies are None if none were measured."""
 
     records: int
     failed: int
@@ -164,14 +161,14 @@ class Values:
     """Values to send: random hexadecimal digits, which compress to about half their size."""
 
     def __init__(self, size: int, random: Random, run: bytes = b"") -> None:
-        """Each value begins with the 8 bytes of `run` and its send time, unless `run` is empty."""
+        """If the 8-byte benchmark id `run` is given, each value begins with it and with its send time."""
         self._run = run
         rest = size - STAMP_BYTES if run else size
         self._pool = [random.randbytes((rest + 1) // 2).hex().encode()[:rest] for _ in range(_POOL)]
         self._next = 0
 
     def take(self, count: int, time_s: float) -> Sequence[bytes]:
-        """Return values for the planned time of sending."""
+        """Return `count` record values. In an end-to-end benchmark, each contains the send time `time_s`."""
         numbers = range(self._next, self._next + count)
         self._next = (self._next + count) % _POOL
         if not self._run:
@@ -181,7 +178,7 @@ class Values:
 
 
 def sent_s(value: bytes | None, run: bytes) -> float | None:
-    """Return a value's planned send time, or None if it is from another run."""
+    """Extract the scheduled send time from a record value; None if another benchmark run wrote it."""
     if value is None or not value.startswith(run) or len(value) < STAMP_BYTES:
         return None
     return int.from_bytes(value[len(run) : STAMP_BYTES], "big") / _MICROSECONDS

@@ -29,7 +29,7 @@ async def end_offsets(client: AsyncClient, topics: Sequence[str]) -> dict[tuple[
 
 
 class GroupEnd:
-    """Ends when the group has committed the end offsets.
+    """Consumes in a group until the whole group has committed the given end offsets.
 
     Reaching the end of this consumer's assignment is not enough: a rebalance may bring more partitions, such
     as those of a member that has crashed.
@@ -77,7 +77,7 @@ class GroupEnd:
                 continue
             if each.stopped_at is not None:
                 raise QuorumlogError(
-                    f"group {self._group} has stopped at a gap in {each.topic}/{each.partition}",
+                    f"group {self._group} has stopped at deleted records in {each.topic}/{each.partition}",
                     hint="reset its offsets with quorumlog group seek",
                 )
             if each.offset is not None and max(each.offset, each.start) >= min(left[place], each.end):

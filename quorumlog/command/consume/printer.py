@@ -74,13 +74,10 @@ _POLL_S = 0.5
 
 
 class RecordFormat:
-    """A compiled template. It adds nothing: a newline is a \\n in the template."""
+    """Formats records with a --format template. No newline is added unless the template has one."""
 
     def __init__(self, template: str, shown: Callable[[bytes], bytes] | None = None) -> None:
-        """Compile a template. `shown` converts the bytes of records, but not those of the template.
-
-        Raises ValueError, with a message for the user.
-        """
+        """Compile a template; `shown` escapes record data for a terminal. Raises ValueError if invalid."""
         self._shown = shown or bytes
         self._pieces = _compile(parse_template(template, LETTERS, HEADER_LETTERS), _GETTERS)
 
@@ -141,10 +138,7 @@ def _contains(pattern: re.Pattern[bytes] | None, content: bytes | None) -> bool:
 
 
 def show_of(format_: str, *, meta_only: bool = False, selection: Selection = Selection()) -> Show:
-    """Return the function that prints a batch as "text", "json", "pretty" or by a template.
-
-    Raises UnknownOption.
-    """
+    """Return a function that prints a batch as text, json, pretty or a template. Raises UnknownOption."""
     if meta_only:
         if "%" in format_:
             raise UnknownOption(

@@ -81,10 +81,7 @@ class DevState:
 
 
 def read_state(directory: Path) -> DevState | None:
-    """Read the state file, or return None if there is none.
-
-    Raises ValueError, with a message for the user.
-    """
+    """Read the dev cluster's state file; None if there is none. Raises ValueError if it is invalid."""
     try:
         content = json.loads((directory / FILE).read_text("utf-8"))
     except (FileNotFoundError, NotADirectoryError):
@@ -107,7 +104,7 @@ class DevFailed(QuorumlogError):
 
 
 def default_directory() -> Path:
-    """Return the user's default directory. Raises UnknownOption."""
+    """Return the dev cluster's default directory, under $XDG_STATE_HOME. Raises UnknownOption."""
     state = os.environ.get("XDG_STATE_HOME") or "~/.local/state"
     try:
         return Path(state).expanduser() / "quorumlog" / "dev"
@@ -116,7 +113,7 @@ def default_directory() -> Path:
 
 
 class DevCluster:
-    """A directory with at most one cluster. The cluster runs if a supervisor holds the lock."""
+    """Starts, stops and deletes the background development cluster that is stored in one directory."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory.absolute()
@@ -235,7 +232,7 @@ class DevCluster:
 
 
 def take_lock(directory: Path) -> int | None:
-    """Take the lock and return its descriptor, or None if another process holds it. Close it to unlock."""
+    """Lock the dev cluster's directory. Return a descriptor to close, or None if it is already locked."""
     try:
         descriptor = os.open(directory / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except (FileNotFoundError, NotADirectoryError):

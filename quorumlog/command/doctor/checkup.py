@@ -98,7 +98,7 @@ class Evidence:
         return tuple(merged[name] for name in sorted(merged))
 
     def reached(self, node_id: str) -> Probe | None:
-        """Return the fastest probe of a reachable node."""
+        """Return the fastest status response that the node gave, or None if it was unreachable."""
         probes = [probe for probe in self.probes if probe.node is not None and probe.node.node_id == node_id]
         return min(probes, key=lambda probe: probe.round_trip_s or 0, default=None)
 
@@ -216,7 +216,7 @@ def _feature_level(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]
     """Warn if the feature level can be raised. A node that is down or too old reports no level."""
     supported = min((node.feature_level_max for node in evidence.nodes), default=0)
     if 0 < status.feature_level < supported:
-        found = f"the log has level {status.feature_level}, and all nodes support level {supported}"
+        found = f"the feature level is {status.feature_level}, and all nodes support level {supported}"
         advice = "to use the newer features, run `quorumlog cluster upgrade`; you cannot downgrade afterwards"
         yield Check("feature level", "", "warning", found, advice)
 
@@ -227,7 +227,7 @@ def _kafka(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
     if not any(node.kafka_addresses for node in nodes):
         return
     if 0 < status.feature_level < _KAFKA_LEVEL:
-        found = f"the listener closes every connection: the log has feature level {status.feature_level}"
+        found = f"Kafka connections are refused: feature level {status.feature_level} is too low"
         yield Check("kafka", "", "failed", found, "run `quorumlog cluster upgrade`")
     for node in nodes:
         usable = [each for each in node.kafka_addresses if each not in evidence.closed_ports]
@@ -287,7 +287,7 @@ def _address(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
         return
     if probe.node is None and node.reachable:
         found = f"advertises {probe.address}, which this machine cannot use: {probe.error}"
-        advice = "set client.advertised to an address that clients can reach; other nodes forward for now"
+        advice = "set client.advertised to an address that clients can reach; they now use other nodes"
         if node.external_address:
             advice = (
                 f"clients outside the cluster's network use client.external: check {node.external_address}"
@@ -314,7 +314,7 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
     "CLEANER_BLOCKED": ("failed", "fix the cause; expired and redacted records remain on disk until then"),
     "KEY_MISSING": ("failed", "install the cluster's encryption key on this node: see quorumlog key ls"),
     "KEY_NOT_SHARED": ("failed", "encryption starts once every member has the key: quorumlog key ls"),
-    "TABLE_NEARLY_FULL": ("warning", "delete unused entries, such as groups; see docs/limits.md"),
+    "TABLE_NEARLY_FULL": ("warning", "delete unused metadata, such as groups; see docs/limits.md"),
     "KEY_ROTATION_DUE": ("warning", "rotate the encryption key: quorumlog key new, then quorumlog key use"),
     "LOG_TIME_AHEAD": (
         "failed",

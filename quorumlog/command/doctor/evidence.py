@@ -76,7 +76,7 @@ async def _largest(addresses: list[str], tls: Tls | None) -> tuple[tuple[str, in
 
 
 async def _probe_external(link: Link, nodes: Sequence[NodeStatus], given: list[str]) -> list[Probe]:
-    """Return the probes of the external addresses that lead to their own nodes from this machine."""
+    """Probe each node's `client.external` address; return the results where the right node responded."""
     if any(node.client_address in given for node in nodes):
         return []  # inside the cluster's network
     owners = {node.external_address: node.node_id for node in nodes if node.external_address}

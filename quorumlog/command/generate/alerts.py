@@ -351,7 +351,7 @@ ALERTS: Final = (*CLUSTER_ALERTS, *HOST_ALERTS, *WORK_ALERTS)
 
 
 def rule_file(runbooks: str = "", faster: int = 1) -> str:
-    """Return the file as text.
+    """Return the Prometheus rule file, with all alerting and recording rules, as YAML.
 
     `runbooks` is the URL of the runbooks; if it is empty, alerts name the file in the repository. All
     durations are divided by `faster`, for testing the alerts.
@@ -389,7 +389,7 @@ def _rules(alerts: Iterable[Alert], runbooks: str, faster: int) -> Iterable[Mapp
 
 
 def _scale_windows(expr: str, faster: int) -> str:
-    """Return an expression with shorter windows."""
+    """Divide the time ranges and offsets in a PromQL expression by `faster`."""
     return _WINDOW.sub(lambda window: _shorter(window[0], faster), expr)
 
 

@@ -1,7 +1,4 @@
-"""The dashboards: overview, node, topics and groups.
-
-They use the nodes' own metrics alone, so they work without the recorded series of the alerts.
-"""
+"""The Grafana dashboards: overview, node, topics and groups. They need no Prometheus recording rules."""
 
 from __future__ import annotations
 
@@ -29,7 +26,7 @@ def _rate(metric: str, chosen: str) -> str:
 
 
 def _quantile(part: float, metric: str, chosen: str, by: str = "") -> str:
-    """Return a quantile of a histogram, for each value of a label or for all together."""
+    """Return the PromQL for a histogram's quantile, grouped by the label `by` if it is given."""
     labels = f"le, {by}" if by else "le"
     return f"histogram_quantile({part}, sum by ({labels}) ({_rate(f'{metric}_bucket', chosen)}))"
 

@@ -17,7 +17,7 @@ _GREEN: Final = "green"
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """An expression, and the name of its series in the legend: "{{topic}}"."""
+    """A panel's PromQL expression, and the legend template for its series, such as "{{topic}}"."""
 
     expr: str
     legend: str
@@ -42,7 +42,7 @@ class Panel:
 
     @property
     def height(self) -> int:
-        """Its height, in rows of the grid."""
+        """The panel's height, in Grafana grid units."""
         return 4 if self.kind == "stat" else 8
 
 
@@ -56,7 +56,7 @@ class Variable:
 
 
 def query(expr: str, legend: str = "") -> tuple[Query, ...]:
-    """Return the only query of a panel."""
+    """Wrap a single PromQL expression as a panel's tuple of queries."""
     return (Query(expr, legend),)
 
 

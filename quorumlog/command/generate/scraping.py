@@ -37,7 +37,7 @@ class Scraping:
 
 
 def prometheus_file(scraping: Scraping) -> str:
-    """Return the file as text."""
+    """Return the content of a prometheus.yml that scrapes the cluster's nodes."""
     config: dict[str, Value] = {
         "global": {"scrape_interval": scraping.interval, "evaluation_interval": scraping.interval},
         "rule_files": ["*.rules.yml"],  # beside this file

@@ -19,7 +19,7 @@ _WORDS = {"true", "false", "yes", "no", "on", "off", "null", "y", "n"}
 
 
 def to_yaml(value: Mapping[str, Value]) -> str:
-    """Return a document."""
+    """Format a mapping as a YAML document."""
     return "".join(f"{line}\n" for line in _mapping(value)) or "{}\n"
 
 

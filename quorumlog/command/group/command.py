@@ -330,7 +330,7 @@ def _lag_text(partitions: Sequence[GroupPartition]) -> str:
 
 
 def _lag_rows(group: ConsumerGroup, now_ms: int) -> list[list[object]]:
-    """Return the rows of `group lag`. A queue's internal topic appears only while it has due jobs."""
+    """Return the rows of `group lag`. A queue's delayed-jobs topic appears only if jobs in it are due."""
     rows: list[list[object]] = []
     for topic, partitions in _by_topic(group).items():
         total, highest = _lag_text(partitions), max(each.lag for each in partitions)

@@ -96,7 +96,7 @@ async def seek(options: Options) -> int:
 
 
 async def _wanted(client: AsyncClient, options: Options) -> dict[TopicPartition, int]:
-    """Return the offsets that the options name. Raises UnknownOption."""
+    """Return the new offsets that --to or --from-file specifies. Raises UnknownOption."""
     from quorumlog.client.base.errors import UnknownOption
     from quorumlog.command.shell.offset_range import parse_place
 
@@ -161,7 +161,7 @@ def _read(name: str) -> dict[TopicPartition, int]:
 
 
 async def _check(client: AsyncClient, offsets: dict[TopicPartition, int]) -> None:
-    """Raise what the leader would raise with --execute."""
+    """Validate the new offsets for a dry run, raising the errors that --execute would get."""
     from quorumlog.client.base.errors import InvalidRequest, UnknownPartition
 
     if not offsets:

@@ -45,7 +45,7 @@ _one = click.argument("group", metavar="GROUP", shell_complete=complete_groups)
     type=seconds,
     help="how long to pause, such as 2h (default: until it is resumed)",
 )
-@click.option("--reason", default="", metavar="TEXT", help="shown by `quorumlog group describe`")
+@click.option("--reason", default="", metavar="TEXT", help="reason for the pause, for `group describe`")
 async def pause(options: Options) -> int:
     """Stop delivering a queue's jobs, but let those in flight finish."""
     async with client_of(options) as client:
@@ -124,7 +124,7 @@ def _text(content: bytes | None) -> str | None:
 @command("redrive", "", CONFIRMATION, CONNECTION, example="quorumlog group redrive mail")
 @_one
 def redrive(options: Options) -> int:
-    """Requeue each dead letter once, for this queue only."""
+    """Requeue a queue's new dead letters, without affecting other groups."""
     name = options.group
     code = declined(options, f"requeuing the dead letters of {name}", f"requeue the dead letters of {name}")
     return run(_redrive, options) if code is None else code

@@ -84,7 +84,7 @@ class Input:
 
 
 def choose_input(path: str | None) -> Path:
-    """Return the file to read: `path`, a log of this machine, or a text of this project."""
+    """Return the input file: `path`, else a file in /var/log, else quorumlog's README."""
     if path is not None:
         chosen = Path(path)
         if not _usable(chosen):
@@ -160,7 +160,7 @@ class SmokeTest:
         self._killed_s = 0.0
 
     async def run(self) -> int:
-        """Return the exit code."""
+        """Start the cluster, test it, and serve until Ctrl-C unless `once` is set. Return the exit code."""
         stopping = asyncio.Event()
         with _signals(stopping):
             async with self._nodes:
@@ -226,7 +226,7 @@ class SmokeTest:
             except TopicExists:
                 continue
             return name
-        raise QuorumlogError(f"{self._directory} already has {_TOPICS_MAX} runs: choose another --directory")
+        raise QuorumlogError(f"{self._directory} has {_TOPICS_MAX} test topics: choose another --directory")
 
     async def _produce(self, client: AsyncClient, leader: NodeStatus) -> None:
         report = self._report
@@ -366,7 +366,7 @@ class Acknowledgements:
         self._expected: asyncio.Queue[BatchDelivery | None] = asyncio.Queue()
 
     def expect(self, delivery: BatchDelivery) -> None:
-        """Add a delivery."""
+        """Add a sent batch whose acknowledgement is to be awaited and counted."""
         self._expected.put_nowait(delivery)
 
     @asynccontextmanager

@@ -1,4 +1,4 @@
-"""CsvFormat: the rows of a CSV file as JSON objects, named by its header row. No I/O."""
+"""Converts the rows of a CSV file to JSON objects, with the header row's names as keys. No I/O."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class BadTable(Exception):
 
 
 class CsvFormat:
-    """Takes the lines of a file one by one, and holds at most one row."""
+    """Converts CSV rows to records with JSON values. It is fed line by line; a row may span lines."""
 
     def __init__(self, delimiter: str | None, key_field: str | None, row_size_max: int) -> None:
         """If `delimiter` is None, it is detected in each file."""

@@ -43,7 +43,7 @@ _JSON_GROWTH = 34
 
 
 class JsonFormat:
-    """Converts objects to records: key, value, headers and timestamp_ms."""
+    """Parses JSON lines with the fields key, value, headers and timestamp_ms into records."""
 
     def parse(self, line: bytes) -> ProducerRecord:
         """Parse a line. Raises ValueError, with a message for the user."""
@@ -67,7 +67,7 @@ class JsonFormat:
 
 
 class KeyedJson:
-    """Takes each line as the value, byte for byte, and one of its fields as the key."""
+    """Turns each JSON line into a record: the unchanged line is the value, and one field is the key."""
 
     def __init__(self, field: str) -> None:
         self._field = field
@@ -87,7 +87,7 @@ def _json_header(given: object) -> tuple[str, bytes]:
 
 
 def _content(given: dict[str, Any], name: str) -> bytes | None:
-    """Return the bytes of a key or value. Other types than strings stay JSON: {"value": {"a": 1}}."""
+    """Return the bytes of the "key" or "value" field of a JSON line. A non-string is serialized as JSON."""
     encoded = given.get(f"{name}_base64")
     if encoded is not None:
         try:
@@ -104,7 +104,7 @@ def _bytes(content: object) -> bytes | None:
 
 
 class InputFormat:
-    """A compiled template. A field ends at the next separator, the last one at the end of the line."""
+    """Parses input lines with a template such as '%k %v'. A field ends at the separator that follows it."""
 
     def __init__(self, template: str) -> None:
         """Compile a template. Raises ValueError, with a message for the user."""
@@ -186,7 +186,7 @@ def _template_header(text: bytes) -> tuple[str, bytes]:
 
 
 class LineEnds(TextStream):
-    """Accepts CR line ends in CSV and JSON. In other input a CR may be data, so it only warns."""
+    """Converts CR line ends to LF in CSV and JSON. In other input, a lone CR is kept, with a warning."""
 
     def __init__(self, *, is_structured: bool) -> None:
         super().__init__()
@@ -214,7 +214,7 @@ class LineParser:
     """Converts input lines to records."""
 
     def __init__(self, options: Options) -> None:
-        """Raises UnknownOption."""
+        """Raises UnknownOption if the input options are invalid or contradict each other."""
         _check_combination(options)
         self._options = options
         self._key = None if options.key is None else os.fsencode(options.key)
@@ -229,7 +229,7 @@ class LineParser:
         self.plain = not splits and self._key is None  # each line is just a value
 
     def splitter(self, record_size_max: int) -> LineSplitter:
-        """Return a splitter that keeps the lines that may fit into a record."""
+        """Return a line splitter that skips the lines that are too long to become a record."""
         if isinstance(self._format, JsonFormat | CsvFormat):  # the producer checks the size of the record
             most = BATCH_BYTES_MAX if self.is_csv else record_size_max * _JSON_GROWTH
         else:

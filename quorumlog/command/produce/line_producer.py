@@ -73,7 +73,7 @@ class LineProducer:
     """Sends the input, and counts acknowledged, failed and skipped records."""
 
     def __init__(self, options: Options) -> None:
-        """Raises UnknownOption."""
+        """Raises UnknownOption if the input options are invalid or contradict each other."""
         self._options = options
         self._lines = LineParser(options)
         # Deliveries in flight, with the position in the input after each; None: the end. put() never blocks,
@@ -92,7 +92,7 @@ class LineProducer:
         self.is_unreadable = False  # the rest of the input
 
     def begin(self) -> None:
-        """Start the clock."""
+        """Record the start time, from which the summary computes the throughput."""
         self._start_s = time.monotonic()
 
     def progress(self) -> AbstractContextManager[object]:

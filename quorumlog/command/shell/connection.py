@@ -116,7 +116,7 @@ def tls_of(options: Options) -> Tls | None:
 
 
 def _auth_method(settings: dict[str, Setting | None]) -> str:
-    """Return the option that identifies the client: --user overrides a profile's certificate, and so on."""
+    """Return "cert", "user" or "token". Options take precedence over variables, and those over profiles."""
     ways = {"cert": settings["cert"], "user": settings["user"], "token": _secret_source("token", settings)}
     given = sorted((each.rank, way, each.source) for way, each in ways.items() if each is not None)
     if len(given) > 1 and given[0][0] == given[1][0]:
@@ -152,7 +152,7 @@ def _login(way: str, settings: dict[str, Setting | None]) -> Tls:
 
 
 def client_of(options: Options, **settings: Any) -> AsyncClient:
-    """Return a client for `async with`."""
+    """Create an AsyncClient from the connection options, environment and profile, for `async with`."""
     from quorumlog.client.aio import AsyncClient
 
     settings = {
@@ -196,10 +196,9 @@ def run(
 
 
 class _LateCoroutine(Coroutine[Any, Any, int]):
-    """A coroutine that is created in its first step.
+    """Defers the creation of a coroutine until the event loop first runs it.
 
-    Ctrl-C may interrupt between any two calls. Python would warn of a coroutine that exists before the loop
-    runs it and is then never awaited.
+    Otherwise, a Ctrl-C just before the loop starts would print a "coroutine was never awaited" warning.
     """
 
     def __init__(self, make: Callable[[], Coroutine[Any, Any, int]]) -> None:
@@ -207,7 +206,7 @@ class _LateCoroutine(Coroutine[Any, Any, int]):
         self._made: Coroutine[Any, Any, int] | None = None
 
     def send(self, value: Any, /) -> Any:
-        """Run the next step."""
+        """Resume the wrapped coroutine, creating it on the first call."""
         if self._made is None:
             self._made = self._make()
         return self._made.send(value)

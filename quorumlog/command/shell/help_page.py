@@ -23,7 +23,7 @@ def examples(*lines: str) -> str:
 
 
 def help_page(usage: str, *parts: str | Section) -> str:
-    """Return the whole page. A part is a section, or a text; the indented lines of a text are not wrapped."""
+    """Format a help page from sections and plain texts. Indented lines of a text are not wrapped."""
     width = min(shutil.get_terminal_size().columns - 2, _MOST_COLUMNS)
     terms = [term for part in parts if not isinstance(part, str) for term, _ in part[2]]
     column = min(max(map(len, terms), default=0) + 4, _TEXT_COLUMN_MAX)
@@ -35,14 +35,14 @@ def help_page(usage: str, *parts: str | Section) -> str:
 
 
 def usage_of(parameter: click.Argument) -> str:
-    """Return NAME, NAME..., [NAME] or [NAME...]."""
+    """Format an argument for the usage line: NAME, NAME..., [NAME] or [NAME...]."""
     name = str(parameter.metavar or parameter.human_readable_name)
     several = f"{name}..." if parameter.nargs == -1 else name
     return several if parameter.required else f"[{several}]"
 
 
 def names_of(option: click.Option) -> str:
-    """Return "-o, --output {text,json}"."""
+    """Format an option's flags and value for the help page, such as "-o, --output {text,json}"."""
     names = ", ".join(option.opts)
     if option.is_flag:
         return names

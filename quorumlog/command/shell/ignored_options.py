@@ -25,7 +25,7 @@ def given(name: str) -> str | None:
 
 
 def warn_ignored(reason: str, *names: str) -> None:
-    """Warn about each of these options that the user typed. `reason`: as in "without --rewrite"."""
+    """Print "OPTION has no effect `reason`" for each of the named options that the user typed."""
     for flag in filter(None, map(given, names)):
         print_stderr(f"warning: {flag} has no effect {reason}")
 
@@ -38,7 +38,7 @@ def warn_repeated(typed: Iterable[click.Parameter]) -> None:
 
 
 def warn_not_taken(context: click.Context) -> None:
-    """Warn about options before the command's name that it does not have: `quorumlog -s HOST dev purge`."""
+    """Warn about global options that the subcommand ignores, as -s in `quorumlog -s HOST dev purge`."""
     root = context.find_root()
     for option in root.command.params:
         name = option.name or ""

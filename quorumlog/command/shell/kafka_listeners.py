@@ -32,7 +32,7 @@ def add_listeners(addresses: list[Addresses], first_port: int) -> list[Addresses
 
 
 def level_warning(feature_level: int) -> str:
-    """Return a warning if the log is of an older release and cannot hold Kafka batches, or nothing."""
+    """Return a warning if the cluster's feature level is too low to serve Kafka clients, else ""."""
     if not 0 < feature_level < _KAFKA_LEVEL:
         return ""
     return (

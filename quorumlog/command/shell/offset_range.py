@@ -32,10 +32,7 @@ _DATE_WITH_ZONE = re.compile(r"@\d{4}-?\d\d-?\d\d[+-]")
 
 @dataclass(frozen=True, slots=True)
 class OffsetRange:
-    """The records from `start` up to, but excluding, `end`.
-
-    Without an end, the consumer follows the topic.
-    """
+    """The records from `start` up to, but excluding, `end`. With no end, the consumer waits for more."""
 
     start: Bound = "earliest"
     end: Bound | None = None
@@ -138,7 +135,7 @@ def _text(bound: Bound) -> str:
 
 
 def parse_offset(text: str, option: str = "--offset") -> OffsetRange:
-    """Parse an option's value. Raises UnknownOption."""
+    """Parse an offset or time range from the command line, such as 100:200 or @-1h. Raises UnknownOption."""
     try:
         return parse_range(text, dt.datetime.now(dt.UTC))
     except ValueError as error:
@@ -148,7 +145,8 @@ def parse_offset(text: str, option: str = "--offset") -> OffsetRange:
 def parse_place(text: str, option: str) -> Bound:
     """Parse the position up to which records are deleted or skipped. Raises UnknownOption.
 
-    A time must be unambiguous and not in the future: @20200101120000, as milliseconds, is after every record.
+    Ambiguous and future times are rejected, because they could select every record: @20200101120000 looks
+    like a date, but is read as milliseconds since 1970.
     """
     found = parse_offset(text, option)
     if found.end is not None:

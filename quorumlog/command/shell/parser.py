@@ -27,7 +27,7 @@ Parameters = Sequence[click.Parameter]
 
 
 class Options(SimpleNamespace):
-    """The options and arguments of one call."""
+    """The parsed options and arguments of one CLI invocation."""
 
 
 def options_of(context: click.Context) -> Options:
@@ -182,7 +182,7 @@ class Group(click.Group):
         return self.members.get(cmd_name) or self._by_alias.get(cmd_name)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return the names, in the order of the help page."""
+        """Return the names of the subcommands, in the order of the help page."""
         return list(self.members)
 
     def resolve_command(
@@ -206,13 +206,13 @@ class Group(click.Group):
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A command that is not loaded yet: "module:name" in quorumlog.command, and its line in the list."""
+    """A lazily loaded CLI command: its "module:name" in quorumlog.command, and its summary for --help."""
 
     target: str
     text: str
 
     def load(self) -> click.Command:
-        """Import its module."""
+        """Import and return the command."""
         module, _, name = self.target.partition(":")
         loaded: click.Command = getattr(importlib.import_module(f"quorumlog.command.{module}"), name)
         return loaded
@@ -222,7 +222,7 @@ class CommandTable(Group):
     """The group of all commands. It loads a module to run or complete its command, or to show its help."""
 
     def __init__(self, name: str, about: str, table: Mapping[str, Mapping[str, Entry]], **more: Any) -> None:
-        """`table`: section title -> command name -> entry."""
+        """`table` maps each section title of the help page to its commands, by name."""
         super().__init__(name, about, **more)
         self.table = table
         self.entries = {name: entry for entries in table.values() for name, entry in entries.items()}

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def profile_path() -> Path | None:
-    """Return the path of the file, which may not exist, or None if there is no home directory."""
+    """Return the path of profiles.toml, which may not exist, or None if there is no home directory."""
     home = os.environ.get("XDG_CONFIG_HOME") or "~/.config"
     try:
         return Path(home).expanduser() / "quorumlog" / "profiles.toml"
@@ -40,7 +40,7 @@ def load_profiles() -> Profiles:
 
 
 def save_profiles(profiles: Profiles) -> None:
-    """Replace the file atomically. Raises UnknownOption, OSError."""
+    """Replace profiles.toml atomically. Raises UnknownOption, OSError."""
     import tempfile
 
     from quorumlog.client.base.errors import UnknownOption

@@ -81,7 +81,7 @@ class Profiles:
 
 
 def parse_profiles(saved: bytes) -> Profiles:
-    """Parse the file. Raises ValueError, with a message for the user."""
+    """Parse the content of profiles.toml. Raises ValueError, with a message for the user."""
     content = toml_of(saved)
     in_use, tables = content.pop("use", ""), content.pop("profile", {})
     if content:
@@ -92,7 +92,7 @@ def parse_profiles(saved: bytes) -> Profiles:
 
 
 def profiles_text(profiles: Profiles) -> str:
-    """Format the file."""
+    """Serialize the profiles as the content of profiles.toml."""
     lines = [f"use = {_quoted(profiles.in_use)}"] if profiles.in_use else []
     for name, profile in profiles.by_name.items():
         lines += ["", f"[profile.{name if _BARE.fullmatch(name) else _quoted(name)}]"]

@@ -22,7 +22,7 @@ _SPECIAL = re.compile(rb"[^\x20-\x7e]|[\\{}]")
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A %-letter. `inner`: the template in braces after it, or None; for %d, a pattern of strftime."""
+    """A placeholder such as %k. `inner` is the template, or strftime pattern, in braces after it."""
 
     letter: str
     inner: tuple[Part, ...] | None = None
@@ -32,7 +32,7 @@ Part: TypeAlias = "bytes | Field"
 
 
 def parse_template(text: str, letters: Letters, inner_letters: Letters | None = None) -> tuple[Part, ...]:
-    """Return the parts; literal text between two fields is one part. Raises ValueError, for the user.
+    """Split a template into literal bytes and %-placeholders. Raises ValueError if it is invalid.
 
     `inner_letters`: the letters allowed in the braces after %h. With None, braces are not allowed.
     """
@@ -47,12 +47,12 @@ def parse_escapes(text: str) -> bytes:
 
 
 def template_text(parts: Sequence[Part]) -> str:
-    """Return the template of these parts."""
+    """Convert parsed literals and placeholders back to a template string."""
     return "".join(_literal_text(part) if isinstance(part, bytes) else _field_text(part) for part in parts)
 
 
 def describe_letters(letters: Letters) -> str:
-    """Return all letters and their meanings, on one line."""
+    """List the valid %-placeholders and their meanings on one line, for an error message."""
     return ", ".join(f"%{letter} {meaning}" for letter, meaning in letters.items())
 
 

@@ -20,7 +20,7 @@ _ELSEWHERE = {
 
 
 def explain(error: click.UsageError) -> str:
-    """Return one sentence without a full stop."""
+    """Reword a click usage error as one sentence, without a full stop."""
     match error:
         case click.NoSuchOption():
             return _no_such_option(error)

@@ -35,5 +35,5 @@ _ADVICE = (
 
 
 def advice_on(cause: str) -> str:
-    """Return the advice for a cause, or "" if there is none."""
+    """Return a troubleshooting hint for the cause of a connection failure, or "" if there is none."""
     return next((advice for phrase, advice in _ADVICE if phrase in cause), "")

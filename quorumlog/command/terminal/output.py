@@ -72,7 +72,7 @@ def _shown(text: str) -> str:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Styled:
-    """A cell of a table with a style of rich, used only on a terminal."""
+    """A table cell with a style for the `rich` library, which applies only on a terminal."""
 
     text: str
     style: str
@@ -103,7 +103,7 @@ def print_table(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> None
 
 
 def _width(text: str) -> int:
-    """Return the width of a text on a terminal, in columns. It has no control characters."""
+    """Return the terminal columns that `text` takes. It must contain no control characters."""
     if text.isascii():
         return len(text)
     wide = sum(east_asian_width(character) in ("F", "W") for character in text)

@@ -11,7 +11,7 @@ from quorumlog.command.terminal.output import visible_text
 
 
 class VisibleScreen:
-    """A renderable with visible control characters; styles stay."""
+    """Wraps a `rich` renderable to escape the control characters in its text, keeping its styles."""
 
     def __init__(self, shown: RenderableType) -> None:
         self._shown = shown

@@ -40,7 +40,7 @@ class Sample:
 
     @property
     def leader(self) -> NodeStatus | None:
-        """The node that claims to lead in the highest term; one that is cut off may claim an older term."""
+        """The node that claims to be the leader in the highest term, or None."""
         leading = [node for node in self.nodes if node.reachable and node.role == "leader"]
         return max(leading, key=lambda node: node.term, default=None)
 
@@ -55,7 +55,7 @@ class Sample:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """A change between two samples."""
+    """A change in the cluster that `cluster top` lists, such as a new leader or a lost node."""
 
     time_ms: int
     severity: Severity
@@ -64,7 +64,7 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class NodeRow:
-    """One node's row. Unknown values are None."""
+    """One node's row in the `cluster top` table. Unknown values are None."""
 
     node_id: str
     role: str
@@ -79,7 +79,7 @@ class NodeRow:
 
 @dataclass(frozen=True, slots=True)
 class TopicRow:
-    """One topic's row."""
+    """One topic's row in the `cluster top` table."""
 
     name: str
     partitions: int
@@ -89,7 +89,7 @@ class TopicRow:
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """The content of the screen. `revision` grows with each change except that of the time."""
+    """What `cluster top` displays. `revision` increases whenever the screen has to be redrawn."""
 
     sample: Sample
     leader_id: str  # empty: no leader
@@ -108,7 +108,7 @@ class View:
 
 
 def advance(view: View | None, sample: Sample, interval_s: float) -> View:
-    """Return the next view; rates change every `interval_s`."""
+    """Update the display data with a new sample of the cluster. Rates are recomputed every `interval_s`."""
     if view is None:
         return _first(sample)
     events = tuple(_events(view, sample))
@@ -194,7 +194,7 @@ def _about_node(
 
 
 def _about_members(before: ClusterStatus, after: ClusterStatus) -> Iterator[tuple[Severity, str]]:
-    """Compare the members, if both samples have a leader: other nodes may be behind."""
+    """Yield the membership changes between two statuses, if both have a leader and so are up to date."""
     if not before.leader_id or not after.leader_id:
         return
     old = {member.node_id: member for member in before.members}

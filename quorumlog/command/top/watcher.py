@@ -79,7 +79,7 @@ class Watcher:
         return {address: said for address, said in self._answers.items() if isinstance(said, str)}
 
     def sample(self) -> Sample:
-        """Return the latest responses, without waiting."""
+        """Return the cluster's state according to each node's latest response, without waiting."""
         now_s = time.monotonic()
         newest = self._newest = max(self._answering(), key=lambda answer: answer.term, default=self._newest)
         nodes = {name: self._indirect(node, now_s) for name, node in self._survey.items()}

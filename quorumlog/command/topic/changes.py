@@ -81,7 +81,7 @@ async def check_record_limit(client: AsyncClient, config: dict[str, Any]) -> Non
         settings = await client.settings() if wanted else ()
     except PermissionDenied:
         print_info(
-            "note: max_record_bytes cannot raise the nodes' limits.record_bytes, which you may not view"
+            "note: the nodes' limits.record_bytes still caps record size; you lack permission to view it"
         )
         return
     for limit in (each.value for each in settings if each.key == "limits.record_bytes"):
@@ -216,7 +216,7 @@ def trim(options: Options) -> int:
 
 
 async def _preview(before: Bound, options: Options) -> int:
-    """Show the resolved position, and how many records are before it. Raises UnknownOption."""
+    """Print how many records the trim would delete, and up to which position. Raises UnknownOption."""
     from quorumlog.client.base.errors import UnknownOption
     from quorumlog.client.base.topic_partition import TopicPartition
 

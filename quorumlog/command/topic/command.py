@@ -186,7 +186,7 @@ def _time(time_ms: int) -> str:
 
 
 def _offsets(topic: Topic) -> str:
-    """Return the offsets of each partition in the form of `consume -o`: START:END, without END."""
+    """Format each partition's offset range as START:END (END is exclusive), as `consume -o` takes it."""
     return " ".join(f"{each.start_offset}:{each.high_watermark}" for each in topic.partitions)
 
 
