@@ -1,4 +1,4 @@
-"""The backups in a target. A corrupt index makes only its own backup unusable."""
+"""Lists and finds the backups in a directory or bucket. A corrupt index affects only its own backup."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ UNFINISHED: Final = "unfinished"  # the progress of interrupted backups
 
 
 def index_name(backup_id: str) -> str:
-    """Return the name of a backup's index in the target."""
+    """Return the relative path of a backup's index, the JSON file that lists its files."""
     return f"{BACKUPS}/{backup_id}.json"
 
 
@@ -24,7 +24,7 @@ def backup_ids(target: Target) -> list[str]:
 
 
 def read_index(target: Target, name: str) -> Backup:
-    """Read and parse an index. Raises BackupError, OSError."""
+    """Read and parse the JSON file that describes a backup. Raises BackupError, OSError."""
     content = target.read(name)
     try:
         return Backup.from_json(content)

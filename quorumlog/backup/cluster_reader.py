@@ -45,7 +45,7 @@ class ClusterReader:
 
     @asynccontextmanager
     async def lease(self) -> AsyncIterator[None]:
-        """Take a lease that makes the leader postpone retention and compaction, from the next snapshot on."""
+        """Make the leader postpone retention and compaction, from the next `state()` to the block's end."""
         self._lease_id = 1 + secrets.randbits(63)
         renewing = asyncio.create_task(self._renew())
         try:
@@ -68,7 +68,7 @@ class ClusterReader:
                     await self._find_leader()
 
     async def _step(self, step: service_pb2.LeaseStep) -> service_pb2.StatePiece:
-        """Renew or release the lease. On failure the lease is lost, but the backup continues."""
+        """Renew or release the lease that postpones retention. The backup continues even if this fails."""
         piece = None
         if self._leader.address:
             request = service_pb2.ReadStateRequest(
@@ -170,7 +170,7 @@ class ClusterReader:
                 offset = max(offset, response.next_offset)
 
     async def _fetch(self, request: service_pb2.FetchRequest) -> service_pb2.FetchResponse:
-        """Fetch, and fit the size of the next request to the speed of the link."""
+        """Fetch batches, and adapt the size of the next request to the speed of the network."""
         began_s = time.monotonic()
         response: service_pb2.FetchResponse = await self._connection.call(request)
         self._has_progressed = True

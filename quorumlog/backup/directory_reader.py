@@ -68,7 +68,7 @@ class DirectoryReader:
     ) -> AsyncIterator[service_pb2.FetchedBatch]:
         """Yield the batches of a partition up to an offset. Raises BackupError, StorageError."""
         found = self._machine.topics.with_id(topic.topic_id)
-        assert found is not None, "it is in the state"
+        assert found is not None, "the topic is missing from the replayed state"
         place = TopicPartition(found, partition)
         while (offset := self._after_lost_gap(place, offset)) < end:
             try:
@@ -83,8 +83,8 @@ class DirectoryReader:
     def _after_lost_gap(self, place: TopicPartition, offset: int) -> int:
         """Return the offset to read from, skipping offsets that are in neither the archive nor the log.
 
-        Release 0.1.1 left such gaps by dropping archive files without records. Nothing is skipped if the node
-        has not applied the move of its log's start, because it may not know all archive files yet.
+        Release 0.1.1 left such gaps by deleting empty archive files. Nothing is skipped if the node has not
+        applied the entry that advanced its log start, because archive files unknown to it may fill the gap.
         """
         offset_indexes = self._machine.offset_indexes
         is_current = self._machine.log_start >= self._log.bases[0]

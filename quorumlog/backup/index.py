@@ -32,13 +32,13 @@ class BackupFile:
 
     @property
     def name(self) -> str:
-        """The file's name in the target."""
+        """The file's path, relative to the backup directory or bucket."""
         return f"{FILES}/{self.sum:020}.{self.suffix}"
 
 
 @dataclass(frozen=True, slots=True)
 class BackupTopic:
-    """The records of one topic."""
+    """One topic in a backup: its offset ranges, and the files that hold its records."""
 
     topic_id: int
     name: str

@@ -3,10 +3,10 @@
     locks/<kind>-<began>-<random>.lock    written once
     locks/<kind>-<began>-<random>.time    when its holder was last alive
 
-As in restic, a process writes its lock and then looks for others, so at least one of two sees the other. A
-lock that is no longer renewed is stale, and whoever it blocks deletes it. A holder may only have been paused,
-or have a wrong clock, so it checks that its lock is still there: a backup after it has written its index, a
-prune before each deletion. That is why renewing never writes the lock itself.
+As in restic, a process writes its lock and then looks for others, so of two processes at least one sees the
+other. A lock that is no longer renewed is stale, and a blocked process deletes it. Its holder may still be
+alive (paused, or with a wrong clock), so a backup checks its own lock after writing its index, and a prune
+before each deletion. Renewal writes only the `.time` file, so it never recreates a deleted lock.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _NAME: Final = re.compile(rf"({LOCKS}/(backup|prune)-({ID.pattern})-[0-9a-f]+)\.
 
 
 class Lock:
-    """A lock file in the target, held and renewed during a `with` block. Raises BackupError, OSError."""
+    """A lock file in the backup location, renewed during a `with` block. Raises BackupError, OSError."""
 
     def __init__(self, target: Target, kind: Literal["backup", "prune"]) -> None:
         self.began = id_at(time.time())

@@ -37,10 +37,10 @@ WAIT_S: Final = 1.0  # the longest pause between checks of a prune's lock
 
 
 class Rotation:
-    """Chooses which reused files a backup verifies again, cycling through them in checksum order.
+    """Chooses which files of earlier backups an incremental backup verifies, so that all get checked.
 
-    Each backup may reread 1/TURNS of the bytes; an allowance too small for the next whole file carries over.
-    The position in the cycle has its own file, because older releases would reject it in the index.
+    Each backup verifies about 1/TURNS of the bytes, continuing where the previous one stopped; unused budget
+    carries over. That position has its own file, because older releases would reject it in a backup's index.
     """
 
     def __init__(self, target: Target, birth_id: str) -> None:
@@ -49,7 +49,7 @@ class Rotation:
         self._last_sum = self._allowance = 0
 
     def advance(self, files: Iterable[BackupFile]) -> set[str]:
-        """Return the names of the files that are due for a reread. Raises OSError."""
+        """Return the names of the reused files whose checksums this backup must verify. Raises OSError."""
         with suppress(BackupError, ValueError):  # missing or corrupt: the cycle restarts
             self._last_sum, self._allowance = map(int, self._target.read(self._name).split())
         queue = sorted(files, key=lambda file: (file.sum <= self._last_sum, file.sum))
@@ -66,7 +66,7 @@ class Rotation:
         return due
 
     def save(self) -> None:
-        """Store the position. Raises BackupError, OSError."""
+        """Save where the next backup resumes verifying reused files. Raises BackupError, OSError."""
         self._target.write(self._name, b"%d %d\n" % (self._last_sum, self._allowance))
 
 
@@ -83,7 +83,7 @@ class Source(Protocol):
 
     @property
     def is_leased(self) -> bool:
-        """Whether the lease has been held continuously since the snapshot."""
+        """Whether retention and compaction have been postponed ever since the snapshot was read."""
 
     def lease(self) -> AbstractAsyncContextManager[None]:
         """Postpone retention and compaction, as far as the cluster allows."""
@@ -154,7 +154,7 @@ class BackupMaker:
             await asyncio.sleep(random.uniform(0, WAIT_S))
 
     def _publish(self, backup: Backup, lock: Lock) -> None:
-        """Write the index, then check that the lock still exists, so that later prunes see the index."""
+        """Complete the backup by writing its index. Fail if its lock against pruning was lost meanwhile."""
         lock.check()
         self._target.write(index_name(backup.id), backup.to_json())
         try:
@@ -190,7 +190,7 @@ class BackupMaker:
         raise BackupError(f"{names}: compacted or deleted during every attempt: try again later")
 
     async def _attempt(self, backup_id: str, cluster: str, state: entry_pb2.StateSnapshot) -> Backup:
-        """Copy a snapshot, and those of its records that the target lacks."""
+        """Back up a snapshot, and the records up to it that the backup location does not have yet."""
         backup = Backup(
             id=backup_id,
             cluster=cluster,
@@ -300,7 +300,7 @@ class BackupMaker:
         yield replace(whole, files=tuple(files))
 
     async def _is_reusable(self, file: BackupFile) -> bool:
-        """Check the listed size of an earlier backup's file, and its checksum if a reread is due."""
+        """Return whether an earlier backup's file has the right size and, if due for a check, checksum."""
         is_good = file.name in self._intact or self._sizes.get(file.name) == file.size
         if is_good and file.name in self._to_reread:
             is_good = await asyncio.to_thread(self._is_stored, file)
@@ -372,7 +372,7 @@ class BackupMaker:
             self._intact.add(file.name)
 
     def _is_stored(self, file: BackupFile) -> bool:
-        """Return whether a file exists in the target and matches its checksum."""
+        """Return whether a file exists in the backup location and matches its checksum."""
         if file.name in self._intact or is_intact(file, self._target.pieces(file.name)):
             self._intact.add(file.name)
         return file.name in self._intact
@@ -388,9 +388,9 @@ def _overlap(one: tuple[Sequence[int], Sequence[int]], other: tuple[Sequence[int
 
 
 def _compacted_or_deleted(state: entry_pb2.StateSnapshot, later: entry_pb2.StateSnapshot) -> Iterator[str]:
-    """Yield the topics that may have lacked records when they were read, other than redacted ones.
+    """Yield the topics that were compacted or deleted between two snapshots.
 
-    Compaction may have deleted a record in favour of a newer one that the backup does not have.
+    Their backup may be incomplete: compaction can delete a record in favour of one newer than the backup.
     """
     topics = {topic.topic_id: topic for topic in later.topics}
     rewritten = {each.topic_id for each in later.archived if each.raft_index > state.raft_index}

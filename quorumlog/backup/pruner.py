@@ -91,7 +91,7 @@ def _read(target: Target, backup_id: str) -> Backup:
     try:
         return read_index(target, index_name(backup_id))
     except BackupError as error:
-        advice = "nothing was deleted, because this index may refer to any file. Delete it if it is corrupt"
+        advice = "nothing was deleted, since this backup's files are unknown. Delete its index if corrupt"
         raise BackupError(f"{error}; {advice}") from error
 
 

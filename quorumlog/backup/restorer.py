@@ -171,7 +171,8 @@ def _make_directory(path: Path, node_id: str, cluster: str, state: entry_pb2.Sta
 def fork(where: str) -> tuple[tempfile.TemporaryDirectory[str], Path, str]:
     """Restore a backup to a temporary directory. Return that directory, the data path and the cluster's name.
 
-    `where` is a target, for its newest backup, or TARGET@ID. Raises BackupError, MissingExtra, OSError.
+    `where` is a backup location, with an optional @ID (default: the newest backup). Raises BackupError,
+    MissingExtra, OSError.
     """
     place, _, wanted = where.rpartition("@")
     if not ID.fullmatch(wanted):

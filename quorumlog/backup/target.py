@@ -22,7 +22,7 @@ _OS_FILES: Final = OsFiles()
 
 
 class Target(Protocol):
-    """A file store with atomic writes. Names are paths with slashes. Raises OSError, BackupError."""
+    """A backup location: files with atomic writes, named by relative path. Raises OSError, BackupError."""
 
     def names(self, folder: str) -> Sequence[str]:
         """Return the names in a folder, sorted, including temporary files."""
@@ -44,7 +44,7 @@ class Target(Protocol):
 
 
 def open_target(where: str) -> Target:
-    """Return the target for a directory, or for s3://BUCKET/PREFIX. Raises BackupError, MissingExtra."""
+    """Open a backup location: a directory, or s3://BUCKET/PREFIX. Raises BackupError, MissingExtra."""
     if where.startswith(S3):
         return S3Target(where)
     if _URL.match(where):
@@ -81,7 +81,7 @@ def write_durably(path: Path, pieces: Iterable[bytes | bytearray], files: FileSy
 
 
 class DirectoryTarget:
-    """A target in a local directory."""
+    """Stores backups in a local directory."""
 
     def __init__(self, path: Path, files: FileSystem = _OS_FILES) -> None:
         self._path = path
@@ -118,10 +118,10 @@ class DirectoryTarget:
 
 
 class S3Target:
-    """A target in an S3-compatible store. It uses boto3's default credentials, region and endpoint."""
+    """Stores backups in an S3-compatible bucket, with boto3's default credentials, region and endpoint."""
 
     def __init__(self, where: str) -> None:
-        """Raises MissingExtra, BackupError."""
+        """Create a client for s3://BUCKET/PREFIX. Raises MissingExtra, BackupError."""
         require("s3", "a backup to S3")
         import boto3
         from botocore.config import Config
@@ -197,7 +197,7 @@ class _MemoryFile:
         return len(self._content) - position
 
     def fsync(self) -> None:
-        """Do nothing: the target makes files durable."""
+        """Do nothing: the file becomes durable later, when it is written to the backup location."""
 
     fdatasync = fsync
 
@@ -209,7 +209,7 @@ class _MemoryFile:
 
 
 class MemoryFiles(dict[str, bytearray]):
-    """The content of files by name, with as much of FileSystem as ArchiveWriter and BatchFile use."""
+    """An in-memory file system, with just enough methods to write and read archive files."""
 
     @property
     def file_system(self) -> FileSystem:

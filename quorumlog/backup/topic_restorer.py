@@ -87,7 +87,7 @@ class TopicRestorer:
                 raise BackupError(f"topic {new_name} already exists: {advice}") from None
 
     async def _write(self, batches: AsyncIterator[_Batch], new_name: str, there: Mapping[int, int]) -> int:
-        """Write the records after the end offsets `there`; return the topic's record count."""
+        """Produce the records beyond the topic's current end offsets (`there`); return its record count."""
         counts = dict.fromkeys(there, 0)
         async with self._client.producer(max_record_size=BATCH_BYTES_MAX) as producer:
             async for number, records in batches:
@@ -103,7 +103,7 @@ class TopicRestorer:
     async def _check_begun(
         self, batches: AsyncIterator[_Batch], new_name: str, there: Mapping[int, int]
     ) -> None:
-        """Raise BackupError unless each partition ends with the record that an earlier attempt wrote."""
+        """Before resuming, raise BackupError unless each partition's last record matches the backup."""
         unconfirmed = {number for number, count in there.items() if count}
         seen = Counter[int]()
         async for number, records in batches:
