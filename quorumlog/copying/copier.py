@@ -38,7 +38,7 @@ _OVERHEAD_BYTES: Final = 16  # of a record or a header in a body
 
 
 class Step:
-    """One transaction: up to STEP_BYTES of records, or one larger record, and the positions after them."""
+    """One transaction of a copy: up to STEP_BYTES of records (or one larger), and the offsets reached."""
 
     def __init__(self, before: Mapping[int, Position]) -> None:
         self.after: dict[int, Position] = {}
@@ -50,7 +50,7 @@ class Step:
         self._gaps: dict[int, list[Position]] = {}
 
     def add(self, record: Record) -> bool:
-        """Add the next record of its partition. Return False if the step is full."""
+        """Add a source record to the transaction. Return False, without adding it, if that is full."""
         copy = batch.Record(record.value, record.key, record.headers, record.timestamp_ms)
         size = self._size + copy.size + _OVERHEAD_BYTES * (1 + len(copy.headers))
         if self.count and (size > STEP_BYTES or len(self.after) >= _PARTITIONS_MAX):
@@ -80,7 +80,7 @@ class Step:
         return placed
 
     def guards(self, ledger: Ledger) -> list[service_pb2.TransactGuard]:
-        """Return the guards: the target topic was neither recreated nor written since the last step."""
+        """Return the commit conditions: nobody else has recreated or written to the target topic."""
         name = ledger.copy.name
         guards = [service_pb2.TransactGuard(topic=name, topic_id=ledger.copy.topic_id)]
         for number in self.after:
@@ -108,7 +108,7 @@ class CopyPlan:
 
 
 class Copier:
-    """Reads a topic in one cluster, and writes it to another with one transaction per step."""
+    """Reads a topic in one cluster, and writes it to another in a series of transactions."""
 
     def __init__(
         self, source: AsyncClient, target: AsyncClient, plan: CopyPlan, warn: Callable[[str], None]
@@ -142,7 +142,7 @@ class Copier:
         return await self._source.describe_topic(self._plan.topic, consistency="linearizable")
 
     async def _prepare(self, topic: Topic) -> Ledger:
-        """Create the copy if there is none, and load its positions."""
+        """Create the target topic if it is missing, and load the offsets at which to resume copying."""
         name, count = self._plan.new_name, len(topic.partitions)
         cluster_id = await _cluster_id(self._source, "source")
         if name == topic.name and cluster_id == await _cluster_id(self._target, "target"):

@@ -1,10 +1,10 @@
 """The checkpoints of a copy, stored as JSON in a compacted topic of the target cluster.
 
-    partition 0, key ID/PARTITION          the position of the next record
-    partition 1, key ID/PARTITION/OFFSET   the position after each gap in one step
+    partition 0, key ID/PARTITION          the source and target offset of the next record to copy
+    partition 1, key ID/PARTITION/OFFSET   both offsets after each gap in the source, per transaction
 
-ID is that of the target topic: a new topic with the same name begins without positions. Resuming reads only
-partition 0, which compaction keeps short.
+ID is the target topic's id, so a recreated topic starts without checkpoints. Resuming reads only partition 0,
+which compaction keeps short.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class Ledger:
         self._origin = origin
 
     async def open(self) -> dict[int, Position]:
-        """Return the saved positions of the partitions that have any. Raises CopyRefused."""
+        """Return the source and target offset at which each partition resumes. Raises CopyRefused."""
         if not any(each.high_watermark for each in self.copy.partitions):
             await self._client.ensure_topic(self.name, 2, cleanup="compact")
         try:
@@ -64,7 +64,7 @@ class Ledger:
     def record(
         self, kind: int, partition: int, positions: Sequence[Position], now_ms: int, last: records.Record
     ) -> Record:
-        """Return a checkpoint record for partition `kind` of the checkpoint topic. `last` was copied last."""
+        """Encode a checkpoint of kind POSITIONS or GAPS. `last` is the partition's last copied record."""
         key = f"{self.copy.topic_id}/{partition}" + (f"/{positions[0].source}" if kind == GAPS else "")
         content = {"origin": self._origin, "positions": positions, "times": Mark.after(last)[1:]}
         value = json.dumps(content, separators=(",", ":"))
@@ -104,4 +104,4 @@ class Ledger:
                     yield partition, position
 
     def _foreign(self) -> CopyRefused:
-        return CopyRefused(f"the topic {self.name} does not hold the positions of a copy", hint=OTHER_NAME)
+        return CopyRefused(f"topic {self.name} exists, but does not hold copy checkpoints", hint=OTHER_NAME)
