@@ -40,7 +40,7 @@ class Addresses:
 
     @property
     def dialled_by_peers(self) -> str:
-        """The address that peers connect to: the relay's if there is one."""
+        """The address that peers connect to: that of a proxy (`relay`) if one is in front of the node."""
         return self.relay or self.peer
 
 
@@ -65,7 +65,7 @@ def usual_or_free_addresses(nodes: int, first_port: int = CLIENT_PORT) -> list[A
 
 
 def free_addresses(nodes: int, *, relays: bool = False) -> list[Addresses]:
-    """Return free addresses for each node. With `relays`, each also gets a relay address."""
+    """Return free addresses for each node; with `relays`, also one for a proxy before its peer port."""
     each = 5 if relays else 4
     ports = free_ports(each * nodes)
     return [Addresses.on_loopback(*ports[each * number : each * (number + 1)]) for number in range(nodes)]

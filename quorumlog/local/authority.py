@@ -110,7 +110,7 @@ class Authority:
         days: float = CERTIFICATE_DAYS,
         now: dt.datetime | None = None,
     ) -> CertificateFiles:
-        """Create a client's certificate. Nodes with a table of grants ignore the roles."""
+        """Create a client's certificate. Its `roles` apply only if the cluster has no grants configured."""
         _check_name("client", name)
         uris = [identity.client_uri(self.cluster, name)]
         for role in sorted(set(roles)):

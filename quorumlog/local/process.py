@@ -37,7 +37,7 @@ class NodeEnded(QuorumlogError):
 
     @property
     def lacks_port(self) -> bool:
-        """Whether it exited because one of its addresses was in use."""
+        """Whether the node exited because one of its addresses was in use."""
         return "cannot be bound" in self.message
 
 
@@ -69,7 +69,7 @@ class NodeProcess:
 
     @property
     def pid(self) -> int:
-        """The process id of its last start."""
+        """The id of the node's most recently started process."""
         return self._started().pid
 
     @property
