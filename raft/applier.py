@@ -1,4 +1,4 @@
-"""Applies committed entries to the state machine, in order, a bounded amount per tick."""
+"""Applies committed entries to the state machine in order, a limited number at a time."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ REPAIR_POLL_S: Final = 0.1  # how often to retry an entry in a quarantined segme
 
 
 class Applier:
-    """Applies entries, and calls their proposers and the listeners.
+    """Applies committed entries, passes the results to their proposers, and notifies the listeners.
 
-    `waits_for_repair` means that the next entry is in a quarantined segment.
+    `waits_for_repair` is true while the next entry is in a corrupt segment that a peer has yet to resend.
     """
 
     def __init__(
@@ -32,7 +32,7 @@ class Applier:
         seal: Callable[[Sealable], None],
         configured: Callable[[int], None],
     ) -> None:
-        """`seal` receives each finished segment, and `configured` the index of each membership entry."""
+        """`seal` is called with each full segment, and `configured` with each membership entry's index."""
         self.on_applied: list[Callable[[], None]] = []
         self.on_replayed: Callable[[int], None] = lambda time_ms: None  # the log's time at this node's start
         self.waits_for_repair = False

@@ -25,7 +25,7 @@ def settle(future: asyncio.Future[Any], outcome: object) -> None:
 
 
 class Callers:
-    """The coroutines that wait for an outcome or a condition. Call `check` after each tick and apply."""
+    """Tracks the coroutines that wait on the replica. Call `check` whenever its state may have changed."""
 
     def __init__(
         self,

@@ -22,10 +22,10 @@ class _Message(NamedTuple):
 
 
 class CatchUpReader:
-    """Reads sealed segments in a worker thread, since a lagging follower's entries are rarely cached.
+    """Reads old entries for lagging followers in a worker thread, because they are rarely cached.
 
     - At most one read per peer is in flight.
-    - A result is used only in the leadership that asked for it, during which the log is never truncated.
+    - Results are discarded when this node steps down, because its log may then be truncated.
     """
 
     def __init__(self, context: ReplicaContext) -> None:
@@ -40,7 +40,7 @@ class CatchUpReader:
     def next_message(self, peer_id: str, index: int) -> tuple[list[Buffer], int, int] | None:
         """Return buffers, count and size of consecutive entries from `index` on. Raises Corrupt.
 
-        None means that they are being read. A tick follows when they are ready.
+        Returns None while they are being read from disk; the replica is woken when they are ready.
         """
         if ready := self._ready.get(peer_id):
             if ready[0].first_index == index:

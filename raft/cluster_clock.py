@@ -15,12 +15,12 @@ CHECK_S: Final = 0.1  # how long an agreed time is reused before the voters' clo
 
 
 class ClusterClock:
-    """Derives the time from the wall clocks that followers report in their replies.
+    """Derives the cluster's time from the wall clocks that followers report in their replies.
 
-    - If a majority of the voters agrees, that is the time: this node's own clock, if it is one of them.
-    - Otherwise the time continues from the last agreement, by the monotonic clock.
-    - Before any agreement, entries get the earliest clock that is not behind the log. The log's time never
-      falls by itself, so a time that is ahead would persist.
+    - If the clocks of a majority agree, it uses one of them, preferably this node's own.
+    - Otherwise it extrapolates from the last agreed time with the monotonic clock.
+    - Before the first agreement, it uses the slowest clock that is not behind the newest entry's timestamp.
+      Timestamps never decrease, so one from a fast clock would affect all later entries.
     """
 
     def __init__(self, context: ReplicaContext, leader: Leader) -> None:
@@ -42,7 +42,7 @@ class ClusterClock:
         return next((each for each in clocks if each + TOLERANCE_MS >= self._context.machine.time_ms), now_ms)
 
     def now_ms(self) -> int:
-        """Return the cluster time: the last agreed time, or this node's start time, plus the time since."""
+        """Return the time on which a majority's clocks agree, or else extrapolate the last known time."""
         now_s, own_ms = self._clock(), self._wall_clock_ms()
         held_ms = int(self._offset_ms + now_s * 1000)
         if now_s < self._own_until and abs(own_ms - held_ms) < TOLERANCE_MS:
@@ -55,12 +55,12 @@ class ClusterClock:
         return agreed_ms
 
     def agreed_ms(self) -> int:
-        """Return `now_ms`; 0 before the first agreement."""
+        """Return the cluster's time, or 0 if the clocks of a majority have never agreed yet."""
         now_ms = self.now_ms()
         return now_ms if self.has_agreed else 0
 
     def steady_ms(self) -> int:
-        """Return `agreed_ms` minus all forward jumps of the clocks since this node started."""
+        """Return the cluster's time minus any forward clock jumps since this node started; 0 if unknown."""
         return min(self.agreed_ms(), int(self._start_offset_ms + self._clock() * 1000))
 
     def reached_ms(self) -> int | None:

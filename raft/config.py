@@ -13,7 +13,7 @@ NODE_ID_BYTES_MAX: Final = 255  # a short name; the hard state holds one
 
 
 class PeerTls(Protocol):
-    """Mutual TLS between peers (node/security/tls.py). Asked per connection: the files may change."""
+    """Provides mutual TLS between peers. It is called for each connection, since certificates can change."""
 
     def accepting(self) -> ssl.SSLContext:
         """Return the context for a connection that a peer dialled; it asks for a certificate."""
@@ -27,7 +27,7 @@ class PeerTls(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class RaftConfig:
-    """One member. Addresses are host:port."""
+    """The Raft settings of one node. Addresses are host:port."""
 
     node_id: str
     members: Mapping[str, str]  # node id -> peer address, this node included; until the log says otherwise

@@ -22,10 +22,7 @@ from quorumlog.storage.log import Log
 
 @dataclass(frozen=True, slots=True)
 class ReplicaContext:
-    """The objects that all parts of a replica share, such as the log and the election engine.
-
-    A part receives other parts as separate arguments, so that its constructor shows its dependencies.
-    """
+    """The objects that all components of a replica share, such as the log and the election engine."""
 
     config: RaftConfig
     host: Host
@@ -52,7 +49,7 @@ class ReplicaContext:
 
     @property
     def lacks_archive_files(self) -> bool:
-        """Whether this node is still fetching archive files. It is cheap enough for each reply."""
+        """Whether this node is still fetching archive files from its peers."""
         return bool(self.log.archive.missing) and self.log.archive.lacks_any
 
     @classmethod

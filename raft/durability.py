@@ -23,10 +23,10 @@ class Durability:
 
     @property
     def policy(self) -> int:
-        """The entry_pb2.SyncPolicy that acknowledgements are given under.
+        """The sync policy in effect, which decides whether an acknowledgement must wait for an fsync.
 
-        A follower obeys its leader, since its own state may lag. A new leader assumes the strictest policy
-        until it has applied everything that was acknowledged before it.
+        A follower uses the policy that its leader sends, because its own settings may be outdated. A new
+        leader uses `always` until it has applied the entries of all earlier terms.
         """
         if not self._engine.is_leader:
             return self.leader_policy
@@ -34,11 +34,11 @@ class Durability:
         return policy if policy == SYNC_ALWAYS or self._engine.is_leader_ready else SYNC_ALWAYS
 
     def countable(self, index: int) -> int:
-        """Return the last entry up to `index` that may be acknowledged: under `always`, a durable one."""
+        """Return `index`, capped at the last fsynced entry if the sync policy is `always`."""
         durable_index = self._log.durable_index
         return index if index <= durable_index or self.policy != SYNC_ALWAYS else durable_index
 
     def check(self, index: int) -> None:
-        """Assert that an entry may be acknowledged or committed: under `always`, only once it is durable."""
+        """Assert that an entry has been fsynced, if the sync policy is `always`."""
         if index > self._log.durable_index:
-            assert self.policy != SYNC_ALWAYS, f"entry {index} counts before it is durable here"
+            assert self.policy != SYNC_ALWAYS, f"entry {index} was acknowledged before its fsync"

@@ -40,14 +40,14 @@ RETRY: Final = 0.5  # fraction of an election timeout after which a refused PreV
 
 
 class Election:
-    """Requests and grants PreVotes. `asking` is the term of this node's request, or 0."""
+    """Runs the PreVote phase. `asking` is the term for which this node requests PreVotes, or 0."""
 
     def __init__(
         self, context: ReplicaContext, may_save: Callable[[], bool], defers: Callable[[], bool]
     ) -> None:
-        """`may_save` says whether this node could persist the vote that a PreVote promises.
+        """`may_save` returns whether this node could write a vote to disk now.
 
-        `defers` says whether other voters should still get the chance to win first.
+        `defers` returns whether to hold back this node's candidacy, because its disk is unhealthy.
         """
         self.asking = 0
         self._node_id = context.config.node_id
@@ -78,7 +78,7 @@ class Election:
         self.asking = 0
 
     def lost_leader(self) -> None:
-        """Shorten the timeout, because the session with the leader has closed."""
+        """Shorten the election timeout, because the connection to the leader has closed."""
         self._heard_leader_at = -math.inf
         self._engine.hasten_election(*LOST_S)
 
@@ -130,7 +130,7 @@ class Election:
         self._requests.append((peer_id, session, request))
 
     def answer_requests(self) -> None:
-        """Reply to the queued PreVotes. Heartbeats that arrived with them have been read by now."""
+        """Reply to the queued PreVotes. They were queued so that pending heartbeats are read first."""
         requests, self._requests = self._requests, []
         if requests and not self._may_save():
             return
@@ -204,7 +204,7 @@ class Voting:
         self._poll_at = 0.0
 
     def on_request(self, peer_id: str, term: int, request: RequestVote) -> None:
-        """Pass on RequestVote, unless the leader is alive and not transferring leadership (§6)."""
+        """Pass RequestVote to pysyncobj, unless the leader is alive and not handing over (§6)."""
         if not self._hard_state.voter:
             return
         if term > self._engine.term and not request.transfer and self._election.hears_leader:
@@ -228,7 +228,7 @@ class Voting:
             self._network.send(peer_id, PeerMessage(term=term, request_vote=request))
         else:
             assert (message["type"], message["term"]) == ("response_vote", term), (
-                f"the engine sends {message}"
+                f"unexpected message from pysyncobj: {message}"
             )
             self._network.send(peer_id, PeerMessage(term=term, vote=Vote()))
 
@@ -242,7 +242,7 @@ class Voting:
         self.become_voter()
 
     def become_voter(self) -> None:
-        """Make this directory a voter if the rules in membership.py allow it."""
+        """Allow a node with a new data directory to vote, once that is safe (see membership.py)."""
         if self._snapshot_loader.is_lost:
             return
         if not self._hard_state.voter and not self._may_save(1):
@@ -261,8 +261,8 @@ class AdaptiveTimeout:
     """Extends the election timeouts while messages arrive late.
 
     On an overloaded machine all nodes are late, and an election only adds load. So each node measures the
-    delay of its peers' messages, including its own stalls, and adds twice that to its timeouts. The extension
-    is bounded, and halves every HALF_LIFE_S. A closed session still starts an election at once.
+    delay of its peers' messages, and adds twice that to its timeouts. The extension is bounded, and halves
+    every HALF_LIFE_S. A closed connection to the leader still starts an election at once.
     """
 
     def __init__(self, context: ReplicaContext) -> None:
@@ -281,7 +281,7 @@ class AdaptiveTimeout:
         return float(self._peak_s * 0.5 ** ((now - self._peak_at) / HALF_LIFE_S))
 
     def heard(self, peer_id: str, now: float) -> None:
-        """Record a message of a kind that arrives at least once per heartbeat."""
+        """Record a peer's heartbeat or reply, and extend the election timeouts if it arrived late."""
         late_s = now - self._heard_at.get(peer_id, now) - self._heartbeat_s
         self._heard_at[peer_id] = now
         if late_s > LATE_S and 2 * late_s > self.at(now):
@@ -302,11 +302,11 @@ class AdaptiveTimeout:
         self._heard_at.clear()
 
     def deadline(self) -> float:
-        """Return when to reduce the extension."""
+        """Return when to shorten the extended election timeouts again."""
         return self._peak_at + HALF_LIFE_S if self._peak_s else math.inf
 
     def tick(self, now: float) -> None:
-        """Reduce the extension."""
+        """Let the extension of the election timeouts decay, and clear the alarm when it is small."""
         self._peak_s, self._peak_at = self.at(now), now
         if self._peak_s < ALARM_S:
             self._alarms.lower(Alarm.OVERLOADED, "messages arrive on time again")
@@ -319,13 +319,13 @@ PREPARE_S: Final = 1.0  # how often to retry while the disk is full
 
 
 class HardStateReserve:
-    """Makes sure that a new term and a vote can be saved, before the engine sees them.
+    """Reserves disk space for the term and vote, and checks it before an election message is handled.
 
-    HardState writes on the event loop. A full disk would end the process, and a hung one would block it.
+    They are written on the event loop, where a full disk would end the process and a hung one would block it.
     """
 
     def __init__(self, context: ReplicaContext, leader: Leader, would_block: Callable[[], bool]) -> None:
-        """`would_block` says whether the event loop must not wait for the disk now."""
+        """`would_block` returns whether the disk is too slow to write to from the event loop."""
         self._hard_state = context.hard_state
         self._alarms = context.alarms
         self._leader = leader
@@ -333,7 +333,7 @@ class HardStateReserve:
         self._prepare_at = 0.0
 
     def has(self, saves: int = SPARES) -> bool:
-        """Return whether a term or a vote can be saved that many times now."""
+        """Return whether the disk has space, and is responsive, for `saves` writes of the term file."""
         if self._would_block():
             return False
         try:
@@ -344,10 +344,10 @@ class HardStateReserve:
         return True
 
     def deadline(self) -> float:
-        """Return when to refill the reserve. A leader does not: its fsyncs would delay heartbeats."""
+        """Return when to preallocate spare term files. Never on a leader: it would delay heartbeats."""
         return math.inf if self._leader.leads_others or self._hard_state.is_prepared else self._prepare_at
 
     def tick(self, now: float) -> None:
-        """Refill the reserve."""
+        """Preallocate spare term files, so that a vote can be saved even on a full disk."""
         self._prepare_at = now + PREPARE_S
         self.has()

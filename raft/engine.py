@@ -90,7 +90,7 @@ DELIVERABLE: Final = frozenset({"request_vote", "response_vote", "append_entries
 
 
 class EngineDelegate(Protocol):
-    """The engine's view of the replica that owns it."""
+    """The callbacks from the election engine (pysyncobj) to the replica that owns it."""
 
     def engine_sends(self, peer_id: str, message: dict[str, Any]) -> None:
         """Send one of the engine's messages to a peer."""
@@ -114,7 +114,7 @@ class PeerNode(int, Node):  # type: ignore[misc]
 
 
 class _Outlet(Transport):  # type: ignore[misc]
-    """The engine's 'transport': it hands every message to the replica. It binds nothing."""
+    """A pysyncobj transport without sockets: it passes each outgoing message to the replica."""
 
     ready = True
 
@@ -131,7 +131,7 @@ class _Outlet(Transport):  # type: ignore[misc]
 
 
 class _NoPoller:
-    """The engine's poller: there are no sockets to poll."""
+    """A pysyncobj poller that does nothing, because pysyncobj has no sockets here."""
 
     def subscribe(self, descr: int, callback: Callable[..., None], eventMask: int) -> None:
         raise AssertionError("pysyncobj must not open sockets")
@@ -178,7 +178,7 @@ class _Journal:
         return self._raft_log.commit_index
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        """Not persisted: a node that lost its tail could otherwise commit new entries of its own."""
+        """Do nothing. A persisted commit index would be wrong if a crash lost the end of the log."""
 
     def onOneSecondTimer(self) -> None:
         pass
@@ -201,7 +201,7 @@ syncobj_module.monotonicTime = time.monotonic
 
 
 def install_time(monotonic: Callable[[], float], random: Any) -> None:
-    """Give every engine of this process another clock (seconds) and another random module."""
+    """Replace pysyncobj's clock and random module, so that simulated elections are reproducible."""
     syncobj_module.monotonicTime = monotonic
     syncobj_module.random = random
 
@@ -288,10 +288,10 @@ class Engine(SyncObj):  # type: ignore[misc]
     # Calls by the replica -------------------------------------------------------------------------
 
     def heard_leader(self, peer_id: str, term: int, now: float, redraws: bool) -> bool:
-        """Follow the sender of a message, and restart the election timeout (§5.2). It saves a new term.
+        """Accept the sender as the leader, persist a new term, and restart the election timeout (§5.2).
 
-        Without `redraws`, a message of the known leader reuses the last random timeout, which is cheaper.
-        Returns False in that case, since role, term and leader are unchanged.
+        If leader and term are unchanged and `redraws` is false, it reuses the last random timeout instead of
+        calling pysyncobj, and returns False.
         """
         leader: Any = self._SyncObj__raftLeader
         if redraws or term != self.term or leader is not self._peers.get(peer_id, 0) or self._may_campaign:
@@ -305,7 +305,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         self._SyncObj__lastResponseTime[self._peers[peer_id]] = now
 
     def set_voters(self, peer_ids: Iterable[str]) -> None:
-        """Set the nodes whose votes and copies make a majority, together with this one's."""
+        """Tell pysyncobj which other nodes are voters."""
         nodes = {self._peer(name) for name in peer_ids}
         known: set[PeerNode] = self._SyncObj__otherNodes
         for node in known - nodes:
@@ -349,7 +349,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         self._SyncObj__conf.leaderFallbackTimeout = self._check_quorum_s + extension_s
 
     def discount_stall(self, late_s: float) -> None:
-        """Extend the check-quorum deadline by a stall of this leader, in which it read no replies."""
+        """Extend the check-quorum deadline by `late_s`, the time for which this leader itself was paused."""
         now, answered_at = syncobj_module.monotonicTime(), self._SyncObj__lastResponseTime
         for node, moment in answered_at.items():
             answered_at[node] = min(moment + late_s, now)

@@ -45,7 +45,7 @@ class Ticker:
             self._loop.call_soon_threadsafe(self.wake)
 
     def arm(self, deadline: float) -> None:
-        """Tick by `deadline`. An earlier timer is kept: its tick arms the next one."""
+        """Call the function by `deadline` at the latest. A timer that is set to fire earlier is kept."""
         if deadline >= self._timer_at or self.is_stopped:
             return
         now = time.monotonic()
@@ -79,9 +79,9 @@ _Work = tuple[Callable[[], None], Callable[[BaseException | None], object]]
 
 
 class ThreadWorker:
-    """A thread for blocking work; an executor's futures would cost more than the thread switch.
+    """A thread that runs blocking jobs in order, with less overhead than an executor and its futures.
 
-    `guard` runs each job's callback on the event loop.
+    Each job's completion callback runs on the event loop, wrapped in `guard`, which handles its errors.
     """
 
     def __init__(self, name: str, guard: Callable[[Callable[[], object]], object]) -> None:

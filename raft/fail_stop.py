@@ -27,23 +27,23 @@ logger = logging.getLogger(__name__)
 
 
 class FailStop:
-    """Runs calls into the replica, and maps their exceptions to exit codes.
+    """Runs calls into the replica, and exits the process with a specific code if one raises.
 
-    `why_failed` is None until one fails. In an embedded log `fatal` returns; no further call runs then, so
-    the node writes, syncs, acknowledges and sends nothing.
+    An embedded log must not exit its host program. There `why_failed` is set instead, and all later calls are
+    skipped, so the node writes and acknowledges nothing more.
     """
 
     def __init__(
         self, log: Log, failed: Callable[[], None], fatal: Callable[[int, str], None] | None = None
     ) -> None:
-        """`failed` is called before `fatal`, which gets the exit code and the reason. By default it exits."""
+        """A fatal error calls `failed()`, then `fatal(exit_code, reason)`, which exits by default."""
         self.why_failed: str | None = None
         self._log = log
         self._failed = failed
         self._fatal = fatal or _exit
 
     def run(self, work: Callable[[], object]) -> object:
-        """Run a call, and return its result. Only BadFrame, which a peer causes, is passed on."""
+        """Return `work()`. Any exception is fatal, except BadFrame (bad data from a peer): it is raised."""
         if self.why_failed is not None:
             return None
         try:

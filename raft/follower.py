@@ -28,7 +28,7 @@ _MATCHED: Final = AppendReply.MATCHED
 
 @dataclass(slots=True)
 class MatchState:
-    """How far this log is known to match one leader's. It is valid only in that session and term."""
+    """How far this log is known to match the leader's. It is valid for one connection and one term."""
 
     leader_id: str
     session: int
@@ -91,10 +91,10 @@ class Follower:
             self._acknowledge(match, round_number)
 
     def refuse_entries(self, peer_id: str, append: Append, *, wants_snapshot: bool) -> None:
-        """Reply to AppendEntries while a snapshot is being installed, or while this node has none.
+        """Reply to AppendEntries without appending, while a snapshot is being installed or is missing.
 
-        With `wants_snapshot`, ask for the entries from this log's start. A leader whose log begins later then
-        sends its snapshot; any other sends entries, which this node ignores.
+        With `wants_snapshot`, the reply asks the leader to resend from this log's first index. A leader that
+        has already deleted that entry responds with its snapshot.
         """
         previous_index, _, _, leader_commit, round_number, _ = append
         self.leader_commit = max(self.leader_commit, leader_commit)
@@ -141,7 +141,7 @@ class Follower:
         return match
 
     def _acknowledge(self, match: MatchState, round_number: int = 0, *, always: bool = False) -> bool:
-        """Report the last durable matching entry if it is new, or the leader asked. Return whether it did."""
+        """Acknowledge newly durable entries, or reply if the leader asked. Return whether it replied."""
         index = self._durability.countable(match.index)
         if index > match.acked_index:
             self._durability.check(index)
@@ -175,10 +175,9 @@ class Follower:
 
 
 def frames_of(previous_index: int, count: int, attachment: Buffer | None) -> list[Frame]:
-    """Return the verified frames of a message. Raises BadFrame.
+    """Parse and verify the log entries (frames) attached to an AppendEntries message. Raises BadFrame.
 
-    The chained checksums must link each frame to the one before. The log checks the first one's link when it
-    appends it.
+    Each entry's chain checksum must follow from the previous entry's. The first one is checked on append.
     """
     frames: list[Frame] = []
     for frame in iterate_frames(attachment or b"", previous_index + 1):

@@ -1,4 +1,4 @@
-"""Identifies this node when a session begins, and decides which peers it refuses."""
+"""The handshake between peers: identifies this node, and decides which connections to reject."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class Handshake:
         return context.peers.why_not_voting(context.raft_log)
 
     def why_refuse(self, peer_id: str, identity: PeerIdentity) -> str | None:
-        """Return why that peer may not have a session; None if it may."""
+        """Return why a peer's connection must be rejected, or None to accept it."""
         context = self._context
         if identity.term == 0 and peer_id in context.members.current.members:
             self._seen_empty[peer_id] = identity.directory_id
@@ -58,7 +58,7 @@ class Handshake:
             return _OTHER_CLUSTER
         known, needed = identity.feature_level, context.machine.feature_level
         if known < needed:
-            problem = f"{peer_id} knows feature level {known}, and the log has {needed}"
+            problem = f"{peer_id} supports feature level {known}, but the cluster is at level {needed}"
             return f"{problem}: install a newer quorumlog on {peer_id}"
         if (verdict := self._exchange.confirmations.why_refuse(identity)) is not None:
             return verdict
@@ -74,11 +74,11 @@ class Handshake:
         )
 
     def _logged_birth_id(self) -> bytes:
-        """Return the cluster's unique id from the log, even before that is applied; empty if there is none.
+        """Return the cluster id (birth id) by this node's log, applied or not; empty if there is none.
 
-        A voter's log may hold acknowledged records but no readable first membership. It cannot prove which
-        cluster it belongs to, so it gets an id that matches none. Only a cluster that already has it as a
-        voter accepts it.
+        The id derives from the log's first membership entry. A voter that has entries but not that one cannot
+        prove which cluster it belongs to. It gets an id that matches no cluster, so that a foreign cluster
+        cannot add the node and overwrite its records.
         """
         context, machine = self._context, self._context.machine
         if machine.birth_id:
@@ -95,10 +95,10 @@ class Handshake:
         return machine.origin
 
     def _has_other_log(self, peer_id: str, identity: PeerIdentity) -> bool:
-        """Return whether the peer's log comes from another cluster. Replication would then erase one of them.
+        """Return whether the peer's log belongs to another cluster, so that replication would erase data.
 
-        A voter's first entries may differ: a new cluster's first leader can fail before its first membership
-        is committed.
+        A known voter is accepted even if its cluster id differs. That happens when a new cluster's first
+        leader fails before it commits the entry from which the id derives.
         """
         machine, theirs = self._context.machine, identity.logged_birth_id
         member = self._context.members.current.members.get(peer_id)
@@ -111,10 +111,10 @@ class Handshake:
         return is_known and not may_be_same(theirs, self._logged_birth_id())
 
     def _is_unproved_voter(self, peer_id: str, identity: PeerIdentity) -> bool:
-        """Return whether a learner may be a voter of another cluster, if there are no ids to compare.
+        """Return whether a joining node might be a voter of another cluster, when a cluster id is missing.
 
-        A cluster created by release 0.1.0 may have no id below feature level 4. An older release does not say
-        whether it is a voter, and sends its cluster's id only after it has applied its log.
+        A cluster created by release 0.1.0 may have no id below feature level 4. The joining node is then
+        trusted only if it says that it is not a voter, or (older releases cannot say) was seen without data.
         """
         context = self._context
         if not (context.engine.is_leader and context.members.is_learner(peer_id)):
@@ -125,10 +125,10 @@ class Handshake:
         return identity.is_voter and not (identity.logged_birth_id and self._logged_birth_id())
 
     def why_stale(self, identity: PeerIdentity) -> str | None:
-        """Return why a peer's Hello shows that its directory is stale; None if it does not."""
+        """Return why a peer seems to run on an outdated copy of its data directory, or None."""
         return self._exchange.why_stale(identity)
 
     def forget(self, peer_id: str, reason: str) -> NoReturn:
-        """Mark this directory as stale, because a peer says so, and exit."""
+        """Mark the data directory as unusable and exit: a peer found that it has lost acknowledged data."""
         self._context.hard_state.forget()
         raise Fatal(EXIT_DAMAGED, f"{peer_id} refuses this node: {reason}")

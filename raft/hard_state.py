@@ -4,22 +4,20 @@
     8   2  u16 format version, 3
     10  2  u16 size of the vote in bytes (0: no vote)
     12  8  u64 term
-    20  16 directory id, as in node-id and manifest
-    36  8  u64 incarnation: upper half how often a process was started on it, lower half drawn by each
-    44  16 which file this is: inode u64, born u64 ns; zeros: not said (storage/stamp.py)
+    20  16 id of the data directory, as in its node-id and manifest files
+    36  8  u64 incarnation: the number of process starts in the upper half, a random number in the lower
+    44  16 this file's inode (u64) and creation time (u64 ns), to detect a copy; zeros if unknown
     60  n  the node voted for in that term, UTF-8
-    ..  1  u8 1: this directory is a voter, 0: not yet (membership.py tells when), 2: it has forgotten
-    ..  4  u32 masked crc32c of all before
+    ..  1  u8 0: may not vote yet (see membership.py), 1: may vote, 2: stale
+    ..  4  u32 masked crc32c of all preceding bytes
 
-Version 2 had no directory id; version 1 no voter byte either, and all of its writers voted. A directory has
-the file from its beginning: a missing file, or one of another directory, counts as corruption.
+Version 2 has no directory id. Version 1 also lacks the voter byte, and implies 1. If the file is missing,
+unreadable or from another directory, the node refuses to start, because it could vote twice.
 
-A stale directory lacks something that it confirmed to a peer (maintenance/confirmations.py). No node
-opens it again, even if that peer is offline.
+A *stale* directory has lost entries or votes that it acknowledged to a peer. No node opens it again.
 
-Each save replaces the whole file: temporary file, fsync, rename, directory fsync. That happens on the loop,
-since it is rare (about 0.8 ms per election) and no message may go out before. If the file cannot be read the
-node does not begin at term 0: it refuses to start, because it could vote twice.
+Each save replaces the whole file: temporary file, fsync, rename, directory fsync. That blocks the event loop,
+since it is rare (about 0.8 ms per election) and no message may be sent before it is durable.
 
 A full disk must neither lose a vote nor end the process. So `prepare` preallocates spare files,
 `term.spare-N.tmp`. If even that fails, the replica drops messages that would need a save.
@@ -55,7 +53,7 @@ SPARE_BYTES: Final = 4096
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """The content of the file."""
+    """The content of the term file."""
 
     term: int = 0
     vote: str | None = None
@@ -108,10 +106,9 @@ class Saved:
 
 
 class HardState:
-    """Term and vote on disk.
+    """Raft's persistent term and vote. The attributes change only after the new values are on disk.
 
-    - The term never falls; within a term the vote is set once. A voter stays one, until it has forgotten.
-    - The attributes show the durable values.
+    The term never decreases, and the vote is set at most once per term.
     """
 
     def __init__(self, files: FileSystem, path: Path, directory_id: bytes, *, is_new: bool) -> None:
@@ -148,13 +145,13 @@ class HardState:
         """Make term and vote durable, then adopt them. Raises NoSpace, SyncFailed."""
         assert term >= self.term, f"the term would fall from {self.term} to {term}"
         assert term > self.term or self.vote in (None, vote), f"second vote in term {term}"
-        assert vote is None or self.voter, f"a vote in term {term} by a directory that may not vote yet"
+        assert vote is None or self.voter, f"this node voted in term {term} before it became a voter"
         if (term, vote) != (self.term, self.vote):
             self._write(term, vote, self.voter)
             self.term, self.vote = term, vote
 
     def become_voter(self) -> None:
-        """Persist that this directory may vote. Raises NoSpace or SyncFailed."""
+        """Persist that this node may vote in elections. Raises NoSpace or SyncFailed."""
         if not self.voter:
             self._write(self.term, self.vote, True)
             self.voter = True
@@ -193,9 +190,9 @@ class HardState:
         return len(self._ready) == SPARES
 
     def prepare(self, needed: int = SPARES) -> None:
-        """Reserve space for at least `needed` saves, by creating all missing spare files.
+        """Preallocate spare files, so that the term or vote can be saved `needed` times on a full disk.
 
-        Raises NoSpace, after which nothing may begin that needs those saves, or SyncFailed.
+        Raises NoSpace, in which case the caller must not change the term or vote, or SyncFailed.
         """
         if len(self._ready) >= needed:
             return  # at once: elections wait for this

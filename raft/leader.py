@@ -78,12 +78,12 @@ class Leader:
 
     def _check(self) -> None:
         commit_index = self._raft_log.commit_index
-        assert self._strict_commit <= commit_index, f"{self._strict_commit} is safe, {commit_index} committed"
+        assert self._strict_commit <= commit_index, "the durable commit index exceeds the commit index"
         if self._engine.is_leader:
             last_index = self._raft_log.last_index
             for peer_id, progress in self.progress.items():
                 held = progress.match, progress.counted
-                assert max(held) <= last_index, f"{peer_id} holds {held}, this log ends at {last_index}"
+                assert max(held) <= last_index, f"{peer_id} matched {held}, but the log ends at {last_index}"
 
     @property
     def leads_others(self) -> bool:
@@ -91,7 +91,7 @@ class Leader:
         return self._engine.is_leader and bool(self.progress)
 
     def start(self, peer_ids: Iterable[str]) -> None:
-        """Begin a leadership. The engine has just appended its no-op."""
+        """Start replicating as the new leader, after its initial no-op entry was appended."""
         self._started_at, self.heartbeat_at = self._clock(), 0.0
         self._stages.reset()
         before = self._engine.no_op_index - 1
@@ -99,7 +99,7 @@ class Leader:
         self.progress = {peer_id: Progress(before) for peer_id in peer_ids}
 
     def set_peers(self, peer_ids: Collection[str]) -> None:
-        """Follow a membership change. Learners receive entries as voters do."""
+        """Set the peers to replicate to, voters and learners alike, after a membership change."""
         for peer_id in set(self.progress) - set(peer_ids):
             del self.progress[peer_id]
             self._catch_up.forget(peer_id)
@@ -123,14 +123,14 @@ class Leader:
     # The peers' progress ---------------------------------------------------------------------
 
     def counts(self, peer_id: str) -> bool:
-        """Return whether a peer counts towards majorities: it is a voter with its known data directory."""
+        """Return whether a peer counts towards a quorum: it is a voter whose disk was not replaced."""
         progress = self.progress.get(peer_id)
         return progress is not None and self._peers.count(
             peer_id, progress.voter, self._raft_log.commit_index
         )
 
     def index_in_step(self, index: int) -> int:
-        """Return the last entry up to `index` that all peers in the state REPLICATE hold."""
+        """Return the last entry up to `index` that all connected, in-sync peers have acknowledged."""
         streaming = (
             each.match
             for peer_id, each in self.progress.items()
@@ -140,7 +140,7 @@ class Leader:
 
     @property
     def next_round(self) -> int:
-        """The number of the next message. A reply that echoes it, or a later one, was sent after now."""
+        """The sequence number of the next AppendEntries. Replies echo it, which shows they are recent."""
         return self._round + 1
 
     def furthest(self) -> str | None:
@@ -196,7 +196,7 @@ class Leader:
         return [name for name, progress in self.progress.items() if self.counts(name) and condition(progress)]
 
     def policy_applied(self, index: int, policy: int) -> None:
-        """Record the sync policy that is in effect after entry `index`, for `strict_commit`."""
+        """Record the fsync policy in effect after entry `index`, to know which commits are durable."""
         if index < self._engine.no_op_index:
             return
         is_strict = policy == entry_pb2.SYNC_ALWAYS
@@ -212,7 +212,7 @@ class Leader:
         return self._strict_commit
 
     def confirmed(self, synced: int) -> tuple[int, int]:
-        """Return the last entry up to `synced` that survives a power failure, and the last committed one."""
+        """Return two indexes, capped at `synced`: the last fsynced by a majority, and the last committed."""
         weak = min(synced, self._raft_log.commit_index)
         return min(weak, self.strict_commit), weak
 
@@ -255,10 +255,10 @@ class Leader:
         return progress.is_due(last_index, commit_index)
 
     def _conflicts(self, index: int, entry_term: int) -> bool:
-        """Return whether a peer has a committed entry that differs from this log's.
+        """Return whether a peer's committed entry has another term than this log's entry at that index.
 
-        Under a weak sync policy, a power failure can remove a committed entry from a majority. The log of
-        that majority then prevails.
+        That is possible only if the sync policy acknowledges before the fsync, and a power failure then
+        removes the entry from a majority. The leader's log prevails.
         """
         ours = self._raft_log.term_or_none(index)
         return bool(ours and entry_term) and ours != entry_term
@@ -307,7 +307,7 @@ class Leader:
         # Only an entry of the current term is committed by counting replicas (§5.4.2).
         if index <= raft_log.commit_index or index < self._engine.no_op_index:
             return False
-        assert self._engine.is_leader, "only a leader commits by counting"
+        assert self._engine.is_leader, "only the leader may commit by counting acknowledgements"
         self._durability.check(index)
         raft_log.commit_to(index)
         self._stages.committed(index)
@@ -331,11 +331,10 @@ class Leader:
         return math.inf if self.is_silent else self._next_push_at
 
     def send(self, now: float, *, confirm: bool = False) -> None:
-        """Send the entries that may go out, and a heartbeat if one is due.
+        """Send pending entries to the peers, and a heartbeat if one is due.
 
-        Every peer must reply to a heartbeat at once, whatever is durable there; it also repeats an unanswered
-        probe. `confirm` asks the same of the peers that are in sync, for a waiting read. Peers reply to other
-        messages only when they have something new to acknowledge.
+        Peers normally reply only when they have new entries to acknowledge, but they reply to a heartbeat at
+        once. `confirm` also requests an immediate reply, to confirm leadership for a linearizable read.
         """
         heartbeat = self.is_heartbeat_due(now)
         if heartbeat:
@@ -344,9 +343,9 @@ class Leader:
         self.replicate(now, heartbeat=heartbeat, confirm=confirm)
 
     def broadcast(self, frame: Frame) -> bool:
-        """Send the newest entry in one short message to the peers that have been sent all earlier ones.
+        """Send a small new entry, encoded only once, to the peers that were sent all earlier entries.
 
-        It is a cheaper `replicate` for the fast path. Returns False if `replicate` still has work.
+        Returns False if some connected peer did not get it, so that `replicate` must run.
         """
         if not self.progress:
             return True
@@ -366,12 +365,12 @@ class Leader:
         return are_all_ready
 
     def _fits_short(self, previous: int, size: int) -> bool:
-        """Return whether a short message can carry an entry of that size after entry `previous`."""
+        """Return whether the compact AppendEntries encoding can carry this entry after `previous`."""
         is_strict = self._durability.policy == _SYNC_ALWAYS
         return is_strict and previous >= self._engine.no_op_index and size <= SMALL_BYTES
 
     def replicate(self, now: float, *, heartbeat: bool = False, confirm: bool = False) -> None:
-        """Send each peer what is due: entries, a probe, a snapshot or the commit index. See `send`."""
+        """Send each peer what it needs: entries, a log matching probe, a snapshot or the commit index."""
         if self.is_silent:
             return
         self._must_reply = heartbeat or confirm
@@ -394,7 +393,7 @@ class Leader:
         self._next_push_at = next_push
 
     def announce_commit(self, now: float) -> None:
-        """Send a new commit index to the peers on which readers wait; the others get it with `replicate`."""
+        """Send the new commit index at once to peers with waiting readers; schedule it for the others."""
         for progress in self.progress.values():
             if progress.awaited:
                 self.replicate(now)
@@ -465,7 +464,7 @@ class Leader:
             self._network.send_short((peer_id,), short, b"".join(buffers))
             return
         previous_term = term if previous >= self._engine.no_op_index else self._raft_log.term_at(previous)
-        assert previous_term is not None, f"entry {previous} before a message is not here"
+        assert previous_term is not None, f"cannot send AppendEntries: previous entry {previous} is missing"
         self._message.term, request = term, self._request
         request.previous_index, request.previous_term, request.count = previous, previous_term, count
         request.commit_index, request.round = commit_index, number

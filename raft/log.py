@@ -1,7 +1,6 @@
 """The Raft log over storage.Log: appending, log matching, truncation, and the commit and applied indexes.
 
-Recent frames stay in memory, for applying and for the peers that are in sync. Older ones are read from their
-segments.
+Recent entries are cached in memory for applying and replicating. Older ones are read from their segments.
 """
 
 from __future__ import annotations
@@ -27,15 +26,14 @@ PART_COST: Final = 48
 
 
 def cost_of(frame: Frame) -> int:
-    """Return the bytes of memory that a frame takes."""
+    """Return the memory that a cached log entry takes, in bytes."""
     return frame.size + FRAME_COST + len(frame.parts) * PART_COST
 
 
 class RecentFrames:
-    """A cache of consecutive frames that ends at the log's last entry.
+    """An in-memory cache of the log's newest entries.
 
-    `cost` is their memory, which for an entry of 100 bytes is five times its size. It is at most BYTES_MAX,
-    unless there is only one frame.
+    `cost` is the memory in use, including Python's overhead. Only a single entry may exceed BYTES_MAX.
     """
 
     def __init__(self) -> None:
@@ -46,14 +44,14 @@ class RecentFrames:
         return len(self._frames)
 
     def at(self, index: int) -> Frame | None:
-        """Return an entry's frame, or None if it is not here."""
+        """Return the entry at `index`, or None if it is not cached."""
         frames = self._frames
         if not frames or index < frames[0].index or index > frames[-1].index:
             return None
         return frames[index - frames[0].index]
 
     def starting_at(self, index: int) -> Iterator[Frame]:
-        """Yield the frames from that of entry `index`, which is here, to the last."""
+        """Yield the cached entries from `index` to the end of the log. Entry `index` must be cached."""
         first = index - self._frames[0].index
         for number in range(first, len(self._frames)):
             yield self._frames[number]
@@ -66,7 +64,7 @@ class RecentFrames:
             self._drop_first()
 
     def release(self, index: int) -> None:
-        """Evict entries up to `index`, oldest first, down to REST_BYTES."""
+        """Evict entries up to `index`, oldest first, until the cache has shrunk to REST_BYTES."""
         while self.cost > REST_BYTES and self._frames[0].index <= index:
             self._drop_first()
 
@@ -90,7 +88,7 @@ AppliedCallback = Callable[[Sequence[object] | None], None]
 
 @dataclass(slots=True)
 class Accepted:
-    """The result of a successful consistency check."""
+    """A passed AppendEntries consistency check: which entries to truncate, and which to append."""
 
     frames: Sequence[Frame]  # the entries that this log lacks
     truncate_from: int | None  # the first conflicting entry, which must be deleted with all after it
@@ -99,7 +97,7 @@ class Accepted:
 
 @dataclass(slots=True)
 class Rejected:
-    """The log lacks the entry that precedes the message. The leader should resume at `hint`."""
+    """A failed AppendEntries consistency check. `hint` is the index from which the leader should resend."""
 
     hint: int
 
@@ -118,8 +116,8 @@ class RaftLog:
     """One node's log, and how far it is committed and applied.
 
     - applied_index <= commit_index <= last_index, and committed entries are never truncated.
-    - Memory changes only after the file has, so the next fsync covers every entry that can be read here.
-    - `members` follows the log: a membership is in effect from its append until its truncation (§6).
+    - An entry is written to its file before it becomes visible here, so the next fsync always covers it.
+    - A membership entry takes effect in `members` when it is appended, and is undone if it is truncated (§6).
     """
 
     def __init__(self, log: Log, members: Members) -> None:
@@ -142,7 +140,7 @@ class RaftLog:
             self.members.appended(index, bytes(self.log.read(index).payload()))
 
     def reset(self, base: int, membership: bytes) -> None:
-        """Start over from a snapshot of the entries before `base`, which has that membership."""
+        """Reset the indexes, the cache and the membership to a snapshot of the entries before `base`."""
         self._recent.clear()
         self._follow_log()
         self.start_at(base)
@@ -184,15 +182,15 @@ class RaftLog:
         return low
 
     def frame_at(self, index: int) -> Frame:
-        """Return an entry from memory, or verified from its segment."""
+        """Return an entry from the cache, or else read it from its segment and verify its checksums."""
         return self._recent.at(index) or self.log.read(index)
 
     def is_in_memory(self, index: int) -> bool:
-        """Return whether an entry is among the recent frames."""
+        """Return whether an entry is cached in memory."""
         return self._recent.at(index) is not None
 
     def run_from(self, index: int, max_bytes: int) -> tuple[list[Buffer], int, int]:
-        """Return (buffers, count, bytes) of whole consecutive frames from `index` on: at least one."""
+        """Return (buffers, count, size) of entries from `index` on: up to `max_bytes`, but at least one."""
         if self._recent.at(index) is None:
             raw, count = self.log.read_raw(index, max_bytes)
             return [raw], count, len(raw)
@@ -275,7 +273,7 @@ class RaftLog:
     def commit_to(self, index: int) -> None:
         """Raise the commit index; it never falls."""
         if index > self.commit_index:
-            assert index <= self.last_index, f"committing entry {index}, which is not here"
+            assert index <= self.last_index, f"cannot commit entry {index}: it is beyond the end of the log"
             self.commit_index = index
 
     def follow_commit(self, leader_commit: int, verified_index: int) -> None:

@@ -69,7 +69,7 @@ class MemberChanges:
 
     @property
     def is_settling(self) -> bool:
-        """Whether a change that this leader began itself is in flight."""
+        """Whether an automatic membership change, such as a learner's promotion, is not committed yet."""
         return self._engine.is_leader and self.is_pending and self._is_own
 
     @property
@@ -95,7 +95,7 @@ class MemberChanges:
             pending.resolve(Committed(self._current.index, self._engine.term, None, self._durability.policy))
             return
         if len(self._current.members) >= MEMBERS_MAX:
-            raise MembershipRefused(f"there are {MEMBERS_MAX} members already")
+            raise MembershipRefused(f"the cluster already has the maximum of {MEMBERS_MAX} members")
         logger.info("adding %s at %s as a learner", node_id, peer_address)
         number = self._current.next_number
         member = Member(node_id=node_id, peer_address=peer_address, learner=True, number=number)
@@ -153,7 +153,7 @@ class MemberChanges:
         return True, f"{len(rest)} of {len(voters)} voters are in sync without {node_id}"
 
     def advance(self) -> None:
-        """Record directory ids, or promote a learner that has caught up, unless a change is in flight."""
+        """Make the next automatic change: record members' data directory ids, or promote a learner."""
         if self.is_pending:
             return
         bound = {
@@ -173,10 +173,9 @@ class MemberChanges:
                 return
 
     def _lacks_binding(self, name: str, member: Member) -> bool:
-        """Return whether the log needs an entry that records a member's data directory id.
+        """Return whether the membership has yet to record the id of a member's data directory.
 
-        That is so if it has none, or if a single node runs on a copied directory. Only a single node may
-        change its directory this way, since no peer knows the old one.
+        A recorded id is replaced only in a single-node cluster, which may be started on a copy of its data.
         """
         is_alone = set(self._current.members) == {self._node_id}
         return not member.directory_id or (
@@ -184,7 +183,7 @@ class MemberChanges:
         )
 
     def _is_ready(self, learner: str) -> bool:
-        """Return whether a learner is in sync, has all files, and has the entry that lets it vote."""
+        """Return whether a learner can be promoted: it is in sync, with all files and the membership."""
         if self._leader.progress[learner].lacks_files:
             return False
         return self._leader.is_caught_up(learner) and self._leader.holds(learner, self._current.index)
@@ -215,7 +214,7 @@ class MemberChanges:
     def _check_address_free(self, node_id: str, peer_address: str) -> None:
         for name, member in self._current.members.items():
             if member.peer_address == peer_address and name != node_id:
-                raise MembershipRefused(f"{peer_address} is the address of {name}")
+                raise MembershipRefused(f"{peer_address} is already the address of {name}")
 
     def _append(self, members: Mapping[str, Member], pending: PendingProposal | None = None) -> None:
         changed = sum(members.get(name) is None for name in self._current.voters) + sum(
@@ -245,4 +244,4 @@ class MemberChanges:
         if results is not None:
             pending.resolve(Committed(index, term, None, self._durability.policy))
         else:
-            pending.resolve(Dropped(f"another leader's entry replaced it at index {index}"))
+            pending.resolve(Dropped(f"another leader's entry replaced this change at index {index}"))

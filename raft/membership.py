@@ -1,17 +1,15 @@
 """The cluster's membership as the log records it, and which nodes count towards majorities. No I/O.
 
-A configuration is an entry of kind MEMBERSHIP. It holds from the moment it is appended, committed or not; if
-the log is truncated the one before holds again. Changes go one node at a time, so
-any majority of one configuration meets any majority of the next.
+A configuration is a MEMBERSHIP entry. It takes effect when it is appended, and is undone if it is truncated.
+Changes affect one node at a time, so the majorities of consecutive configurations overlap.
 
-A node id alone does not count: a node that lost its disk has lost its votes and acknowledgements. So
-a member's name is bound to a data directory, and a directory becomes a voter
+A node that lost its disk has also lost its votes and acknowledgements. So the membership records the id of
+each member's data directory, and a node with a new directory may vote only in these cases:
 
-    - when a new cluster begins: it and all others that its configuration names are empty
-    - when a committed entry binds its name to it, so that it holds everything that was committed before
-    - when its log names it as a learner: its name counts for nothing there, nor for a candidate that lacks
-      that entry and could win. It votes before its promotion: that holds from the moment the leader appends
-      it, and if that leader fails, the others may need the vote before the entry has come
+- The cluster is bootstrapping: the directories of all configured nodes are empty.
+- It has the committed entry that records its directory id, and so all earlier committed entries too.
+- Its log lists it as a learner. Candidates count its vote only if their log has its promotion. They may need
+  that vote if the leader fails before the promotion has reached the learner itself.
 """
 
 from __future__ import annotations
@@ -67,10 +65,10 @@ class Configuration:
 
 
 class Members:
-    """The configurations of one node's log, newest last.
+    """The cluster memberships in one node's log, from a committed one to the newest.
 
-    - `current` is the newest entry's, committed or not; the first that is kept is committed.
-    - `first`: the payload of the log's first configuration, committed or not; empty if it is not in the log.
+    - `current` is the newest membership, committed or not.
+    - `first` is the payload of the cluster's very first membership entry; empty if the log does not have it.
     """
 
     def __init__(self, initial: Mapping[str, str]) -> None:
@@ -114,7 +112,7 @@ class Members:
         self.current = self._configurations[-1]
         if self.current is self._initial:
             self.first = b""
-        assert self.current.index < index, f"configuration {self.current.index} was committed"
+        assert self.current.index < index, f"cannot truncate the committed membership {self.current.index}"
 
     def forget_before(self, commit_index: int) -> None:
         """Forget configurations that a committed one has replaced: they never hold again."""
@@ -132,13 +130,13 @@ class Members:
         return member is not None and member.learner
 
     def is_settled_voter(self, node_id: str, directory_id: bytes) -> bool:
-        """Return whether this data directory is that voter, by a promotion that cannot be truncated."""
+        """Return whether the node is a voter on this data directory, and its promotion is committed."""
         kept = [each.members[node_id] for each in self._configurations if node_id in each.members]
         is_bound = self.is_voter(node_id) and kept[-1].directory_id == directory_id
         return is_bound and not any(member.learner for member in kept)
 
     def binds(self, node_id: str, directory_id: bytes, commit_index: int) -> bool:
-        """Return whether the log has recorded this data directory as the voter with that node id."""
+        """Return whether the membership has registered this data directory for the voter `node_id`."""
         bound_since: Configuration | None = None
         for configuration in reversed(self._configurations):
             member = configuration.members.get(node_id)
@@ -155,12 +153,11 @@ class Members:
     def why_not(
         self, node_id: str, identity: PeerIdentity, commit_index: int, *, leads: bool = False
     ) -> str | None:
-        """Return why a peer is refused a session; None if it is accepted.
+        """Return why a peer's connection must be rejected because it is not a member, or None.
 
-        A node that was offline must follow a leader that it does not know yet, and a deposed leader must
-        follow a node that it was about to remove. So a peer is refused only by a committed membership, and
-        not by a node whose log may be behind the peer's. A leader's log is never behind: a peer that is ahead
-        of it belongs to another cluster.
+        This node's membership may be outdated or may still be rolled back. So a peer is accepted if it is in
+        the committed membership or any later one. A follower also accepts a peer with a newer membership than
+        its own commit index. A leader does not: such a peer belongs to another cluster.
         """
         if identity.configuration > commit_index and not leads:
             return None
@@ -176,7 +173,7 @@ class Members:
 
 
 def encode(members: Iterable[Member], next_number: int = 1) -> bytes:
-    """Return the payload of a membership entry. `next_number` is the previous one's next member number."""
+    """Serialize a membership entry. `next_number` is the lowest member number that was never assigned."""
     ordered = sorted(members, key=lambda member: member.node_id)
     next_number = max([next_number, *(member.number + 1 for member in ordered)])
     return Membership(members=ordered, next_number=next_number).SerializeToString(deterministic=True)
@@ -192,7 +189,7 @@ def decode(index: int, payload: bytes) -> Configuration:
 
 
 def with_directory(member: Member, directory_id: bytes) -> Member:
-    """Return the voter that a member becomes with this data directory."""
+    """Return a copy of `member` as a voter with this data directory id."""
     return Member(
         node_id=member.node_id,
         peer_address=member.peer_address,

@@ -1,4 +1,4 @@
-"""The transport's listener: turns sessions and their messages into events of the replica."""
+"""Passes the peer transport's connection events and messages to the replica."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class PeerSessions:
     def __init__(
         self, replica: Replica, fail_stop: FailStop, on_event: Callable[[Callable[[], object]], None]
     ) -> None:
-        """`on_event` is Consensus._on_event."""
+        """`on_event` runs a call into the replica, handles fatal errors, and reschedules its timer."""
         self.connected: set[str] = set()
         self.listeners: dict[str, dict[str, str]] = {}
         self.why_refused = ""
@@ -44,7 +44,7 @@ class PeerSessions:
         return error
 
     def client_address(self, peer_id: str) -> str | None:
-        """Return where clients reach a peer; None: it has not said Hello yet."""
+        """Return a peer's address for clients, or None if it has never connected."""
         return self.listeners.get(peer_id, {}).get("client")
 
     # SessionListener

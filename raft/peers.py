@@ -1,4 +1,4 @@
-"""The sessions with other nodes, and the data directories behind their ids."""
+"""Tracks the connections (sessions) with other nodes, and which data directory each node runs on."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from quorumlog.raft.membership import Members
 
 
 class Peers:
-    """Tracks sessions, and decides whose votes and acknowledgements count.
+    """Tracks the connections to peers, and decides whose votes and acknowledgements count.
 
-    - There is at most one session per peer; messages of an older one do not count.
-    - `identities` has this node and all peers with a session.
+    - There is at most one connection (session) per peer; messages from an older one are ignored.
+    - `identities` has the handshake data of this node and of all connected peers.
     """
 
     def __init__(
@@ -38,19 +38,19 @@ class Peers:
         return min(identity.feature_level for identity in self.identities.values())
 
     def feature_level(self, peer_id: str) -> int:
-        """Return the highest feature level that a peer supports; 0 if it has no session."""
+        """Return the highest feature level that a peer supports; 0 if it is not connected."""
         identity = self.identities.get(peer_id)
         return identity.feature_level if identity is not None else 0
 
     def connected(self, peer_id: str, session: int, identity: PeerIdentity) -> None:
-        """Record a new session, which replaces any older one."""
+        """Record a new connection (session) with a peer, which replaces any older one."""
         self.sessions[peer_id] = session
         self.identities[peer_id] = identity
         if identity.term == 0:
             self._untouched.add(peer_id)
 
     def disconnected(self, peer_id: str, session: int) -> bool:
-        """Record the end of a session. Return False if it had been replaced already."""
+        """Record that a peer's connection closed. Return False if a newer one had already replaced it."""
         if self.sessions.get(peer_id) != session:
             return False
         del self.sessions[peer_id]
@@ -60,7 +60,7 @@ class Peers:
     def why_refuse(
         self, peer_id: str, identity: PeerIdentity, commit_index: int, *, leads: bool
     ) -> str | None:
-        """Return why that peer may not have a session; None if it may.
+        """Return why a peer's connection must be rejected, or None to accept it.
 
         A node that cannot vote yet accepts any node of its cluster, since its own list of members may be old.
         """
@@ -69,16 +69,13 @@ class Peers:
         return self._members.why_not(peer_id, identity, commit_index, leads=leads)
 
     def count(self, peer_id: str, votes: bool, commit_index: int) -> bool:
-        """Return whether a peer's acknowledgements count. `votes` is whether its directory may vote."""
+        """Return whether a peer's acknowledgements count. `votes` is whether it says that it may vote."""
         if not self.may_elect(peer_id):
             return False
         return votes or self._members.binds(peer_id, self.identities[peer_id].directory_id, commit_index)
 
     def may_elect(self, peer_id: str) -> bool:
-        """Return whether a peer's vote counts, judging by the directory of its session.
-
-        Only the peer itself knows whether that directory may vote at all.
-        """
+        """Return whether a peer's vote counts: it is a connected voter whose disk was not replaced."""
         identity, member = self.identities.get(peer_id), self._members.current.members.get(peer_id)
         if identity is None or member is None or member.learner:
             return False
@@ -99,7 +96,7 @@ class Peers:
         return "the data directory is new: waiting for the leader to record its id"
 
     def make_voter(self, raft_log: RaftLog) -> bool:
-        """Make this directory a voter if membership.py allows it. Return whether it did. Raises NoSpace."""
+        """Persist that this node may vote, if that is now safe. Return whether it did. Raises NoSpace."""
         if self._hard_state.voter:
             return False
         members, me = self._members, self._node_id

@@ -5,7 +5,7 @@
     replicate  entries stream ahead of the replies, within a window of bytes
     snapshot   the peer needs deleted entries, so it is sent a snapshot, one chunk at a time
 
-A new session starts in probe, after the entries that were counted. Those in flight are presumed lost.
+A new connection starts in the probe state, and the entries that were in flight are presumed lost.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _PROBE, _REPLICATE = State.PROBE, State.REPLICATE  # looking them up is slow in 
 
 
 class SnapshotProgress:
-    """A snapshot transfer to one peer, in one session.
+    """The progress of sending a snapshot to one peer over one connection.
 
     One chunk is in flight, and every reply says how much the peer has. Each heartbeat requests such a reply,
     in case a chunk or its reply was lost.
@@ -56,7 +56,7 @@ class SnapshotProgress:
         self._quiet_heartbeats = 0
 
     def answered(self, position: int) -> None:
-        """Record that the peer has everything up to `position`. If that is all, it is installing."""
+        """Record that the peer has the snapshot's bytes up to `position`, and choose the next chunk."""
         if position != self._in_flight and position < self.source.size:
             self.wanted = position
 
@@ -69,13 +69,12 @@ class SnapshotProgress:
 
 @checked
 class Progress:
-    """Replication to one peer, by one leader, in one term.
+    """The leader's replication state for one peer in one term.
 
-    - match < next; the peer holds every entry up to match, as durable as the policy asks. Within a session
-      match never falls.
-    - counted: the last index that counts towards a commit, being durable at the leader too. It never falls.
-    - In probe at most one message is unanswered. Only in replicate are entries in flight: WINDOW_BYTES_MAX,
-      and the message that passes it.
+    - `match` and `next` are Raft's matchIndex and nextIndex. `match` is reset when the peer reconnects.
+    - `counted` is the highest matched index that is also durable on the leader. Commits are based on it.
+    - While probing for the point where the logs match, only one message is in flight. While replicating,
+      sending pauses once WINDOW_BYTES_MAX are unacknowledged.
     """
 
     def __init__(self, last_index: int) -> None:
@@ -102,7 +101,7 @@ class Progress:
         self._window = WINDOW_BYTES_MAX
 
     def _check(self) -> None:
-        assert 0 <= self.match < self.next, f"the next entry is {self.next}, and the peer holds {self.match}"
+        assert 0 <= self.match < self.next, f"nextIndex {self.next} must exceed matchIndex {self.match}"
         in_flight = self._in_flight
         assert self.state is State.REPLICATE or not in_flight, f"entries are in flight in state {self.state}"
         assert self.state is State.SNAPSHOT or self.snapshot is None, f"a snapshot in state {self.state}"
@@ -111,11 +110,11 @@ class Progress:
             last_index, last_size = in_flight[-1]
             assert last_index < self.next, f"entry {last_index} is in flight, the next one is {self.next}"
             assert self._in_flight_bytes - last_size < WINDOW_BYTES_MAX, (
-                "a message went out beyond the window"
+                "a message was sent although the flow control window was full"
             )
 
     def restart(self) -> None:
-        """Start a new session: sent entries may be lost, and acknowledged ones may be gone."""
+        """Reset after the peer reconnects: it may have lost sent entries, and even acknowledged ones."""
         self.voter = False
         self.match = 0  # under a weak policy even counted entries may be gone there
         self.synced = 0
@@ -125,18 +124,18 @@ class Progress:
         return self.state is State.PROBE and not self._awaiting_probe
 
     def may_send(self) -> bool:
-        """Return whether the window allows more entries."""
+        """Return whether the flow control window allows sending more entries."""
         return self.state is _REPLICATE and self._in_flight_bytes < self._window
 
     def is_due(self, last_index: int, commit_index: int) -> bool:
-        """Return whether there is an entry to send, or a commit index for which a reader waits there."""
+        """Return whether the peer needs more entries, or a new commit index for its waiting readers."""
         return self.next <= last_index or (self.awaited and self.commit_sent < commit_index)
 
     def probed(self) -> None:
         self._awaiting_probe = True
 
     def repeat_probe(self) -> None:
-        """Probe again with a heartbeat: a full disk may have refused the last one."""
+        """Allow resending the log matching probe, which the peer may have dropped on a full disk."""
         self._awaiting_probe = False
 
     def sent(self, last_index: int, size: int) -> None:
@@ -161,7 +160,7 @@ class Progress:
             self.next = self.match + 1
 
     def contradicted(self, index: int) -> None:
-        """Send our entry at `index`, which differs from the peer's committed one. That stops the peer."""
+        """Resend from `index`, so that a peer with a conflicting committed entry detects it and exits."""
         self._become_probe(index)
         self.state = State.REPLICATE
 
@@ -172,10 +171,10 @@ class Progress:
         self._window = 1
 
     def reset(self, hint: int, last_index: int) -> bool:
-        """Step back to `hint`, after the peer rejected a message. Return False if the reply is stale.
+        """Lower nextIndex to `hint` after a rejected AppendEntries. Return False for a stale rejection.
 
-        Replies to messages that were already in flight at the first rejection have the same or a higher hint.
-        Following those would undo the step, and could livelock.
+        Messages that were already in flight are rejected too, with the same or a higher hint. Raising
+        nextIndex again for those could cause a livelock.
         """
         hint = min(max(hint, self.match + 1), last_index + 1)
         if hint >= self.next:

@@ -56,7 +56,7 @@ _RELEASED: Final = Proposal(b"")
 
 @dataclass(slots=True, eq=False)
 class PendingProposal:
-    """A command without an outcome yet. `resolve` takes effect once, and sets `done`."""
+    """A proposed command whose caller waits for the outcome. Only the first `resolve` has an effect."""
 
     proposal: Proposal
     deadline: float
@@ -76,11 +76,11 @@ class PendingProposal:
 
 @checked
 class ProposalSet:
-    """One node's queued and in-flight commands. No I/O.
+    """Tracks a leader's commands: those still queued, and those appended but not yet applied. No I/O.
 
-    - Queued commands have not left this node, and are bounded in bytes and count. Owners take turns. One
-      owner may hold only as much as is still free, so there is always space for the next.
-    - Entries in flight are keyed by index and term, since an index can be reused.
+    - The queue is bounded in bytes and count, and serves clients (owners) round-robin. One client can fill at
+      most half of the space that the others leave free.
+    - Appended entries are keyed by index and term, because a later leader can reuse an index.
     """
 
     def __init__(self) -> None:
@@ -95,7 +95,7 @@ class ProposalSet:
         assert 0 <= self._queue.size <= QUEUE_BYTES_MAX, f"{self._queue.size} bytes are queued"
         if len(self._queue) <= CHECKED_MAX:
             assert self._queue.size == sum(each.size for each in self._queue), "queued bytes are miscounted"
-            assert not any(each.proposed for each in self._queue), "a queued command has left this node"
+            assert not any(each.proposed for each in self._queue), "a queued command is already in the log"
         if len(self._in_flight) <= CHECKED_MAX:
             sizes = sum(size for _, size, _ in self._in_flight.values())
             assert self._in_flight_bytes == sizes, "bytes in flight are miscounted"
@@ -116,7 +116,7 @@ class ProposalSet:
     def offer(
         self, proposal: Proposal, deadline: float, resolve: Callable[[Outcome], None]
     ) -> PendingProposal:
-        """Queue a command. Raises Busy when too much waits."""
+        """Queue a command. Raises Busy if the queue is full."""
         size, owner = proposal.size, proposal.owner
         if not self.has_capacity(owner, size):
             yours = f", {self._queue.held_by(owner)} of them yours" if owner else ""
@@ -129,7 +129,7 @@ class ProposalSet:
         return pending
 
     def has_capacity(self, owner: str, size: int) -> bool:
-        """Return whether an owner may queue a command of this size now."""
+        """Return whether the client `owner` may queue a command of this size now."""
         queue = self._queue
         if queue.count >= QUEUE_COUNT_MAX:
             return False
@@ -148,7 +148,7 @@ class ProposalSet:
         return pending
 
     def next_group(self) -> list[PendingProposal]:
-        """Dequeue the commands for one entry; none if the queue is empty, or waiting is better."""
+        """Dequeue the commands for the next entry; none if they should wait for the entries in flight."""
         if not self._queue.count or self._in_flight_bytes >= IN_FLIGHT_BYTES_MAX:
             return []
         if self._in_flight and self._queue.size < PIPELINE_BYTES:
@@ -169,7 +169,7 @@ class ProposalSet:
         return group
 
     def proposed(self, index: int, term: int, group: Sequence[PendingProposal], sync_policy: int) -> None:
-        """Record that the group was appended as entry `index` of `term`, under `sync_policy`."""
+        """Record that these commands were appended as entry `index` of `term`, under `sync_policy`."""
         size = 0
         for pending in group:
             pending.proposed = True
@@ -190,7 +190,7 @@ class ProposalSet:
     def dropped(self, index: int, term: int) -> None:
         """Fail the commands of an entry that another leader replaced. It will never be applied."""
         for pending in self._take_in_flight(index, term)[0]:
-            pending.resolve(Dropped(f"another leader's entry replaced it at index {index}"))
+            pending.resolve(Dropped(f"another leader's entry replaced this write at index {index}"))
 
     def refuse_queued(self, error: RaftError) -> None:
         """Fail all queued commands with that error."""
@@ -199,28 +199,30 @@ class ProposalSet:
             pending.resolve(error)
 
     def hasten(self, deadline: float) -> None:
-        """Shorten the deadlines of the entries in flight after a loss of leadership. They may commit."""
+        """After a loss of leadership, make the appended commands time out by `deadline` at the latest."""
         for group, _, _ in self._in_flight.values():
             for pending in group:
                 if not pending.done and pending.deadline > deadline:
                     heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
 
     def forget_beyond(self, index: int) -> None:
-        """Fail the commands in entries after `index`, where this log ends as this node becomes the leader.
+        """Fail the commands whose entries after `index` were truncated before this node was re-elected.
 
         Another node may still hold those entries, so their outcome is unknown.
         """
         for key in [key for key in self._in_flight if key[0] > index]:
             for pending in self._take_in_flight(*key)[0]:
                 pending.resolve(
-                    OutcomeUnknown("another leader removed it from this log; it may still be applied")
+                    OutcomeUnknown("a new leader truncated the write on this node; it may still be applied")
                 )
 
     def forget_up_to(self, index: int) -> None:
         """Give up the entries up to `index`, which a snapshot has replaced. Their outcome is unknown."""
         for key in [key for key in self._in_flight if key[0] <= index]:
             for pending in self._take_in_flight(*key)[0]:
-                pending.resolve(OutcomeUnknown("this node's log was replaced; it may have been applied"))
+                pending.resolve(
+                    OutcomeUnknown("a snapshot replaced the log; the write may have been applied")
+                )
 
     def deadline(self) -> float:
         """Return when the next command times out."""
@@ -236,10 +238,10 @@ class ProposalSet:
                 continue
             if pending.proposed:
                 pending.resolve(
-                    OutcomeUnknown("no majority acknowledged it before the timeout; it may still be applied")
+                    OutcomeUnknown("no majority acknowledged the write in time; it may still be applied")
                 )
             else:
-                pending.resolve(Busy("it timed out in the leader's queue"))
+                pending.resolve(Busy("the write timed out in the leader's queue"))
 
     def _take_in_flight(self, index: int, term: int) -> tuple[Sequence[PendingProposal], int]:
         group, size, sync_policy = self._in_flight.pop((index, term), ((), 0, 0))
@@ -272,7 +274,8 @@ class Proposer:
     ) -> Frame | None:
         """Accept a command; `resolve` is called once, with its outcome. Raises NotProposed.
 
-        Returns its entry if that can take the fast path. Otherwise the next tick appends or sends it.
+        An idle leader appends a small command at once, and returns the entry for the caller to send.
+        Otherwise it returns None, and the replica's next `tick` does the work.
         """
         if self.is_stopping:
             raise Stopping("this node is shutting down")
@@ -392,9 +395,9 @@ def _refuse_for_space(
 
 
 def _refuse_above(level: int, group: Sequence[PendingProposal]) -> list[PendingProposal]:
-    """Refuse proposals that would stop an older node; return the others.
+    """Refuse the proposals that need a feature level above `level`, and return the others.
 
-    Callers check this, too, but they cannot know the level before the log's first command is applied.
+    Request handlers check this too, but a new cluster's level is unknown until its first command is applied.
     """
     supported = []
     for pending in group:

@@ -1,8 +1,8 @@
-"""Linearizable reads (Raft §8), by an index that covers everything acknowledged before the request.
+"""Linearizable reads with Raft's ReadIndex protocol (§8).
 
-A leader notes its commit index, then has the voters echo a later round of messages. Once a majority has, in
-its term, no other leader can have acknowledged anything before the round began. Reads that arrive during a
-round share the next one. A follower sends its leader one request for many reads.
+The leader notes its commit index, and sends a round of heartbeats. When a majority has replied, it knows that
+it is still the leader, so that index covers every acknowledged write. Reads that arrive during a round share
+the next one. A follower requests the index from its leader, once for all its waiting reads.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Read:
 
 @dataclass(slots=True)
 class Round:
-    """A heartbeat round. Replies to messages from `number` on confirm its reads."""
+    """A round of heartbeats that confirms leadership for `reads`. Its messages start at sequence `number`."""
 
     number: int
     index: int  # the commit index when it began
@@ -50,7 +50,7 @@ class Round:
 
 @dataclass(slots=True)
 class LeaderRequest:
-    """A request to the leader, for many reads."""
+    """A follower's ReadIndex request to the leader, shared by all of `reads`."""
 
     number: int
     leader_id: str
@@ -58,7 +58,7 @@ class LeaderRequest:
 
 
 class Reads:
-    """One node's linearizable reads. At most one round, or one request to the leader, is in flight."""
+    """Gets read indexes for linearizable reads, batching them into one heartbeat round or leader request."""
 
     def __init__(self, context: ReplicaContext, leader: Leader) -> None:
         self._engine = context.engine
@@ -95,7 +95,7 @@ class Reads:
         return bool(self._waiting) or self._round is not None
 
     def advance(self, now: float) -> bool:
-        """Finish and start rounds and requests. Return whether peers must reply to the next messages."""
+        """Resolve confirmed reads, and start confirming new ones. Return True if heartbeats must be sent."""
         self.tick(now)
         if not self._engine.is_leader:
             self._ask_leader()
@@ -114,7 +114,7 @@ class Reads:
         return self._engine.is_leader_ready
 
     def leadership_changed(self) -> None:
-        """Requeue the reads of the round or request in flight, which proves nothing now."""
+        """Requeue the reads whose confirmation was in flight, because the leader has changed."""
         for in_flight in (self._round, self._request):
             if in_flight is not None:
                 self._waiting = in_flight.reads + self._waiting

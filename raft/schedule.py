@@ -1,7 +1,7 @@
-"""When a replica's next tick is due, and which parts it serves.
+"""Decides when a replica's next tick (one pass over its pending work) is due.
 
-Each deadline follows from the state of its part, so no timer is ever cancelled or moved. Most events concern
-only replication, which every tick serves. A full tick also serves the other parts, at most every POLL_S.
+Each component (`Part`) computes its deadline from its own state, so there are no timers to cancel. Every tick
+does the replication work. A *full* tick, at most every POLL_S, also runs the other components that are due.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class Part(Protocol):
 
 
 def tick_due(parts: Iterable[Part], now: float) -> None:
-    """Tick the parts that are due."""
+    """Call `tick` on each component whose deadline has passed."""
     for part in parts:
         if part.deadline() <= now:
             part.tick(now)
@@ -35,11 +35,11 @@ POLL_S: Final = 0.01
 
 
 class Schedule:
-    """Computes the next tick from the deadlines of the replica's parts, which are kept by name for tests.
+    """Computes when a replica must run next, from the deadlines of its components.
 
-    - `replication`: the work of every tick.
-    - `parts`: a full tick calls those that are due.
-    - `on_full_tick`: called after each full tick.
+    - `replication`: the deadlines of replication work, which every tick does.
+    - `parts`: the other components, which only run in the less frequent *full* ticks.
+    - `on_full_tick`: listeners that are called after each full tick.
     """
 
     def __init__(self) -> None:
@@ -52,7 +52,7 @@ class Schedule:
         self._announced_at = math.inf  # the deadline that was returned last
 
     def deadline(self, only: Sequence[str] = ()) -> float:
-        """Return when the next tick is due, unless an event comes first. `only` limits it to those parts."""
+        """Return the earliest deadline of all components, or of those named in `only`."""
         if only:
             return min(self.parts[name].deadline() for name in only)
         deadline = min([deadline() for deadline in self.replication.values()])
@@ -63,24 +63,24 @@ class Schedule:
         return deadline
 
     def late_s(self, now: float) -> float:
-        """Return how late a tick is that begins now."""
+        """Return how many seconds after its scheduled time the current tick began."""
         return now - self._announced_at
 
     def request_full_tick(self) -> None:
-        """Make the next tick a full one."""
+        """Make the next tick run all components that are due, and not only replication."""
         self._poll_at = 0.0
 
     def begin_tick(self, now: float) -> bool:
-        """Return whether this is a full tick."""
+        """Return whether this tick should run all components that are due, and not only replication."""
         self._is_busy = now < self._poll_at
         return not self._is_busy
 
     def tick_parts(self, names: Sequence[str], now: float) -> None:
-        """Tick those of the named parts that are due."""
+        """Run those of the named components whose deadline has passed."""
         tick_due([self.parts[name] for name in names], now)
 
     def end_full_tick(self, names: Sequence[str], now: float) -> None:
-        """Call the remaining parts that are due, and then the listeners."""
+        """Run the named components that are due, then notify the `on_full_tick` listeners."""
         self._poll_at = now + POLL_S  # first, since a part may request another full tick
         self.tick_parts(names, now)
         for listener in self.on_full_tick:

@@ -1,18 +1,18 @@
 """InstallSnapshot (Raft §7), for a follower that lacks entries which the leader has deleted.
 
-A snapshot holds topics, offsets, producers and members, but no records. The leader sends the one at the start
-of its log, one chunk at a time. A new learner instead gets the newest one if the log is long, and copies the
-older segments as files (maintenance/backfill.py). A voter never does: without old segments it could become
-the leader, and make the others discard theirs.
+A snapshot holds topics, offsets, producers and members as of Raft index `base`, but no records. The leader
+sends the snapshot from the start of its log, in chunks. If the log is long, a new learner gets the newest
+snapshot instead, and copies the older segments as files (maintenance/backfill.py). A voter never does: it
+could become the leader before it has those segments.
 
 The follower collects the chunks in memory, verifies the checksum, and then:
 
-    if it holds or has committed the entry before `base`     has nothing to do
-    if its snapshots are lost, but it has that segment       takes the snapshot, and keeps its entries
-    otherwise                                                replaces its log and its state machine
+    if it already has the entry before `base`            ignores the snapshot
+    if it lost its snapshots, but has segment `base`     installs the snapshot, and keeps its entries
+    otherwise                                            replaces its log and its state machine
 
-Everything before `base` is committed, so an installation continues under any leader. Meanwhile the node hears
-its leader and votes, but takes no entries and does not campaign. storage/installation.py has the disk steps.
+An installation continues after a leader change, because a snapshot covers only committed entries. Meanwhile
+the node votes, but does not append entries or campaign. storage/installation.py has the disk operations.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class SnapshotSender:
         self._long_bytes = context.config.replay_bytes
 
     def needs_snapshot(self, peer_id: str, progress: Progress) -> bool:
-        """Return whether a peer lacks deleted entries, or is new to a long log."""
+        """Return whether a peer needs deleted entries, or is new and the log is too long to replay."""
         first = self._log.first_index
         return progress.next < first or (progress.next == 1 and self._base_for(peer_id, progress) > first)
 
@@ -92,7 +92,7 @@ class SnapshotSender:
             progress.lack_snapshot()
 
     def on_reply(self, peer_id: str, progress: Progress, reply: SnapshotReply) -> None:
-        """Handle a reply of the current term and session."""
+        """Handle a peer's reply to InstallSnapshot: it has installed it, or wants the next chunk."""
         snapshot = progress.snapshot
         if snapshot is None or reply.base != snapshot.header.base:
             return
@@ -103,7 +103,7 @@ class SnapshotSender:
             snapshot.answered(reply.position)
 
     def _open(self, base: int) -> SnapshotProgress:
-        assert base > 1, "nothing was dropped, and a peer lacks it"
+        assert base > 1, "a peer needs a snapshot, although no entry was ever deleted"
         return SnapshotProgress(self._log.header_of(base), self._log.open_snapshot(base))
 
     def _send(self, peer_id: str, snapshot: SnapshotProgress, position: int, piece: bytes) -> None:
@@ -166,10 +166,10 @@ class SnapshotReceiver:
         installed: Callable[[], None],
         found_snapshot: Callable[[], None],
     ) -> None:
-        """`is_idle` says whether nothing is being written.
+        """`is_idle` returns whether no disk write is in flight, so that an installation may start.
 
-        `adopt` restarts the replica at an index, and `installed` lets it take entries again. `found_snapshot`
-        reports that a log whose snapshots were lost has one again.
+        `adopt` is called to switch the replica to the new snapshot, and `installed` when that is durable.
+        `found_snapshot` is called instead if the snapshot only replaces a lost one, and the log is kept.
         """
         self.installs = 0  # finished since the node started
         self.is_installing = False
@@ -195,7 +195,7 @@ class SnapshotReceiver:
     def on_install(
         self, peer_id: str, session: int, term: int, message: InstallSnapshot, attachment: Buffer | None
     ) -> None:
-        """Handle a chunk, or the leader's request for the position. Raises BadFrame."""
+        """Handle InstallSnapshot: store its chunk, if any, and report the progress. Raises BadFrame."""
         told = _incoming_of(peer_id, session, term, message)
         if self.is_installing:
             assert self._incoming is not None
@@ -228,7 +228,7 @@ class SnapshotReceiver:
     def _keep_log(self, incoming: Incoming) -> None:
         """Install the snapshot, but keep this log's later entries, because they may have been acknowledged.
 
-        It runs on the event loop, which has nothing else to do without a snapshot.
+        It blocks the event loop, which is acceptable: a node without a snapshot serves no requests.
         """
         base = incoming.header.base
         try:
@@ -266,7 +266,7 @@ class SnapshotReceiver:
         return incoming
 
     def _begin(self, incoming: Incoming) -> None:
-        assert incoming.header.base - 1 > self._raft_log.commit_index, "would take back committed entries"
+        assert incoming.header.base - 1 > self._raft_log.commit_index, "snapshot predates the commit index"
         base, first_index, last_index = incoming.header.base, self._log.first_index, self._log.last_index
         if last_index < first_index:
             logger.info("new node: installing the leader's snapshot of the entries before %d", base)

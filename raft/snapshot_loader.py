@@ -1,16 +1,12 @@
 """Finds the snapshot that a replica starts from, and handles the loss of all its snapshots.
 
-Once retention has shortened a log, replay needs a snapshot. A node that has lost all of them still has its
-term, vote and entries, and its peers have the same files. So it starts, and until it has a snapshot it
+Once retention has deleted old segments, the state machine can only be rebuilt from a snapshot. A node that
+has lost all its snapshots still starts, and until it has one again:
 
-- requests the newest usable one and the one at its log's start, as for any quarantined file (Repairer). It
-  accepts a copy only if the peer's segment follows the same entry, by term and chain.
-- follows the leader's term, but takes no entries. If no peer has those snapshots, the leader's log starts
-  later, and the leader sends its own.
-- neither votes nor campaigns. It does not know the membership: it may have been removed, or majorities may be
-  larger than its configuration file says.
-
-None of this is persisted: after a crash the file is either complete or missing.
+- It requests copies of the lost files from its peers, and accepts one only if it matches its own log.
+- It follows the leader's term, but appends no entries. If no peer has those files any more, the leader sends
+  a newer snapshot.
+- It neither votes nor campaigns, because it does not know the current membership.
 """
 
 from __future__ import annotations

@@ -23,9 +23,9 @@ IDLE_S: Final = 0.5
 
 
 class Syncer:
-    """Syncs the log as the sync policy asks; `on_durable` is called when more is durable.
+    """Fsyncs the log in a worker thread as the sync policy requires, and calls `on_durable` afterwards.
 
-    The same worker prepares the next segment's files, so that starting it costs the loop little.
+    The thread also preallocates the next segment's files, so that a segment roll does not block the loop.
     """
 
     def __init__(self, context: ReplicaContext, on_durable: Callable[[], bool]) -> None:

@@ -33,7 +33,7 @@ class Attempt:
 
 
 class Transfer:
-    """At most one attempt at a time; each is resolved once, with the new leader's id or TransferFailed."""
+    """Runs one leadership transfer at a time. It ends with the new leader's id, or with TransferFailed."""
 
     def __init__(self, context: ReplicaContext, leader: Leader) -> None:
         self.campaign_term = 0  # the term in which this node campaigns after TimeoutNow

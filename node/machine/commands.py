@@ -1,12 +1,11 @@
-"""Commands: the operations of a command take effect together, or not at all.
+"""Applies commands atomically: all operations of a command take effect, or none does.
 
-1. If the command is a repeat (a retry of an applied one), return its original results: a retry must not be
-   refused by its own success.
+1. If the command is a retry of one that was already applied, return the original results.
 2. Check every operation, as if those before it had been applied. The first refusal fails the whole command.
 3. Apply every operation.
 
-A transaction is recognized as a repeat by its number. Any other command is a repeat if it consists of
-appends that are all exact repeats, and optionally guards.
+A retried transaction is recognized by its transaction number. Any other command is a retry if all its appends
+are duplicates, by producer id and sequence number.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ class Commands:
         ]
 
     def why_unsupported(self, command: entry_pb2.Command) -> Refused | None:
-        """Return why the log's feature level, which never falls, does not allow the command, or None."""
+        """Return a refusal if the command needs a higher feature level than the log has; otherwise None."""
         level = self._level.level or self._level.newest
         needed = self.level_of(command)
         if needed <= level:
@@ -90,7 +89,7 @@ class Commands:
         return tuple(results)
 
     def _step(self, operation: entry_pb2.Operation, context: Context) -> _Step:
-        """Find an operation's handler, and give its batch a file position even if the command fails."""
+        """Return an operation's handler, its message, and the position of its batch in the segment file."""
         name = operation.WhichOneof("operation")
         handler = self._handlers.get(name)
         if handler is None or handler.level > self._level.newest:
@@ -102,7 +101,7 @@ class Commands:
 
 
 def _check_positions(steps: Sequence[_Step], context: Context) -> None:
-    """Raise UnknownEntry if these operations cannot share a command; this build never proposes that."""
+    """Raise UnknownEntry if these operations cannot be combined in one command, or are out of order."""
     places = [handler.place for handler, _, _ in steps]
     if (
         CommandPosition.ALONE in places
@@ -132,7 +131,7 @@ def _first_results(steps: Sequence[_Step], context: Context) -> CommandResult | 
 
 
 def _check(steps: Sequence[_Step], context: Context) -> list[Any] | Refused:
-    """Check all operations, in the order decided here. Return what each check found, or a refusal."""
+    """Check the operations in order. Return the first refusal, or each check's result for use by `apply`."""
     context.staged = {}
     findings = []
     for number, (handler, operation, _) in enumerate(steps):
@@ -148,6 +147,6 @@ def _handlers(parts: Parts) -> dict[str | None, Handler[Any, Any]]:
     handlers: dict[str | None, Handler[Any, Any]] = {}
     for part in parts:
         for name, handler in part.operations().items():
-            assert name not in handlers, f"{name}: a second part performs it, {type(part).__name__}"
+            assert name not in handlers, f"operation {name} has a second handler in {type(part).__name__}"
             handlers[name] = handler
     return handlers

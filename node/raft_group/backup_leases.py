@@ -1,7 +1,7 @@
-"""Leases that postpone the cleaner's deletions while a backup is running.
+"""Leases that postpone retention and compaction while a backup is running.
 
-Leases exist only in the leader's memory. A backup never relies on one: it checks that it received every
-record, and otherwise moves to a later snapshot.
+Leases exist only in the leader's memory, so they can be lost. A backup therefore checks that it received
+every record, and otherwise continues from a newer snapshot.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ LEASES_MAX: Final = 64
 
 
 class BackupLeases:
-    """Tracks the leases, and limits how long they hold up the cleaner.
+    """Tracks the backups' leases, and limits how long they can pause retention and compaction.
 
-    - A *hold* is a period in which leases pause the cleaner. It admits new leases only for HOLD_S_MAX.
-    - After that, a lease lasts until HOLD_S_MAX after its backup's last progress.
-    - A hold ends only after REST_S without any lease. Shorter gaps count towards its length.
+    - Once a pause has lasted HOLD_S_MAX, new leases are refused.
+    - An existing lease can be renewed until HOLD_S_MAX after its backup last made progress.
+    - A pause counts as over only after REST_S without any lease.
     """
 
     def __init__(self, now_s: Callable[[], float]) -> None:
@@ -42,7 +42,7 @@ class BackupLeases:
         return ["a backup has postponed retention and compaction for over an hour"] if is_long else []
 
     def renew(self, lease_id: int, *, has_progressed: bool = False) -> bool:
-        """Acquire or renew a lease. Return False if the cleaner has waited too long or too many exist."""
+        """Acquire or renew a lease. Return False if there are too many, or retention is long overdue."""
         now_s = self._now_s()
         for expired in [each for each, expiry_s in self._expiry_s.items() if expiry_s <= now_s]:
             self.release(expired)

@@ -40,7 +40,7 @@ _UNREADABLE: Final = b"\xff\xff"
 
 
 def can_run_inline(batches: Sequence[_Batch]) -> bool:
-    """Return whether these batches are small enough to translate on the event loop."""
+    """Return whether converting these Kafka batches is quick enough to run on the event loop."""
     bodies = [body for row, body in batches if row.encoding == ENCODING_KAFKA]
     return sum(map(len, bodies)) <= _QUICK_BYTES and not any(map(is_compressed, bodies))
 
@@ -62,7 +62,7 @@ def as_columnar(batches: Sequence[_Batch], offset: int) -> tuple[list[_Batch], i
 
 
 def _pieces(row: BatchRow, body: bytes, offset: int) -> Iterator[_Batch]:
-    """Split a batch that is too large without compression. The pieces cover its offsets without a gap."""
+    """Convert a Kafka batch to one or more native batches, each within the size limit when uncompressed."""
     try:
         columns = decode_checked_batch(row.header(), body)
     except BadBatch:
@@ -82,7 +82,7 @@ def _pieces(row: BatchRow, body: bytes, offset: int) -> Iterator[_Batch]:
 
 
 def _firsts(columns: BatchColumns) -> list[int]:
-    """Return the position of the first record of each piece."""
+    """Return the record positions at which to split a batch, so that each piece fits the size limit."""
     fields = len(columns) + sum(map(len, columns.headers.values()))
     if columns.size + fields * _FIELD_BYTES <= _PIECE_BYTES:
         return [0]
@@ -107,9 +107,9 @@ def _with_body(row: BatchRow, body: bytes) -> _Batch:
 def as_produced(
     batches: Sequence[Batch], offset: int, max_bytes: int, max_batches: int, keyring: Keyring
 ) -> tuple[list[Batch], int]:
-    """Split merged batches into the original ones, from `offset` on. Encrypted ones stay encrypted.
+    """Split batches that were merged for storage back into the produced ones, from `offset` on.
 
-    Returns at least one batch if there is any, and the offset at which a limit cut them off, or 0.
+    Also returns the offset at which a limit ended the list, or 0. Encrypted batches stay encrypted.
     """
     found: list[Batch] = []
     for stored in batches:
@@ -131,10 +131,10 @@ def _parts(row: BatchRow, body: bytes, offset: int, keyring: Keyring) -> Iterato
 
 
 class AppendTimes:
-    """The offsets and append times of the original batches within one merged batch, in at most 8 KiB."""
+    """The offsets and append times of the produced batches that were merged into one stored batch."""
 
     def __init__(self, row: BatchRow, body: bytes) -> None:
-        """Decode a decrypted batch. Raises BadBatch, MissingExtra."""
+        """Read the times from a merged batch, which must be decrypted. Raises BadBatch, MissingExtra."""
         parts = list(parts_of(row, decode_checked_batch(row.header(), body)))
         self._base = row.base_offset
         self._starts = array("I", [part[0] - self._base for part in parts])
@@ -142,7 +142,7 @@ class AppendTimes:
         self._times_ms = array("q", [part[2] for part in parts])
 
     def first_at(self, offset: int, time_ms: int) -> tuple[int, int] | None:
-        """Return offset and time of the first original batch from `offset` on, at `time_ms` or later."""
+        """Return the offset and time of the first batch from `offset` on, appended at or after `time_ms`."""
         number = max(bisect_right(self._ends, offset - self._base), bisect_left(self._times_ms, time_ms))
         if number == len(self._starts):
             return None

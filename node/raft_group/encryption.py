@@ -14,7 +14,7 @@ from quorumlog.storage.keyring import NO_KEYS, Keyring
 
 
 class Encryption:
-    """The leader encrypts each body before it proposes it, so all replicas store the same bytes."""
+    """Encrypts batches on the leader before they are proposed, so that all replicas store the same bytes."""
 
     def __init__(
         self, machine: LogMachine, keyring: Keyring = NO_KEYS, is_alone: Callable[[], bool] = lambda: True
@@ -43,7 +43,7 @@ class Encryption:
         return self.key_id not in (0, *self.keyring.ids)
 
     def hashes(self, record_keys: Iterable[bytes | None]) -> tuple[int, ...]:
-        """Hash record keys for guards. The hashes are valid only for the current key. Raises KeyMissing."""
+        """Hash record keys for guards, salted by the current encryption key. Raises KeyMissing."""
         secret = self.keyring.hash_secret(self.key_id)
         return tuple(key_hash(each, secret) for each in record_keys)
 

@@ -1,8 +1,8 @@
 """Confirms that a node that believes it is the leader still is.
 
-A partitioned leader does not know that it was replaced, and a follower may lag. Either may lack a topic that
-exists, or still list a removed member. So a node refuses a request for something that its state lacks only if
-a majority confirms the leader after the state was read. Until then the caller gets a retriable error.
+A partitioned leader may not know that it was replaced, and so may not know about a new topic or member. It
+therefore returns a final "not found" error only after a majority has confirmed its leadership. Otherwise the
+client gets a retriable error.
 """
 
 from __future__ import annotations

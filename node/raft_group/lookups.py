@@ -26,9 +26,9 @@ _PAUSE_S: Final = 1.0
 
 
 class Lookups:
-    """Serves lookups from the catalogue (in-memory summaries of files) and the offset indexes.
+    """Finds offsets by time, append times and partition sizes, from indexes and in-memory file summaries.
 
-    It reads a batch body only to find a time inside a merged batch.
+    It reads records only to find a time inside a batch that was merged from several for storage.
     """
 
     def __init__(self, reader: Reader, offset_indexes: OffsetIndexSet, executor: Executor) -> None:
@@ -42,8 +42,8 @@ class Lookups:
     ) -> tuple[int, int]:
         """Return the first retained offset that was appended at that time or later, and its append time.
 
-        If there is none, return the end offset and 0. With `or_earlier`, an offset inside an unreadable
-        merged batch is replaced by the start of that batch. Raises StorageError, Refusal.
+        If there is none, return the end offset and 0. With `or_earlier`, return the start of a batch that
+        cannot be read, instead of failing. Raises StorageError, Refusal.
         """
         offset_indexes = self._offset_indexes
 
@@ -74,7 +74,7 @@ class Lookups:
             offset = row.next_offset  # its later parts have lost their records
 
     async def append_time_ms(self, located: Located, offset: int, *, backwards: bool = False) -> int:
-        """Return the append time of an offset. For an unreadable merged batch, the result is only a bound."""
+        """Return the append time at an offset; if its batch is unreadable, the batch's first or last time."""
         row = located[1]
         is_at_edge = offset >= row.next_offset - 1 if backwards else offset <= row.base_offset
         if row.encoding == ENCODING_MERGED and not (is_at_edge and row.count == row.span):
@@ -97,7 +97,7 @@ class Lookups:
         return times
 
     async def measure(self, place: TopicPartition) -> service_pb2.PartitionMeasure:
-        """Measure the records of a partition that this node stores.
+        """Return a partition's size on this node, and its first and last append time.
 
         Raises Corrupt, NotReplicated, Refusal.
         """
@@ -139,7 +139,7 @@ class Lookups:
 
 
 async def keep_catalogue_loaded(reader: Reader, offset_indexes: OffsetIndexSet) -> None:
-    """Load summaries of new files until cancelled, so that no request has to wait for that."""
+    """Preload the metadata of new segments and archive files until cancelled, so that no request waits."""
     archive, loaded = offset_indexes.archive, dict[int, ArchivedTopic]()
 
     def load_topic(topic_id: int) -> None:

@@ -45,7 +45,7 @@ class ReadReadiness:
         self._changed = Signal()
 
     def start(self) -> None:
-        """Start probing. The node has the normal staleness limit to catch up."""
+        """Start measuring staleness. The node becomes stale unless it catches up within the limit."""
         loop = asyncio.get_running_loop()
         self._current_at_s, self._is_starting = loop.time(), True
         self._tasks = [loop.create_task(self._probe_repeatedly()), loop.create_task(self._watch())]
@@ -77,7 +77,7 @@ class ReadReadiness:
 
     @property
     def why_unready(self) -> str:
-        """Like `why_stale`, but a node that has just started must also catch up first."""
+        """Why the node is not ready for reads (it is stale, or still starting); empty if it is ready."""
         return self.why_stale or ("the node has not caught up since it started" if self._is_starting else "")
 
     async def confirm(self, timeout_s: float) -> None:

@@ -1,8 +1,8 @@
-"""The time that has passed since an entry was appended.
+"""Measures how long ago an entry was appended, for delays and timeouts.
 
-Every node records by its monotonic clock when it applies entries, so neither a wall clock step nor a leader
-change affects a wait. Only entries from before this process caught up are measured by their append time,
-minus the forward clock jumps that leaders have recorded since.
+Every node records by its monotonic clock when it applies entries, so wall clock jumps and leader changes have
+no effect. For entries from before this process started and caught up, it uses their append time instead,
+corrected for the clock jumps that the log has recorded.
 """
 
 from __future__ import annotations
@@ -39,9 +39,8 @@ class _Run:
 class ApplyTimes:
     """Records when this process applied each entry, by its monotonic clock.
 
-    While the clocks are right, append times and the monotonic clock differ by a constant, so one record
-    describes a whole run of entries. A new run begins when the difference changes: a clock has jumped, the
-    append time stands still, or this node lags.
+    The difference between append time and monotonic time is normally constant, so it is stored once for a
+    whole range of entries. A new range begins when it changes, as after a clock jump or when this node lags.
 
     A returned time is never earlier than the moment at which the entry was applied.
     """
@@ -73,7 +72,7 @@ class ApplyTimes:
             self._coalesce(now_ms)
 
     def applied_ms(self, raft_index: int, time_ms: int) -> float:
-        """Return when an entry was applied. `time_ms` is its append time, corrected for any rewinds."""
+        """Return the monotonic time at which an entry was applied, given its index and append time."""
         run = self._runs[bisect_left(self._runs, raft_index, key=lambda each: each.raft_index)]
         return min(time_ms - run.offset_ms_min, run.applied_ms)
 

@@ -19,10 +19,7 @@ class TopicTraffic:
 
 
 class Traffic:
-    """Traffic counters by topic. They are not replicated: each node keeps its own.
-
-    - Deleted topics have no counters: `applied` removes them.
-    """
+    """Counts each topic's bytes and records on this node, until the topic is deleted. Not replicated."""
 
     def __init__(self, topics: Topics) -> None:
         self._topics = topics
@@ -48,7 +45,7 @@ class Traffic:
         return found
 
     def applied(self, changed: Mapping[PartitionKey, int]) -> None:
-        """Count the appended bytes; `changed` is what LogMachine.take_changed returned."""
+        """Add the bytes appended to each partition in `changed`, and drop the counters of deleted topics."""
         for (topic_id, _), size in changed.items():
             if self._topics.with_id(topic_id) is None:
                 self._by_id.pop(topic_id, None)

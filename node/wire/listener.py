@@ -74,7 +74,7 @@ class WireListener(TcpListener[NodeConnection]):
 
     async def authenticate(self, connection: NodeConnection, authorization: str) -> Principal:
         """Authenticate a connection that has no certificate, and return its user. Raises Refusal."""
-        assert self.logins is not None, "TLS demands a certificate otherwise"
+        assert self.logins is not None, "a client has no certificate, but sign-in is not configured"
         user = await self.logins.authenticate(authorization, connection.peer)
         self.mark_authenticated(connection)
         return user

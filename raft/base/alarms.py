@@ -62,9 +62,9 @@ class Alarms:
         return True
 
     def ensure_follower_space(self, payload_size: int, count: int, *, rolls: bool) -> bool:
-        """Like `ensure_space`, but it may use half of the reserve.
+        """Reserve disk space for replicated entries, using up to half of the emergency reserve.
 
-        With equal disks the leader then fills up first, and its urgent entries still reach a majority.
+        With equal disks the leader then fills up first, and can still commit the deletions that free space.
         """
         if self.ensure_space(payload_size, count, rolls=rolls):
             return True
@@ -72,7 +72,7 @@ class Alarms:
         return fits and self.ensure_urgent_space(payload_size, count, rolls=rolls)
 
     def ensure_urgent_space(self, payload_size: int = 0, count: int = 1, *, rolls: bool) -> bool:
-        """Like `ensure_space`, but it may use the whole reserve."""
+        """Reserve disk space for entries, using the whole emergency reserve if necessary."""
         try:
             self._log.ensure_space(payload_size, rolls, count=count, urgent=True)
         except NoSpace as error:
@@ -121,16 +121,16 @@ class Alarms:
             self._changed()
 
     def report(self, alarm: str, problem: str) -> None:
-        """Raise an alarm of a higher layer; an empty `problem` clears it."""
+        """Raise an alarm with `problem` as its reason, or clear it if `problem` is empty."""
         if problem:
             self.raise_(alarm, problem)
         else:
             self.lower(alarm, "the cause is resolved")
 
     def report_corruption(self, error: Corrupt) -> None:
-        """Record a corrupt frame that the leader read. It is never sent: the peer waits for a repair.
+        """Record that the leader found a corrupt entry while reading it for a follower.
 
-        The log has already quarantined a sealed file. An active file cannot be repaired until it is sealed.
+        Closed segments are reported by the log itself. The active segment is repaired only once it is closed.
         """
         file = None if isinstance(error, Unreadable) else SealedFile.named(error.file)
         if file is not None and file.suffix == "log" and not self._log.is_sealed(file.base):

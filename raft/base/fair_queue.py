@@ -17,9 +17,9 @@ _Item = TypeVar("_Item", bound=Item)
 
 
 class FairQueue(Generic[_Item]):
-    """Round-robin over one FIFO queue per owner.
+    """Serves one FIFO queue per owner (a client) round-robin.
 
-    - A turn ends after the item that reaches `turn_bytes`.
+    - It moves to the next owner after at least `turn_bytes` of one owner's items.
     - Items without an owner ("") go first.
     """
 

@@ -26,9 +26,9 @@ class Machine(Protocol):
         """
 
     def begin_segment(self, base: int) -> Sealable | None:
-        """Freeze the previous segment's offset index, before entry `base` starts a new segment.
+        """Start a new segment at entry `base`, and return the previous one's offset index for writing.
 
-        Returns None if there is nothing to seal, because replay begins at `base`.
+        Returns None if replay begins at `base`, so that there is no previous segment.
         """
 
     def sealed(self, base: int) -> None:
@@ -51,14 +51,14 @@ class Machine(Protocol):
 
     @property
     def sync_policy(self) -> int:
-        """The replicated entry_pb2.SyncPolicy that acknowledgements are given under."""
+        """The replicated setting that decides whether an acknowledgement waits for an fsync."""
 
     @property
     def log_start(self) -> int:
         """The first index of the oldest segment that retention keeps; 0 keeps all. Replicated."""
 
     def may_archive(self, origin: tuple[int, int]) -> bool:
-        """Return whether a future entry can still adopt an archive file that replaces those files."""
+        """Return whether an unreferenced archive file with this origin can still be added to its topic."""
 
     @property
     def membership(self) -> bytes:
@@ -70,4 +70,4 @@ class Machine(Protocol):
 
     @property
     def origin(self) -> bytes:
-        """The prefix of a restored cluster's unique id, until the full id is known; otherwise empty."""
+        """After a restore from a backup, the prefix of the cluster id until the full id is known."""

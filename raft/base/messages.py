@@ -1,7 +1,7 @@
 """AppendEntries and its reply, in two encodings that decode to the same fields.
 
-A short message replaces protobuf for a small append in a stable term, and for its acknowledgement. Peers of
-release 0.1 get the equivalent protobuf message. These are plain tuples, because each write makes several.
+A *short* message is a fixed-size struct that is cheaper than protobuf. It is used for a small append and its
+acknowledgement, except with peers of release 0.1. Decoded messages are plain tuples, for speed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _MATCHED: Final = AppendReply.MATCHED
 
 
 def short_append(term: int, previous_index: int, commit_index: int) -> Short:
-    """Return a short AppendEntries: at most one entry, within one term, under the sync policy `always`."""
+    """Return a compact AppendEntries. It implies at most one entry, one term, and fsync before the reply."""
     return True, False, term, previous_index, commit_index, 0
 
 
@@ -55,7 +55,7 @@ def reply_of(m: AppendReply) -> Reply:
 
 
 def expand(short: Short, has_entry: bool) -> PeerMessage:
-    """Return the protobuf equivalent of a short message."""
+    """Convert a message from the compact encoding to protobuf, for a peer that supports only that."""
     is_append, _, term, *_ = short
     if is_append:
         names = ["previous_index", "previous_term", "count", "commit_index", "round", "sync_policy"]

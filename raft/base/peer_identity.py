@@ -1,4 +1,4 @@
-"""How a node identifies itself when a session begins."""
+"""The data with which a node identifies itself when it connects to a peer."""
 
 from __future__ import annotations
 

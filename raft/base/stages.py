@@ -48,10 +48,9 @@ UNTIMED: Final = EntryTimes()  # of what no stage was noted of
 
 
 class Stages:
-    """The timestamps of this leadership's entries, and histograms of their stages."""
+    """Times each entry on the leader, and keeps latency histograms for queue, sync, replicate and apply."""
 
     def __init__(self, clock: Callable[[], float], node_id: str) -> None:
-        """`node_id` is the id of this node."""
         self.newest: EntryTimes | None = None  # of this leadership
         self._histograms = {stage: Histogram() for stage in Stage}
         self._total = Histogram()

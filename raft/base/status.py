@@ -53,7 +53,7 @@ class PeerState:
 
 @dataclass(frozen=True, slots=True)
 class ScrubStatus:
-    """The scrubber's progress."""
+    """The progress of the scrubber, which verifies the checksums of stored files in the background."""
 
     bytes_done: int  # of the current walk; 0: there is none
     bytes_total: int  # of sealed log files; 0: there is no walk

@@ -70,7 +70,7 @@ def check_refused(node: NodeProcess, old: Build, new: Build) -> None:
     said_before = len(node.log_text())
     node.environment.update(old.environment)
     node.start()
-    by_peers = f"{node.node_id} knows feature level {old.level}, and the log has {new.level}: install a newer"
+    by_peers = f"{node.node_id} supports feature level {old.level}, but the cluster is at level {new.level}"
     eventually(lambda: not node.is_running or by_peers in node.log_text(), "it is refused", 60)
     said = node.log_text()[said_before:]
     assert "Traceback" not in said

@@ -103,7 +103,7 @@ def test_counting_an_entry_early_stops_the_node(slow, monkeypatch):
         node.disk_delay = (0.5, 0.5)
     monkeypatch.setattr(Durability, "countable", lambda self, index: index)
     cluster.propose(leader)
-    with pytest.raises(Violation, match="before it is durable"):
+    with pytest.raises(Violation, match="before its fsync"):
         cluster.run(0.4)
 
 

@@ -42,5 +42,5 @@ def test_a_leader_that_counts_entries_that_no_node_has(monkeypatch: pytest.Monke
     cluster.start()
     cluster.await_leader()
     monkeypatch.setattr(Leader, "_count", count)
-    with pytest.raises(Violation, match="this log ends at"):
+    with pytest.raises(Violation, match="the log ends at"):
         cluster.run(1.0)

@@ -277,7 +277,7 @@ class TestAdding:
         with pytest.raises(MembershipRefused, match="set-address"):
             up(leader).changes.add("n2", "elsewhere:1", 1.0, outcomes.append)
         taken = before.members["n2"].peer_address
-        with pytest.raises(MembershipRefused, match="is the address of n2"):
+        with pytest.raises(MembershipRefused, match="is already the address of n2"):
             up(leader).changes.add("n9", taken, 1.0, outcomes.append)
 
     def test_only_the_leader_changes_members(self, cluster: Cluster) -> None:

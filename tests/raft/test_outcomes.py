@@ -46,7 +46,7 @@ async def test_a_deadline_and_an_outcome_in_one_turn_of_the_loop(
     complaints: list[dict[str, Any]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: complaints.append(context))
     waiting = consensus.begin(Proposal(b""), 1.0)
-    resolvers.pop()(Busy("it timed out in the leader's queue"))
+    resolvers.pop()(Busy("the write timed out in the leader's queue"))
     del waiting  # the caller's own time was up in the same turn of the loop
     gc.collect()
     assert complaints == []

@@ -84,7 +84,7 @@ class AppendRequest:
         is_compressed: bool,
         requires_keys: bool = False,
     ) -> AppendRequest:
-        """Apply the limits that need no decoding. Raises Refusal, BatchError."""
+        """Check a batch's size limits without decoding its records. Raises Refusal, BatchError."""
         packed = header.SerializeToString()
         if len(packed) > _HEADER_BYTES_MAX:
             raise Refusal(Reason.BAD_BATCH, f"header: at most {_HEADER_BYTES_MAX} bytes, got {len(packed)}")
@@ -131,7 +131,7 @@ class AppendRequest:
     ) -> None:
         """Decode and check the records if necessary. Raises Refusal, BatchError, KeyMissing.
 
-        `request_records`: how many records of the whole request count against KEY_HASHES_MAX.
+        `request_records` counts the whole request's records; above KEY_HASHES_MAX, their keys are not hashed.
         """
         header, settings = self.header, self.topic.settings
         if is_restricted_in(caller, self.topic):

@@ -45,7 +45,7 @@ class ProducerService:
             )
             operation = entry_pb2.Operation(open_producer=opening)
             committed, opened = await propose_one(self._raft_group, operation, left_s)
-            assert isinstance(opened, ProducerOpened), f"the result of an opening is not {opened!r}"
+            assert isinstance(opened, ProducerOpened), f"unexpected result of OpenProducer: {opened!r}"
             response = service_pb2.OpenProducerResponse(
                 producer_id=opened.producer_id,
                 epoch=opened.epoch,
@@ -62,7 +62,7 @@ class ProducerService:
 
     @handles(Method.LIST_PRODUCERS)
     async def list(self, raw: bytes, call: Call) -> bytes:
-        """List the named producers, each with its mark (the last outbox row that it wrote)."""
+        """List the named producers, with the id, epoch and stored outbox position (mark) of each."""
         request = parse(service_pb2.ListProducersRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)

@@ -1,4 +1,4 @@
-"""Transact: batches for several partitions, and the conditions for them, become one command."""
+"""The Transact RPC: appends batches to several partitions atomically, if its guards hold."""
 
 from __future__ import annotations
 
@@ -165,7 +165,7 @@ class TransactService:
 
     def _response(self, committed: Committed, guards: int, appends: int) -> service_pb2.TransactResponse:
         transacted, *appended = results_of(committed.result)[guards : guards + 1 + appends]
-        assert isinstance(transacted, Transacted), f"the result of a transaction is not {transacted!r}"
+        assert isinstance(transacted, Transacted), f"unexpected result of a transaction: {transacted!r}"
         return service_pb2.TransactResponse(
             results=[_result(each) for each in appended],
             token=token_at(self._raft_group.machine, transacted.raft_index),
@@ -177,14 +177,14 @@ class TransactService:
 
 
 def _result(appended: object) -> service_pb2.TransactResult:
-    assert isinstance(appended, Appended), f"the result of an append is not {appended!r}"
+    assert isinstance(appended, Appended), f"unexpected result of an append: {appended!r}"
     if appended.base_offset == NO_OFFSET:
         return service_pb2.TransactResult()
     return service_pb2.TransactResult(base_offset=appended.base_offset)
 
 
 def _check_size(request: service_pb2.TransactRequest) -> None:
-    """Raise Refusal unless the transaction fits into an entry, and its results can be kept for a retry."""
+    """Raise Refusal if a transaction is incomplete, or exceeds a limit on its batch count or size."""
     batches: Sequence[service_pb2.TopicBatch] = request.batches
     if not request.producer_id or not request.number:
         raise Refusal(Reason.BAD_REQUEST, "a transaction requires a producer id and a number of at least 1")
@@ -192,8 +192,8 @@ def _check_size(request: service_pb2.TransactRequest) -> None:
         raise Refusal(Reason.BAD_REQUEST, "batches: expected at least one")
     others = len(request.guards) + len(request.commit.offsets) + len(request.settles)
     if len(batches) + others > TRANSACTION_BATCHES_MAX:
-        problem = f"at most {TRANSACTION_BATCHES_MAX} batches and guards, got {len(batches)}"
-        raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"transaction: {problem} and {len(request.guards)}")
+        problem = f"at most {TRANSACTION_BATCHES_MAX} batches, guards, offsets and job acknowledgements"
+        raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"transaction: {problem}, got {len(batches) + others}")
     size = sum(batch.header.body_size for batch in batches)
     if size > TRANSACTION_BYTES_MAX:
         problem = f"at most {TRANSACTION_BYTES_MAX // _MIB} MiB of batches, got {size} bytes"
