@@ -1,6 +1,6 @@
-"""The cleaner's loop: survey, plan and execute, for as long as this node leads.
+"""The cleaner's loop on the leader. Each pass inspects the log, plans what to delete, and executes the plan.
 
-Rewrites may take hours, so one round of them runs concurrently with the passes.
+Writing archive files may take hours, so it runs in one background task while the passes continue.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _GAP_S: Final = 20.0  # the most that counts between two samples: the process ma
 
 
 class Cleaner:
-    """Runs cleaning passes on the leader, and raises an alarm when they are blocked."""
+    """Runs retention, compaction and redaction on the leader, and raises an alarm if they are blocked."""
 
     def __init__(self, raft_group: RaftGroup, config: LogConfig) -> None:
         self.stats = CleanerStats()
@@ -52,7 +52,7 @@ class Cleaner:
         await self._term.repeat()
 
     def resign(self) -> None:
-        """Cancel the running rewrites and clear the alarm."""
+        """Stop writing archive files and clear the cleaner's alarm, because this node lost leadership."""
         self.stats.waiting_bytes = 0
         if self._term is not None:
             self._term.stop()
@@ -179,11 +179,11 @@ class _Term:
         if not self._config.clean_bytes_per_s:
             return "log.clean_mb_per_s is 0"
         if self._log.first_index > max(1, self._machine.log_start) or self._log.archive.lacks_any:
-            return "the leader is waiting for files from its peers"
+            return "the leader is still fetching missing segments or archive files from its peers"
         return ""
 
     def _is_outdated(self, facts: Facts) -> bool:
-        """Return whether a limit or topic setting changed during the survey, which invalidates the plan."""
+        """Return whether a retention limit or topic setting changed while `facts` were being collected."""
         if facts.limits != self._config.retention.agreed(self._machine.log_limits):
             return True
         topics = ((self._machine.topics.with_id(each.topic_id), each) for each in facts.topics.values())
@@ -229,10 +229,9 @@ class _Term:
             logger.warning("cleaner: %s", self._failures[min(failures)][0])
 
     def _report(self, blockers: Sequence[str]) -> None:
-        """Raise the alarm with the first cause, once the cleaner has been blocked for a while.
+        """Raise an alarm that names the first of `blockers`, once the cleaner has been blocked for BLOCKED_S.
 
-        A long gap between two passes counts only up to a limit, because the process may have been
-        suspended.
+        The time counted between two calls is capped, so that a suspended process raises no false alarm.
         """
         now_s = self._loop.time()
         blocked_s, since_s = self._blocked or (0.0, now_s)
@@ -263,7 +262,7 @@ def _trims(starts: Mapping[int, Sequence[int]]) -> Iterator[entry_pb2.Operation]
 
 
 class CleanerLag:
-    """Detects a lagging cleaner: work was due for a whole period, and the backlog did not shrink."""
+    """Detects that compaction or archiving falls behind: its backlog has not shrunk for PERIOD_S."""
 
     def __init__(self) -> None:
         self._sampled_s = self._elapsed_s = 0.0
@@ -271,7 +270,7 @@ class CleanerLag:
         self._is_behind = False
 
     def problems(self, due_bytes: int, now_s: float) -> list[str]:
-        """Take a sample, and return the cause of an alarm, if any."""
+        """Record the size of the cleaner's backlog, and return an alarm message if it is falling behind."""
         self._elapsed_s += min(now_s - self._sampled_s, _GAP_S)
         self._sampled_s = now_s
         if not (due_bytes and self._first_bytes) or self._elapsed_s >= PERIOD_S:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class CleanerStats:
-    """Counters since the node started, except for `last_pass_ms` and `waiting_bytes`."""
+    """The cleaner's counters since the node started. `last_pass_ms` and `waiting_bytes` are gauges."""
 
     passes: int = 0  # each covers all topics
     failures: int = 0  # failed passes, and failed topics within a pass

@@ -1,11 +1,12 @@
-"""Divides a compaction into steps. A part of the planner, used from feature level 4.
+"""Divides the compaction of a topic into steps of bounded size. Used from feature level 4.
 
-A compaction starts by listing the dirty partitions. Each step rewrites some groups of consecutive partitions,
-each into its own files, and publishes them with the remaining list. Only the last step advances the topic's
-`next_base` (the first log entry not yet archived). Until then, the archive files of the rewritten partitions
-extend beyond it.
+The partitions are divided into *partition groups* of consecutive numbers. Each step compacts some groups,
+each into its own archive files, and commits those files with the list of partitions still to compact. The
+topic's `next_base` (the first log entry not yet archived) advances only in the last step, so until then the
+new files also hold records from later entries.
 
-Groups that share a file must be rewritten together. If they exceed a step, the shared files are split first.
+Groups that share an archive file must be compacted in the same step. If they are too large for one step, an
+earlier step splits the shared files by group.
 """
 
 from __future__ import annotations
@@ -28,9 +29,10 @@ GROUPS_MAX: Final = 64  # per topic, which bounds its number of small files
 def next_step(
     topic: TopicFacts, files: Sequence[File], compaction: Compaction, step_bytes: int
 ) -> tuple[Rewrite, int]:
-    """Return a compaction's next step and its input size. Only a single group or file may exceed a step.
+    """Plan the next step of an incremental compaction. Return the step and the bytes that it reads.
 
-    `files` are the topic's untrimmed files, in order.
+    `files` are the topic's untrimmed archive files, in order. A step exceeds `step_bytes` only if it consists
+    of a single file or a single partition group (consecutive partitions that are compacted together).
     """
     current = layout.unchanged(topic.archived)
     progress = topic.archived.running_compaction
@@ -79,7 +81,7 @@ def _start(topic: TopicFacts, files: Sequence[File], compaction: Compaction) -> 
 
 
 def _groups_by_file(topic: TopicFacts, files: Sequence[File], group_size: int) -> list[set[int]]:
-    """Return the partition groups whose offsets each file covers, even if those have no readable record."""
+    """Return for each archive file the groups of `group_size` partitions whose offsets it covers."""
     groups, begins = [], topic.starts
     for file in files:
         held = layout.beyond(file.ends, begins) | {number for number, size in enumerate(file.sizes) if size}
@@ -97,7 +99,7 @@ def _sizes_by_group(topic: TopicFacts, files: Sequence[File], group_size: int) -
 
 
 def _linked(group: int, shared: Set[frozenset[int]]) -> set[int]:
-    """Return the partition groups that share files with this one, directly or through other groups."""
+    """Return the groups of partitions that share archive files with `group`, directly or transitively."""
     linked = {group}
     while more := [each for each in shared if each & linked and not each <= linked]:
         linked.update(*more)
@@ -107,7 +109,7 @@ def _linked(group: int, shared: Set[frozenset[int]]) -> set[int]:
 def _shared_run(
     files: Sequence[File], groups: Sequence[Set[int]], linked: Set[int], step_bytes: int
 ) -> tuple[int, int]:
-    """Return the index range of the first run of files that these groups share, up to `step_bytes`."""
+    """Return the index range of the first adjacent files that `linked` groups share, up to `step_bytes`."""
     is_shared = [len(each) > 1 and each <= linked for each in groups]
     first = is_shared.index(True)
     end, size = first + 1, files[first].size

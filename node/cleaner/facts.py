@@ -1,4 +1,4 @@
-"""The planner's input."""
+"""The description of the log and its topics from which the cleaner plans what to delete or compact."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Segment(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """How much of a sealed segment is still needed. The estimate may be stale, so it decides no deletion."""
+    """The estimated live bytes of a sealed segment. It may be stale, so no deletion relies on it."""
 
     next_base: int
     size: int
@@ -65,7 +65,7 @@ class Backlog(NamedTuple):
 
 @dataclass(slots=True)
 class TopicFacts:
-    """The facts about one topic. Each sequence is indexed by partition."""
+    """One topic's offsets, settings and archive files. Each sequence is indexed by partition."""
 
     topic_id: int
     name: str
@@ -82,13 +82,13 @@ class TopicFacts:
     sized_from: Sequence[int] = ()
 
     def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
-        """Return whether the run, in the segment starting at entry `base`, is unarchived and untrimmed."""
+        """Return whether the records `run` in segment `base` are neither archived nor trimmed yet."""
         return archived is not None and archived.next_base <= base and run.end > self.starts[run.partition]
 
 
 @dataclass(slots=True)
 class Facts:
-    """Everything that the planner knows, as of one survey of the log."""
+    """The state of the log and its topics, from which the cleaner plans one pass."""
 
     now_ms: int  # from the clocks of a majority; 0 if unknown, so nothing expires
     limits: RetentionLimits
@@ -116,5 +116,5 @@ class Facts:
     moved_at: int = 0
 
     def runs_of(self, segment: Segment) -> Iterator[tuple[TopicFacts, Run]]:
-        """Yield the segment's records as one Run per partition, with its topic. Skip deleted topics."""
+        """Yield (topic, record range) for each partition in the segment, skipping deleted topics."""
         return ((self.topics[run.topic_id], run) for run in segment.runs if run.topic_id in self.topics)

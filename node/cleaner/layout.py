@@ -24,7 +24,7 @@ _EAGER_BYTES: Final = 1 << 20
 
 
 class LoggedRecords(NamedTuple):
-    """A topic's records that move to archive files from the segments before entry `next_base`."""
+    """The size and end offsets of a topic's records to archive from segments before entry `next_base`."""
 
     next_base: int
     size: int
@@ -54,7 +54,7 @@ def released(topic: TopicFacts, files: Mapping[int, File]) -> Layout | None:
 
 
 def unchanged(archived: ArchivedTopic) -> Layout:
-    """Return the current layout."""
+    """Return a Layout that keeps all of a topic's archive files as they are."""
     return _unchanged(archived, list(zip(archived.files, archived.sizes, strict=True)))
 
 
@@ -65,10 +65,10 @@ def moved(
     logged: LoggedRecords | None,
     step_bytes: int,
 ) -> Layout | None:
-    """Return the file layout after archiving `logged` and erasing redactions; None if a file is corrupt.
+    """Plan a topic's archive files after adding the `logged` records and erasing the redacted ones.
 
-    `archived` is the topic's files, or those kept to undo a compaction. About `step_bytes` of files with
-    redacted records are rewritten; the rest wait.
+    `archived` is the topic's current files, or the files kept to undo a compaction. One plan rewrites only
+    about `step_bytes` of the files with redacted records. Return None if a corrupt file prevents the plan.
     """
     kept = _kept(topic, archived, files)
     running = archived.running_compaction
@@ -105,7 +105,7 @@ def moved(
 
 
 def untrimmed(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:
-    """Return the files that the topic still needs. None of its files may be corrupt."""
+    """Return the topic's archive files that cover untrimmed offsets. Requires that none is corrupt."""
     return [files[file] for file, _ in _kept(topic, topic.archived, files)]
 
 
@@ -117,7 +117,7 @@ def compacted(topic: TopicFacts, kept: Sequence[File], next_base: int) -> Layout
 
 
 def by_group(piece: Piece, ends: Sequence[int], progress: CompactionProgress) -> list[Piece]:
-    """Split a piece (records to be written) into one per partition group. `ends` are its end offsets."""
+    """Split the records to archive, which end at `ends`, into one Piece per group of partitions."""
     groups = {number // progress.group_size for number in beyond(ends, piece.starts)}
     return [piece._replace(partitions=progress.partitions_of(group)) for group in sorted(groups)]
 
@@ -149,8 +149,9 @@ def _unchanged(archived: ArchivedTopic, parts: Sequence[tuple[int, int] | Piece]
 def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File]) -> list[tuple[int, int]]:
     """Return the checksum and size of each archive file that still covers untrimmed offsets.
 
-    A file without records counts too, because only it marks its offsets as a gap. A corrupt file is retained
-    until the start offsets have passed the whole archive, or a later file that covers all partitions.
+    That includes files without records: they show that their offsets were removed on purpose. A corrupt
+    file's offsets are unknown, so it is kept until the whole archive, or a later file that covers all
+    partitions, has been trimmed.
     """
     if archived is topic.archived and topic.logged_from and _covers(topic.starts, topic.logged_from):
         return []
@@ -167,9 +168,9 @@ def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File])
 
 
 def _merge_count(kept: Sequence[File], clean: Sequence[int], size: int, *, is_eager: bool) -> int:
-    """Return how many of the newest files to merge with `size` new bytes.
+    """Return how many of the newest archive files to merge with `size` bytes of newly archived records.
 
-    Compacted files are not merged. They are those that end at or before the offsets in `clean`.
+    Files that end at or before the offsets in `clean` are already compacted, and are never merged.
     """
     merged = largest = 0
     for number, file in enumerate(reversed(kept), start=1):
@@ -187,7 +188,7 @@ def _merge_count(kept: Sequence[File], clean: Sequence[int], size: int, *, is_ea
 def _cleaned(
     topic: TopicFacts, archived: ArchivedTopic, kept: Sequence[File], step_bytes: int
 ) -> tuple[list[tuple[int, int] | Piece], bool]:
-    """Plan rewrites of files with redacted records or an old key. Also return whether more must follow."""
+    """Plan to rewrite files with redacted records or an old encryption key. Also return if any remain."""
     parts: list[tuple[int, int] | Piece] = [(file.sum, file.size) for file in kept]
     hidden = topic.hidden
     if hidden is None or archived.redacted_through >= hidden.raft_index:

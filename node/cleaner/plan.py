@@ -1,4 +1,4 @@
-"""The planner's output."""
+"""The actions that the cleaner plans: trimming partitions, deleting segments, rewriting archive files."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Piece(NamedTuple):
 
 
 class Layout(NamedTuple):
-    """The list of a topic's archive files after a rewrite. Most fields are those of ArchivedTopic."""
+    """The planned list of a topic's archive files: existing files to keep, and new ones to write."""
 
     parts: Sequence[tuple[int, int] | Piece]  # a retained file's checksum and size, or a piece to write
     next_base: int
@@ -31,12 +31,12 @@ class Layout(NamedTuple):
 
     @property
     def log_end(self) -> int:
-        """The first entry index of the first segment that this rewrite does not read."""
+        """The Raft index before which records are copied from log segments to the new archive files."""
         return max(self.next_base, self.progress.next_base if self.progress else 0)
 
     @property
     def pieces(self) -> list[Piece]:
-        """The parts of the layout that must be written as new files, instead of being kept."""
+        """The sets of records that must be written to new archive files."""
         return [part for part in self.parts if isinstance(part, Piece)]
 
 
@@ -65,7 +65,7 @@ class Drop(NamedTuple):
 
 @dataclass(slots=True)
 class Plan:
-    """The actions of one cleaning pass. Only `rewrites` take long."""
+    """The actions of one cleaning pass. All are quick except `rewrites`, which write archive files."""
 
     trims: dict[int, Sequence[int]] = field(default_factory=dict)  # new start offsets, by topic id
     drop: Drop | None = None

@@ -1,13 +1,14 @@
-"""The planner: decides what is deleted. It does no I/O, and keeps no state between calls.
+"""Decides what the cleaner deletes, archives and compacts. It does no I/O and keeps no state.
 
-- A record is deleted only by a trim, a retention limit of the whole log, or a due compaction. A move (from
-  the log to archive files) retains all records.
-- The log's limits apply to segments and archive files alike. They never apply to compacted topics, or to an
-  *undo*: the files kept so that a compaction can be reverted.
-- Redacted bytes wait for at most one round of compactions. Other data in their segments is moved out.
-- Moves free the log in steps, oldest segments first, so that they need little disk space.
+- A record is deleted only by a trim, a retention limit of the whole log, or a compaction. Archiving (a
+  *move* of records from log segments to archive files) retains all records.
+- The retention limits of the whole log apply to both segments and archive files. They never apply to
+  compacted topics, or to an *undo*: the files kept so that a compaction can be reverted.
+- To erase redacted records, the other records in their segments are archived and the segments are deleted.
+  At most one batch of compactions runs before that.
+- Archiving takes a few segments at a time, oldest first, so that it needs little free disk space.
 
-Below feature level 3 an undo keeps its segments from being deleted, until it expires or a log limit ends it.
+Below feature level 3, the segments that an undo needs are kept until it expires or a log limit deletes them.
 """
 
 from __future__ import annotations
@@ -64,10 +65,7 @@ def plan(facts: Facts) -> Plan:
 
 
 def _last_boundary(facts: Facts) -> int:
-    """Return the newest segment boundary at which the log can start.
-
-    A deleted topic's batches may lie after it.
-    """
+    """Return the first Raft index of the newest segment that can become the start of the log."""
     if (
         facts.feature_level < CLEANER_LEVEL
         or not facts.oldest_segments
@@ -80,7 +78,7 @@ def _last_boundary(facts: Facts) -> int:
 
 
 def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[Rewrite]) -> None:
-    """Choose the next rewrites. Compacting and archiving alternate; erasing waits for at most one round."""
+    """Choose between compacting and archiving. They alternate, so that neither starves the other."""
     has_turn = facts.compacted_at <= facts.moved_at and all(
         facts.compacted_at < each for each in facts.purges
     )
@@ -98,7 +96,7 @@ def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[
 
 
 def _after(facts: Facts, result: Plan) -> Facts:
-    """Return the facts as they will be after the planned trims and segment deletions."""
+    """Return `facts` updated as if the planned trims and segment deletions had been done."""
     trimmed = {each: replace(facts.topics[each], starts=starts) for each, starts in result.trims.items()}
     facts, drop = replace(facts, topics={**facts.topics, **trimmed}), result.drop
     if drop is None:
@@ -112,10 +110,7 @@ def _after(facts: Facts, result: Plan) -> Facts:
 
 
 def uses_segments(facts: Facts) -> bool:
-    """Return whether planning needs the segments' details, because some segment could be deleted.
-
-    If it does not, `oldest_segments` and `usage` may be empty.
-    """
+    """Return whether a segment could be deleted, so planning needs `facts.oldest_segments` and `usage`."""
     return facts.limits.any or bool(facts.purges) or facts.log_bytes >= _replay_bytes(facts)
 
 
@@ -135,7 +130,7 @@ def _is_expired(facts: Facts, last_ms: int, newer_bytes: int) -> bool:
 
 
 def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
-    """Yield the segments that can only be deleted together."""
+    """Yield groups of segments that must be deleted together, as the log can start only at a snapshot."""
     first = 0
     for after, segment in enumerate(segments, start=1):
         if segment.is_boundary:
@@ -147,7 +142,7 @@ def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
 
 
 def _drop(facts: Facts, result: Plan, *, is_held: bool) -> bool:
-    """Plan to delete the oldest segments. Return whether retention-exempt records block the next ones."""
+    """Plan to delete the oldest segments. Return whether an expired one must first be archived."""
     rest, starts = facts.log_bytes, dict[int, list[int]]()
     last_purge, overhead = max(facts.purges, default=0), facts.overhead_bytes
     for group in _groups(facts.oldest_segments):
@@ -244,9 +239,9 @@ def _starts_by_log_limits(facts: Facts, topic: TopicFacts, cutoff_ms: float) -> 
 
 
 def _size_cutoff_ms(facts: Facts) -> float:
-    """Return a time such that the records from then on fill the log's size limit.
+    """Return the append time before which archived records exceed the size limit of the whole log.
 
-    A file counts only once its segments are deleted: until then its records would count twice.
+    An archive file is counted only after its source segments are deleted, so that no record counts twice.
     """
     limit, size = facts.limits.size_bytes, facts.log_bytes + facts.overhead_bytes
     if limit is None:
@@ -285,7 +280,7 @@ def _tidy(facts: Facts, topic: TopicFacts, result: Plan) -> None:
 
 
 def _compactions(facts: Facts, result: Plan) -> list[Rewrite]:
-    """Return one round of due compactions, longest waiting first."""
+    """Return the next batch of compactions to run, starting with the topic that has waited longest."""
     compactions: list[Rewrite] = []
     step_bytes = 0
     topics = [topic for topic in facts.topics.values() if topic.backlog is not None and facts.now_ms]
@@ -359,7 +354,7 @@ def _may_compact(facts: Facts, topic: TopicFacts, young_after_ms: int) -> bool:
 
 
 def _is_free(facts: Facts, topic: TopicFacts, result: Plan) -> bool:
-    """Return whether a topic may be rewritten: it is not backing off, and this plan deletes no file of it."""
+    """Return whether a topic's archive may be rewritten now: no retry backoff, no planned file deletion."""
     return topic.topic_id not in facts.resting and topic.topic_id not in result.releases
 
 
@@ -371,7 +366,7 @@ def _corrupt(topic: TopicFacts) -> str:
 
 
 def _moves(facts: Facts, result: Plan, *, is_limit_waiting: bool) -> list[Rewrite]:
-    """Plan one round of archiving: to erase deleted data, free disk space, or let log retention proceed."""
+    """Plan which records to archive so that their segments can be deleted, to erase data or free space."""
     if facts.purges and facts.active_base <= min(facts.purges):
         return []  # the segment must be sealed first; then one round covers all
     segments = _to_empty(facts, result)
@@ -437,7 +432,7 @@ def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
 
 
 def _worthwhile_base(facts: Facts) -> int:
-    """Return the entry index before which archiving the needed records frees enough space, or 0."""
+    """Return the Raft index up to which segments hold enough garbage to be worth archiving, or 0."""
     least_bytes = FREED_BYTES if facts.free_bytes >= LOW_BYTES else 1
     most_bytes = facts.log_bytes - _replay_bytes(facts)
     found = size = freed = 0
@@ -460,7 +455,7 @@ def _fitting(facts: Facts, segments: Sequence[Segment], result: Plan) -> Sequenc
         if size > room:
             if not count:
                 result.blockers.append(
-                    f"not enough disk space to move {size:,} bytes out of the oldest segment"
+                    f"not enough disk space to archive {size:,} live bytes and delete the oldest segment"
                 )
             break
         room -= size
@@ -471,7 +466,7 @@ def _fitting(facts: Facts, segments: Sequence[Segment], result: Plan) -> Sequenc
 def _logged(
     facts: Facts, segments: Sequence[Segment]
 ) -> tuple[dict[int, LoggedRecords], dict[int, LoggedRecords]]:
-    """Return by topic the records in these segments that it needs: to be read, and to undo a compaction."""
+    """Return two maps by topic id of the records to archive: live ones, and those to undo a compaction."""
     logged, undo_logged = dict[int, LoggedRecords](), dict[int, LoggedRecords]()
     for segment in segments:
         for topic, run in facts.runs_of(segment):

@@ -1,4 +1,4 @@
-"""Runs rewrites in a child process, which has its own interpreter and frees its memory on exit."""
+"""Writes archive files in a child process, which has its own GIL and frees its memory on exit."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MODULE: Final = "quorumlog.storage.archive"
 
 
 async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> list[Outcome]:
-    """Execute rewrite orders on this node. Cancellation kills the child process.
+    """Write the archive files that `orders` describe, in a child process. Cancellation kills the child.
 
     A topic's files are added to the archive only if all of its orders succeed. Raises OSError.
     """
@@ -48,15 +48,15 @@ async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: 
 
 
 def _communicate(process: subprocess.Popen[str], orders: Sequence[RewriteRequest]) -> list[Outcome]:
-    """Send the orders to the process, and return their outcomes once it has exited."""
+    """Send the rewrite requests to the child process, and return their outcomes once it has exited."""
     assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None
-    printed, problem = "", "the rewrite process exited before reading its input"
+    printed, problem = "", "the archive rewrite process exited before reading its input"
     with suppress(BrokenPipeError), process:  # it exited early
         process.stdin.write("".join(order.to_json() + "\n" for order in orders) + "\n")
         process.stdin.flush()  # stdin stays open, so that the child exits if this process dies
         printed, problem = process.stdout.read(), process.stderr.read().strip()[-500:]
     outcomes = [outcome_from_json(line) for line in printed.split("\n")[:-1]]
-    failure = RewriteFailed(problem or f"the rewrite process exited with code {process.returncode}")
+    failure = RewriteFailed(problem or f"the archive rewrite process exited with code {process.returncode}")
     return outcomes + [failure] * (len(orders) - len(outcomes))

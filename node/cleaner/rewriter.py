@@ -1,8 +1,8 @@
-"""Executes the planner's rewrites in three steps.
+"""Replaces the archive files of topics, for compaction, archiving or redaction, in three steps.
 
 1. The leader writes the new archive files in a child process.
-2. A majority of the nodes copies them.
-3. An ArchiveTopic entry for each topic publishes them.
+2. A majority of the nodes copies the files.
+3. The leader *publishes* the files: it commits each topic's new file list in an ArchiveTopic entry.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _Written: TypeAlias = tuple[Rewrite, list[RewriteResult]]
 
 
 async def run_each(raft_group: RaftGroup, operations: Sequence[entry_pb2.Operation]) -> list[Refusal | None]:
-    """Replicate each operation as its own command; return each one's refusal or None. Raises raft.errors."""
+    """Replicate each operation separately, and return each one's error or None. Raises raft.errors."""
     refusals: list[Refusal | None] = []
     for first in range(0, len(operations), _AT_ONCE):
         proposals = [proposal_of(raft_group, [each]) for each in operations[first : first + _AT_ONCE]]
@@ -60,10 +60,10 @@ async def run_each(raft_group: RaftGroup, operations: Sequence[entry_pb2.Operati
 
 
 class Rewriter:
-    """Writes archive files, copies them to a majority, and publishes them in the log."""
+    """Writes archive files, copies them to a majority, and commits the new file lists to the log."""
 
     def __init__(self, raft_group: RaftGroup, bytes_per_s: int, stats: CleanerStats) -> None:
-        """`bytes_per_s` limits the rate of reading and writing."""
+        """Create a writer of archive files whose disk I/O is limited to `bytes_per_s`."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._log = raft_group.log
@@ -72,17 +72,17 @@ class Rewriter:
         self.problems: list[str] = []  # why the files of the running step are not published yet
 
     async def abandon_unpublished(self) -> None:
-        """Make all nodes delete the unpublished files of earlier attempts. Raises raft.errors.
+        """Make all nodes delete archive files that were written but never committed. Raises raft.errors.
 
-        No rewrite may be running. This commits the topic's unchanged file list again. The state machine then
-        refuses every rewrite that was planned earlier.
+        This commits each affected topic's current file list again, which invalidates all rewrites that were
+        planned before. So call it only while no rewrite is running.
         """
         operations = []
         for topic_id, replaces in sorted(self._raft_group.consensus.take_unpublished().items()):
             archived = self._machine.archives.topics.get(topic_id, NOT_ARCHIVED)
             topic = self._machine.topics.with_id(topic_id)
             if topic is not None and archived.raft_index == replaces and self._can_abandon:
-                logger.info("%s: deleting the archive files of an abandoned rewrite", topic.name)
+                logger.info("topic %s: deleting archive files that were never committed", topic.name)
                 change = entry_pb2.ArchiveTopic(topic_id=topic_id, replaces=replaces, keeps_undo=True)
                 _fill(change, unchanged(archived), iter(()))
                 operations.append(entry_pb2.Operation(archive_topic=change))
@@ -90,14 +90,17 @@ class Rewriter:
 
     @property
     def _can_abandon(self) -> bool:
-        """Whether abandon_unpublished() is safe.
+        """Whether uncommitted archive files can be discarded by committing the old file list again.
 
-        Below feature level 3 it would make the last compaction irreversible, and reset the tombstones' age.
+        Below feature level 3 that would make the last compaction irreversible, and reset the tombstones' age.
         """
         return self._machine.feature_level >= 3
 
     async def rewrite(self, rewrites: Sequence[Rewrite], keep_free_bytes: int = 0) -> dict[int, str]:
-        """Execute rewrites; return failures by topic id. Raises StorageError, OSError, raft.errors."""
+        """Write, replicate and commit the planned archive files. Return error messages by topic id.
+
+        Raises StorageError, OSError, raft.errors.
+        """
         orders: list[list[RewriteRequest]] = []
         for rewrite in rewrites:
             orders.append([order async for order in self._orders(rewrite, keep_free_bytes)])
@@ -170,7 +173,7 @@ class Rewriter:
         return ends
 
     def _problem(self, outcomes: Iterable[Outcome]) -> str:
-        """Describe a failure, and report a corrupt source file, which a scrub may take days to find."""
+        """Return a failed rewrite's error text. Report a corrupt input file now, ahead of the scrubber."""
         error = next(each for each in outcomes if not isinstance(each, RewriteResult))
         if isinstance(error, Corrupt) and (file := SealedFile.named(error.file)) is not None:
             if not self._log.has_file(file):  # retention has dropped it meanwhile
@@ -179,7 +182,7 @@ class Rewriter:
         return str(error)
 
     async def _copy_to_majority(self, written: list[_Written]) -> list[_Written]:
-        """Copy the new files to a majority, with retries. Return the rewrites that are still wanted."""
+        """Copy new archive files to a majority, with retries. Return the rewrites that are still valid."""
         try:
             for attempt in count(1):
                 written = [each for each in written if self._is_wanted(each[0])]
@@ -200,7 +203,7 @@ class Rewriter:
         return written
 
     def _is_wanted(self, rewrite: Rewrite) -> bool:
-        """Return whether a compaction is still valid: its minimum lag may have been raised since it began."""
+        """Return False if the topic's files or, for a compaction, its settings changed since planning."""
         topic = self._machine.topics.with_id(rewrite.topic.topic_id)
         archived = self._machine.archives.topics.get(rewrite.topic.topic_id, NOT_ARCHIVED)
         if topic is None or archived.raft_index != rewrite.topic.archived.raft_index:
@@ -220,7 +223,7 @@ class Rewriter:
                 done = "compacted" if rewrite.compaction else "archived"
                 size = sum(sum(each.sizes) for each in rewritten)
                 logger.info(
-                    "%s: %s up to entry %d, %d bytes", rewrite.topic.name, done, change.next_base, size
+                    "%s: %s up to entry %d, wrote %d bytes", rewrite.topic.name, done, change.next_base, size
                 )
             elif refusal is not None and self._machine.topics.with_id(change.topic_id) is not None:
                 failures[change.topic_id] = str(refusal)
@@ -276,7 +279,7 @@ def _add_results(change: entry_pb2.ArchiveTopic, rewritten: Sequence[RewriteResu
 def _add_step(
     change: entry_pb2.ArchiveTopic, pieces: Sequence[Piece], rewritten: Sequence[RewriteResult]
 ) -> None:
-    """Add a compaction step's results to its progress, and make the entry's totals cover the whole topic."""
+    """Record the partitions just compacted in `change.progress`, and recompute the topic's totals."""
     progress = change.progress
     young = set(progress.young)
     for piece, result in zip(pieces, rewritten, strict=True):
@@ -295,7 +298,6 @@ def _add_step(
 
 
 def _earliest(one: int, other: int) -> int:
-    """Return the earliest time, ignoring zeros."""
     return min(one or other, other or one)
 
 

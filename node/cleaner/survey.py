@@ -1,7 +1,7 @@
-"""Reads the log and the replicated state into the planner's Facts.
+"""Collects the Facts about segments, archive files and topics from which the cleaner plans a pass.
 
-Other requests continue meanwhile, so facts may be outdated when they are used. This is safe because start
-offsets only increase, and the entries that execute a plan are refused if an archive has changed since.
+The node keeps serving meanwhile, so the facts may be outdated when they are used. This is safe: start offsets
+only increase, and the state machine refuses a planned change if the topic's archive files have changed since.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _Unexpired: TypeAlias = dict[tuple[object, ...], dict[int, tuple[int, int]]]
 
 
 class Survey:
-    """Collects the facts for each pass. It caches what it reads from files, which are immutable."""
+    """Inspects the log before each cleaning pass. It caches what it reads from immutable files."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self.problems: list[str] = []  # what the last survey could not read
@@ -106,7 +106,7 @@ class Survey:
         return facts
 
     def unremoved(self) -> dict[int, int]:
-        """Return by topic the last redaction entry applied to its replaced files that still exist."""
+        """Return by topic id the last redaction index that its replaced but undeleted files reflect."""
         through: dict[int, int] = {}
         for sum_ in self._log.archive.differences.unlisted & self._origins.keys():
             topic_id, index = self._origins[sum_]
@@ -121,9 +121,9 @@ class Survey:
             yield redactions.deleted_before
 
     def _times(self, offset_index: SealedOffsetIndex | FileSummary | SegmentTimes) -> tuple[int, int]:
-        """Return a file's first and last append time, corrected for later rewinds of the cluster's time.
+        """Return a file's first and last append time, corrected if the cluster's time was set back later.
 
-        A file that spans a rewind counts as written after it.
+        If the time was set back between the file's first and last entry, the file counts as written after.
         """
         first_ms, last_ms, index = (
             offset_index.first_append_time_ms,
@@ -182,7 +182,7 @@ class Survey:
         )
 
     async def _offset_index(self, base: int) -> SealedOffsetIndex | None:
-        """Open an offset index without evicting those that readers use. Raises Corrupt."""
+        """Open a segment's offset index without evicting others from the cache. Raises Corrupt."""
         log = self._log
 
         def lookup() -> SealedOffsetIndex | None:
@@ -208,7 +208,7 @@ class Survey:
         return usage
 
     def _copies_of(self, run: Run, base: int) -> int:
-        """Return how many copies of these records archiving would write: for reads, and for an undo."""
+        """Count the archives that lack these records: the topic's own, and one to undo a compaction."""
         topic = self._machine.topics.with_id(run.topic_id)
         if topic is None or run.end <= topic.partitions[run.partition].start_offset:
             return 0
@@ -307,7 +307,7 @@ class Survey:
             self._backlogs[topic.topic_id] = _depends_on(topic), backlog
 
     def _extended(self, backlog: Backlog, topic: TopicFacts, now_ms: int) -> Backlog:
-        """Extend a compaction backlog by the sealed segments that are old enough, until one is unreadable."""
+        """Add the segments older than the minimum compaction lag to a topic's uncompacted backlog."""
         self._log.offset_indexes.load_catalogue()
         catalogue, end = self._log.offset_indexes.catalogue, backlog.next_base
         until_ms = now_ms - topic.settings.min_compaction_lag_ms
@@ -329,7 +329,7 @@ def _depends_on(topic: TopicFacts) -> tuple[int, int, TopicSettings]:
 
 
 class Overhead:
-    """Totals the indexes and snapshots of sealed segments. It measures each segment once, in a thread."""
+    """Sums the sizes of the index and snapshot files of sealed segments, measuring each only once."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._log = raft_group.log
@@ -338,7 +338,7 @@ class Overhead:
         self._total = 0
 
     async def add_to(self, facts: Facts) -> None:
-        """Add the sizes of all retained segments to the facts."""
+        """Store in `facts` the sizes of the index and snapshot files of the retained segments."""
         log, sizes = self._log, self._sizes
         while sizes and next(iter(sizes)) < facts.log_start:
             self._total -= sizes.popitem(last=False)[1]
@@ -372,7 +372,7 @@ class LimitSurvey:
         self._now_ms = 0
 
     async def add_to(self, facts: Facts) -> list[str]:
-        """Add the offsets to the facts. Return a problem for each topic whose limits could not be checked."""
+        """Store each partition's retention cutoff offsets in `facts`. Return an error per failed topic."""
         known = self._unexpired if facts.now_ms >= self._now_ms else {}
         self._unexpired, self._now_ms, problems = {}, facts.now_ms, []
         log_age_ms = int((facts.limits.age_s or 0) * 1000)

@@ -270,7 +270,7 @@ def test_a_nearly_full_disk_is_freed_in_steps_that_fit():
     for free_bytes, next_base in ((MIB, 40), (40, 30), (20, 20)):
         (move,) = planner.plan(replace(facts, free_bytes=free_bytes)).rewrites
         assert move.layout.next_base == next_base
-    assert "not enough disk space to move 10 bytes" in planner.plan(replace(facts, free_bytes=10)).blockers[0]
+    assert "disk space to archive 10 live bytes" in planner.plan(replace(facts, free_bytes=10)).blockers[0]
 
 
 def test_a_backup_postpones_every_deletion_unless_the_disk_is_nearly_full():
