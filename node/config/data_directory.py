@@ -7,15 +7,15 @@
 The directory gets a random id when it is created. A node that lost its disk returns under its old name with a
 new directory id, so its peers can tell that it has lost its votes.
 
-A copy has the id of its original but may be stale: an old copy that replaces the directory lacks the node's
-later acknowledgements. So `term`, `confirmed` and the last segment record their own file identity
-(storage/stamp.py). A server node refuses a copy until `quorumlog accept-directory` declares it the only one.
-An embedded log treats a copy as a separate log, and gives it a new id.
+A copy of the directory has the same id, but may lack entries that the node acknowledged later. To detect
+copies, the files `term` and `confirmed` and the last segment store their own inode number and creation time
+(storage/stamp.py). A server refuses to start from a copy until `quorumlog accept-directory` is run. An
+embedded log treats a copy as a separate log, and gives it a new id.
 
-An incomplete directory must not look like a new one, or the node would vote without its acknowledgements. So
-`node-id`, `manifest` and `term` all carry the directory's id, and `node-id` says `files new` only until the
-other two are durable. From then on it says `files complete`, and a file that is missing or belongs to another
-directory is corruption (docs/decisions/0011).
+A directory that lost files must not pass for a new one, or the node would vote without entries that it has
+acknowledged. So `node-id`, `manifest` and `term` all carry the directory's id, and `node-id` changes from
+`files new` to `files complete` once the other two are durable. After that, a file that is missing or belongs
+to another directory is corruption (docs/decisions/0011).
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class DirectoryRefused(Exception):
 
 
 class DirectoryCopied(DirectoryRefused):
-    """The directory is a copy of a node's: it may lack the node's later acknowledgements."""
+    """The data directory is a copy, so it may lack entries that the node acknowledged later."""
 
 
 class DirectoryCorrupt(DirectoryRefused):
@@ -81,7 +81,7 @@ class DirectoryCorrupt(DirectoryRefused):
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The content of node-id."""
+    """The content of the `node-id` file: the directory's id, and the node and cluster that own it."""
 
     node: str
     cluster: str
@@ -89,7 +89,7 @@ class Identity:
     files: str  # NEW while the group's files are being created, then COMPLETE; or ADOPTED or UNSAID
 
     def encode(self) -> bytes:
-        """Return the file's bytes."""
+        """Encode the identity as the content of the `node-id` file."""
         lines = (
             f"quorumlog node directory {FORMAT}",
             f"node {self.node}",
@@ -102,7 +102,7 @@ class Identity:
 
     @classmethod
     def decode(cls, file: Path, content: bytes) -> Identity:
-        """Parse the file's bytes. Raises DirectoryRefused for a newer format, DirectoryCorrupt."""
+        """Parse a `node-id` file. Raises DirectoryRefused for a newer format, or DirectoryCorrupt."""
         text = content.decode("utf-8", errors="replace")
         first = _FORMAT.match(text)
         if first is not None and int(first[1]) not in _TEXTS:
@@ -136,12 +136,12 @@ class NodeDirectory:
 
     @property
     def group(self) -> Path:
-        """The directory of group 0's log."""
+        """The subdirectory that holds the Raft log, the term and the vote."""
         return self.path / "group-0"
 
     @property
     def is_complete(self) -> bool:
-        """Whether all of the group's files were created, so that a missing one was lost."""
+        """Whether the directory was fully initialized, in which case a missing file means data loss."""
         if self.identity.files == UNSAID:  # `term` was made last
             return self.files.exists(self.group / "term")
         return self.identity.files in (COMPLETE, ADOPTED)
@@ -162,7 +162,7 @@ class NodeDirectory:
         *,
         refuse_copies: bool = True,
     ) -> HardState:
-        """Open the term and vote that belong to the open log. This completes a new directory.
+        """Open the file with the Raft term and vote, and mark a new data directory as fully initialized.
 
         `draw` returns random bytes. Raises DirectoryCopied, DirectoryCorrupt, raft's CorruptHardState (or
         StaleDirectory), storage's NoSpace or SyncFailed, OSError.
@@ -188,7 +188,7 @@ class NodeDirectory:
         return state
 
     def accept(self, log: Log) -> None:
-        """Accept a copy as the original directory: keep its id, and record its files' new identities.
+        """Make a copied data directory count as the original: keep its id, and store its files' new inodes.
 
         Raises OSError, storage's NoSpace or SyncFailed.
         """
@@ -199,7 +199,7 @@ class NodeDirectory:
         self.copied = ""
 
     def adopt(self, log: Log, draw: Callable[[int], bytes] = secrets.token_bytes) -> None:
-        """Turn a copy into a separate directory with a new id. Raises OSError, NoSpace or SyncFailed."""
+        """Give a copied data directory a new id of its own. Raises OSError, NoSpace or SyncFailed."""
         before = self.directory_id
         self._save(draw(DIRECTORY_ID_BYTES), ADOPTED)
         self._name_files(log)

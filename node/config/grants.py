@@ -1,11 +1,11 @@
-"""Access control grants, from a table in a file or from the log, and the file's parser.
+"""Access control grants, which come from the replicated log or from a TOML file in this format.
 
 [[grant]]
-clients = ["billing", "spiffe://corp/shop"]    # by the names in their certificates
+clients = ["billing", "spiffe://corp/shop"]    # the names in the clients' certificates
 roles   = ["produce", "consume"]
-topics  = ["orders", "orders.*"]               # * stands for any characters; left out: all topics
-groups  = ["billing"]                          # consumer groups; left out: all if `topics` are, else none
-producers = ["billing"]                        # names of producers: the same
+topics  = ["orders", "orders.*"]               # * matches any characters; default: all topics
+groups  = ["billing"]                          # consumer groups; default: none if `topics` is set, else all
+producers = ["billing"]                        # named producers; same default as `groups`
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ class BadTable(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """Roles for some topics. If `topics` is None, for all topics and for cluster-wide calls.
+    """Gives a client roles on the topics, consumer groups and named producers that match its patterns.
 
-    If `groups` is None, the grant covers all consumer groups if it covers all topics, and otherwise none. The
-    same holds for `producers`. A client whose grant covers a producer name may open it even if another client
-    opened it first.
+    `topics=None` covers all topics and the cluster-wide calls. None for `groups` or `producers` covers all of
+    them if `topics` is None too, and otherwise none. A client may take over a named producer from another
+    client only if its grant covers that name.
     """
 
     roles: frozenset[str]
@@ -58,11 +58,13 @@ class Grant:
         return self.topics is None if self.producers is None else self.producers.fullmatch(name) is not None
 
 
-EVERYTHING: Final = Grant(frozenset(ROLES), source="no grants are defined, and its certificate has no roles")
+EVERYTHING: Final = Grant(
+    frozenset(ROLES), source="no grants are defined, and a certificate without roles has full access"
+)
 
 
 class Entry(NamedTuple):
-    """The permissions of some clients, as written in the file or the log."""
+    """One access control rule, from the grants file or the log: which clients get which roles."""
 
     clients: Sequence[str]  # patterns
     roles: frozenset[str]  # built-in roles only
@@ -70,14 +72,14 @@ class Entry(NamedTuple):
     source: str
 
     def is_for(self, client: str) -> bool:
-        """Return whether the entry applies to this client."""
+        """Return whether this access control rule applies to the client."""
         return any(
             each == client if "*" not in each else pattern((each,)).fullmatch(client) is not None
             for each in self.clients
         )
 
     def grant(self) -> Grant:
-        """Return the entry as a Grant that can be queried."""
+        """Compile this rule's name patterns, and return them as a Grant."""
         objects = {key: tuple(getattr(self.rights, key)) for key in _OBJECTS}
         patterns = {key: pattern(texts) for key, texts in objects.items() if texts}
         return Grant(self.roles, **patterns, source=self.source)
@@ -160,11 +162,11 @@ def _expression(text: str) -> str:
 
 
 def load(file: Path) -> GrantTable:
-    """Return the table in a file. Raises OSError, BadTable."""
+    """Parse a TOML file of access control grants. Raises OSError, BadTable."""
     with file.open("rb") as opened:
         raw = opened.read(_FILE_BYTES_MAX + 1)
     if len(raw) > _FILE_BYTES_MAX:
-        raise BadTable(f"more than {_FILE_BYTES_MAX} bytes")
+        raise BadTable(f"the grants file has more than {_FILE_BYTES_MAX} bytes")
     try:
         document = toml_of(raw)
     except BadText as error:

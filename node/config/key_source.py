@@ -49,20 +49,20 @@ class KeyCommand:
     reload_s: ClassVar[float] = 60.0
 
     async def load(self) -> Keyring:
-        """Run the command; cancelling ends it. Its stderr is the node's. Raises BadKeys, MissingExtra."""
+        """Run the command (killed on cancellation) and parse its keys. Raises BadKeys, MissingExtra."""
         process = self._start()
         reading = asyncio.ensure_future(asyncio.to_thread(_output_of, process))
         try:
             output = await asyncio.wait_for(asyncio.shield(reading), COMMAND_S_MAX)
         except TimeoutError:
-            raise BadKeys(f"the command timed out after {COMMAND_S_MAX:.0f} s") from None
+            raise BadKeys(f"the key command timed out after {COMMAND_S_MAX:.0f} s") from None
         finally:
             if not reading.done():
                 with suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)  # with its children, which hold the pipe
                 await asyncio.wait([reading])
         if process.returncode:
-            raise BadKeys(f"the command exited with code {process.returncode}")
+            raise BadKeys(f"the key command exited with code {process.returncode}")
         return _parse(output)
 
     def _start(self) -> subprocess.Popen[bytes]:
@@ -75,7 +75,7 @@ class KeyCommand:
                 start_new_session=True,
             )
         except OSError as error:
-            raise BadKeys(f"the command cannot start: {error.strerror}") from error
+            raise BadKeys(f"the key command cannot start: {error.strerror}") from error
 
 
 KeySource: TypeAlias = KeyFile | KeyCommand

@@ -272,9 +272,9 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, RawSetting]:
 
 
 def _is_meant_for_a_node(variable: str) -> bool:
-    """Return whether an unknown environment variable is a misspelt setting, not another program's.
+    """Return whether an unknown QUORUMLOG_ variable is a misspelt setting of the node.
 
-    Only sections have two underscores. A plain name counts as a setting if it resembles one.
+    It is if it has the form SECTION__NAME or resembles a top-level setting. Others may be for other programs.
     """
     plain = [key.upper() for key in SETTINGS if "." not in key]
     name = variable.removeprefix(ENVIRONMENT_PREFIX)
@@ -411,7 +411,7 @@ class _Builder:
         return address
 
     def _beside(self, section: str, client_advertised: Address) -> Endpoint | None:
-        """Return the endpoint of an additional port next to the client port, if there is one."""
+        """Return the addresses of the optional listener that `section` configures, or None if it is off."""
         listen = self._optional(f"{section}.listen", Address)
         if listen is None:
             if self._optional(f"{section}.advertised", Address) is not None:

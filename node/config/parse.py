@@ -216,7 +216,7 @@ class PeerNames:
         stem = node_id.rstrip(digits) if self.stem is None else self.stem
         if not node_id.startswith(stem) or not node_id.removeprefix(stem).isdigit():
             example = (self.stem or "quorumlog-") + self.numbers[0]
-            raise BadValue(f"names that match this node's id ({node_id}), as they would match {example}")
+            raise BadValue(f"DNS names that fit this node's id ({node_id}); these fit ids like {example}")
         return stem
 
     def _address(self, node_id: str) -> Address:

@@ -23,7 +23,7 @@ class RetentionLimits:
 
     @property
     def any(self) -> bool:
-        """Whether the whole log has a limit."""
+        """Whether a retention size or age is set for the whole log."""
         return self.size_bytes is not None or self.age_s is not None
 
     def agreed(self, limits: Mapping[int, int]) -> RetentionLimits:

@@ -118,7 +118,7 @@ _TABLE = (
         "log.retention_bytes",
         parse_size,
         None,
-        "retain at least this much of the newest data (default: everything)",
+        "delete the oldest records once the whole log exceeds this size (default: no limit)",
     ),
     Setting(
         "log.retention_age", parse_duration, None, "retain records at least this long (default: forever)"
@@ -133,7 +133,7 @@ _TABLE = (
         "log.replay_bytes",
         parse_size,
         "1GiB",
-        "always retain this much log, so that a lagging node needs no snapshot",
+        "bytes of recent log to keep, so that a lagging node can catch up without a snapshot",
     ),
     Setting(
         "log.clean_undo",
@@ -145,16 +145,14 @@ _TABLE = (
         "log.scrub_mb_per_s",
         parse_count,
         None,
-        "rate of background checksum verification in MB/s; 0: off; not set: 4 to 32, by data size",
+        "rate of background checksum verification in MB/s; 0 disables it (default: 4 to 32, by data size)",
     ),
     Setting(
-        "log.clean_mb_per_s", parse_count, "32", "rate of compaction in MB/s while this node leads; 0: off"
+        "log.clean_mb_per_s", parse_count, "32", "maximum compaction rate in MB/s; 0 disables compaction"
     ),
-    Setting("log.scrub_period", parse_duration, "24h", "minimum time between the starts of two scrubs"),
+    Setting("log.scrub_period", parse_duration, "24h", "minimum interval of background checksum scans"),
     Setting("encryption.key_file", parse_text, None, "file with the keys that encrypt records on disk"),
-    Setting(
-        "encryption.key_command", parse_text, None, "shell command that prints the keys, instead of a file"
-    ),
+    Setting("encryption.key_command", parse_text, None, "shell command that prints the encryption keys"),
     Setting("limits.record_bytes", parse_size, "1MiB", "maximum size of a record"),
     Setting("limits.batch_bytes", parse_size, "8MiB", "maximum size of a batch body"),
     Setting(
@@ -170,7 +168,7 @@ _TABLE = (
         "30s",
         "disconnect a client that reads no response for this long",
     ),
-    Setting("limits.produce_timeout", parse_duration, "10s", "timeout of a write that has no deadline"),
+    Setting("limits.produce_timeout", parse_duration, "10s", "server-side timeout of a write request"),
     Setting("limits.shutdown_grace", parse_duration, "5s", "how long calls in flight may take after SIGTERM"),
     Setting("tls.certificate", parse_text, None, "PEM file: this node's certificate, for all ports"),
     Setting("tls.key", parse_text, None, "PEM file: the certificate's private key"),
@@ -187,11 +185,9 @@ _TABLE = (
         None,
         "address of the port for users with a password or token (needs tls)",
     ),
-    Setting(
-        "login.advertised", parse_address, None, "address that users connect to (default: the listen address)"
-    ),
+    Setting("login.advertised", parse_address, None, "advertised login port address (default: login.listen)"),
     Setting("logging.level", parse_text, "info", "debug, info, warning or error; logs go to stderr"),
-    Setting("logging.format", parse_text, "text", "text, or json for one object per line"),
+    Setting("logging.format", parse_text, "text", "log format: text, or json for one object per line"),
     Setting(
         "logging.audit", parse_text, None, "audit log file for denied and administrative calls, as JSON lines"
     ),
@@ -199,7 +195,7 @@ _TABLE = (
         "logging.audit_topic_bytes",
         parse_size,
         None,
-        "copy audit events to the topic _audit, and retain this much (needs tls)",
+        "retention size of the topic _audit; if set, audit events are also written there (needs tls)",
     ),
 )
 

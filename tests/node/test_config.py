@@ -94,7 +94,7 @@ def test_the_dns_has_names_for_members(
 
 def test_a_node_without_a_number_is_no_pod(tmp_path: Path) -> None:
     with pytest.raises(
-        ConfigError, match=r"names that match this node's id \(first\), as they would match quorumlog-0"
+        ConfigError, match=r"names that fit this node's id \(first\); these fit ids like quorumlog-0"
     ):
         load(tmp_path, 'node_id = "first"\ndata = "x"\npeers = "dns:pods:9651"\n')
 
@@ -182,7 +182,7 @@ def test_variables_of_other_programs_are_left_alone(tmp_path: Path) -> None:
         ('peers = "dns::9651"', "peers: expected names such as dns:"),
         ('peers = "dns:n{3..1}:9651"', "an ascending range"),
         ('peers = "dns:n{1..999999999}:9651"', "an ascending range of at most 32 members"),
-        ('peers = "dns:log{1..3}:9651"', r"names that match this node's id \(n1\), as they would match log1"),
+        ('peers = "dns:log{1..3}:9651"', r"names that fit this node's id \(n1\); these fit ids like log1"),
         ('peers = "dns:n{1..3}:9651"\npeer.advertised = "n1:1"', "the address of this node in peers"),
         (
             'peers = ["n1=10.0.0.1:1"]\npeer.advertised = "10.0.0.2:1"',
