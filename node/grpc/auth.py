@@ -40,7 +40,7 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):
     """
 
     def __init__(self, cluster: str, grants: Grants, is_member: Callable[[str], bool]) -> None:
-        """`is_member`: returns True if a node is a member of the cluster now."""
+        """Create the interceptor. `is_member` returns whether a node id is currently in the cluster."""
         from quorumlog.node.security.tls import (
             CertificateParser,  # imported late: only TLS needs it
         )
@@ -53,7 +53,7 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):
     async def intercept_service(
         self, continuation: Continuation, handler_call_details: grpc.HandlerCallDetails
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
-        """Return the method's handler wrapped in the checks. Each wrapper is cached."""
+        """Return the gRPC method's handler, wrapped so that it authorizes each call first."""
         method = handler_call_details.method
         wrapped_handler = self._wrapped.get(method)
         if wrapped_handler is None:
@@ -81,7 +81,7 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):
         return access
 
     async def _enter(self, method: str, context: Any) -> None:
-        """Authorize the call, or abort it, which raises."""
+        """Authorize a gRPC call. If it is denied, abort it with an error status."""
         begin_request(context.invocation_metadata())
         try:
             set_access(self.access(method, context))

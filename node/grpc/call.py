@@ -89,7 +89,7 @@ class GrpcCall:
         self._slot = await self._budget.reserve(size)
 
     def admit(self, method: Method, request: bytes) -> None:
-        """Admit the call. The interceptor in auth.py has already authorized it."""
+        """Raise Refusal if the node is not serving, or if the client expects a different cluster."""
         note_message(request)
         self._runner.admit(self.cluster, self.cluster_id)
 
@@ -119,10 +119,10 @@ class GrpcCall:
         await self.context.send_initial_metadata(ACCEPTED)
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        """Do nothing, because gRPC delivers requests only to a coroutine."""
+        """Ignore the callback `take`: with gRPC, requests can only be received by awaiting `read`."""
 
     def try_write(self, message: bytes) -> bool:
-        """Return False, because gRPC accepts responses only from a coroutine."""
+        """Return False: gRPC cannot send synchronously, so the caller must await `write`."""
         return False
 
     async def read(self) -> bytes | None:

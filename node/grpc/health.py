@@ -32,7 +32,7 @@ class Health:
         health_pb2_grpc.add_HealthServicer_to_server(self._servicer, server)
 
     async def start(self) -> None:
-        """Report NOT_SERVING for reads, and start tracking the other statuses."""
+        """Report NOT_SERVING for reads, and keep the leader, voter and integrity statuses up to date."""
         await self._set_reads(_NOT_SERVING)
         consensus = self._consensus
         consensus.on_role.append(lambda role, term, leader_id: self._update(LEADER))

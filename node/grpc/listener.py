@@ -156,7 +156,7 @@ def close_connection(peer: str, port: int) -> None:
 
 
 def _disconnect(descriptor: int, wanted: tuple[str, int], port: int) -> bool:
-    """Shut down the socket if it is the wanted connection. The descriptor is not closed."""
+    """Shut down the socket if it connects the local `port` to the address `wanted`. Do not close it."""
     connection = socket.socket(fileno=descriptor)
     try:
         if connection.family not in (socket.AF_INET, socket.AF_INET6):
@@ -199,7 +199,7 @@ class GrpcListener:
         await self.health.serving()
 
     def drain(self) -> None:
-        """Do nothing: clients learn of the new leader from the responses."""
+        """Do nothing before shutdown: gRPC clients learn of the new leader from response metadata."""
 
     async def stop(self, grace_s: float) -> None:
         await self.health.stop()

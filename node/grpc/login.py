@@ -94,7 +94,7 @@ async def _only_request(context: Any) -> Any:
 
 
 class LoginListener:
-    """Starts and stops the login port. GrpcListener registers the handlers on it."""
+    """Starts and stops the gRPC port for clients that authenticate with a password or token."""
 
     def __init__(self, config: Config, grants: Grants, certificates: Certificates) -> None:
         """Bind the port. Raises OSError."""
@@ -108,7 +108,7 @@ class LoginListener:
         await self.port.server.start()
 
     def drain(self) -> None:
-        """Do nothing: clients learn of the new leader from the responses."""
+        """Do nothing before shutdown: gRPC clients learn of the new leader from response metadata."""
 
     async def stop(self, grace_s: float) -> None:
         await self.port.server.stop(grace_s)

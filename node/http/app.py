@@ -76,7 +76,6 @@ class HttpApp:
     def __init__(
         self, endpoint: Endpoint, runner: CallRunner, viewers: Viewers, handlers: Mapping[str, Handler]
     ) -> None:
-        """`handlers` maps each path to its handler."""
         self._endpoint = endpoint
         self._runner = runner
         self._viewers = viewers
@@ -122,7 +121,7 @@ class HttpApp:
 
 
 class PageFiles:
-    """Serves page/. Reads it at startup, so that a package upgrade does not change a running node's page."""
+    """Serves the status page's static files from memory, so a package upgrade cannot change them."""
 
     def __init__(self) -> None:
         self._files = {

@@ -46,7 +46,7 @@ class GroupViews:
 
     @property
     def handlers(self) -> Mapping[str, Handler]:
-        """The handlers by path. A group's name is a query parameter, since it may be `..` or have `/`."""
+        """The HTTP handlers by path. Group names may contain `/`, so they go in a query parameter."""
         return {"/groups": self._groups, "/group": self._group}
 
     async def _groups(self, request: Request, viewer: Caller) -> Response:

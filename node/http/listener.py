@@ -81,7 +81,7 @@ class HttpListener:
         logger.info("the status page is at %s://%s/", scheme, self._statuses.http_address)
 
     def drain(self) -> None:
-        """Report that the node is not ready, and end the live tails."""
+        """Prepare for shutdown: fail the readiness probe, and end the status page's record streams."""
         self._checks.unready = "the node is stopping"
         self._live_tails.stop()
         self._history.stop()

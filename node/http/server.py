@@ -99,7 +99,7 @@ class HttpServer:
     """Serves one ASGI application. It can be started and stopped once."""
 
     def __init__(self, listen: Address, app: ASGIApp, tls: Callable[[], ssl.SSLContext] | None) -> None:
-        """`tls` returns the SSL context for each new connection; None means plaintext."""
+        """Create the server. `tls` returns the SSL context for each connection; None means plaintext."""
         self._listen = listen
         config = Config(
             app,

@@ -34,11 +34,11 @@ class _Size(NamedTuple):
 
 
 class TopicSizes:
-    """Measures the stored bytes of topics, only while viewers ask for them.
+    """Measures the stored bytes of topics for the status page, on demand.
 
-    There may be thousands of partitions, so it measures in the background, and a response has the sizes known
-    so far. At most two rounds of measurements run at once: one for the visible rows, and one for a whole list
-    that is sorted by size.
+    There may be thousands of partitions, so measuring runs in the background, and a response has the sizes
+    known so far. At most two tasks run at once: one for the topics on the displayed page, and one for all
+    topics when the list is sorted by size.
     """
 
     def __init__(self, raft_group: RaftGroup) -> None:
@@ -56,14 +56,14 @@ class TopicSizes:
         return None if found is None else found.size
 
     async def refresh(self, topics: Sequence[Topic], *, is_whole_list: bool = False) -> None:
-        """Start a round of measurements unless one is running, and wait briefly for it."""
+        """Start measuring the topics' sizes, and wait briefly. Do nothing if a measurement is running."""
         task = self._rounds.get(is_whole_list)
         if task is None or task.done():
             task = self._rounds[is_whole_list] = asyncio.ensure_future(self._round(topics, is_whole_list))
             await asyncio.wait([task], timeout=_WAIT_S)
 
     def stop(self) -> None:
-        """Cancel the running rounds."""
+        """Cancel the background tasks that measure topic sizes."""
         for task in self._rounds.values():
             task.cancel()
 

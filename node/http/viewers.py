@@ -1,8 +1,8 @@
 """Authentication and authorization of HTTP requests.
 
-Without TLS everyone sees everything, as over gRPC. With TLS a client certificate is optional, because probes
-have none, but a viewer without one sees no topics. A viewer with one is authorized like a gRPC caller, by the
-path's row in the permission table.
+Without TLS everything is allowed. With TLS a client certificate is optional, because health probes have none,
+but a caller without one sees no topics. A caller with a certificate is authorized like a gRPC client:
+security/access.py lists the permission that each path requires.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class Viewers:
 
 
 class HttpCall:
-    """Implements Call for an HTTP request."""
+    """Adapts an HTTP request to the Call interface, so that it can use the same handlers as gRPC."""
 
     may_forward: Final = False
     owner: Final = "http"
@@ -113,4 +113,4 @@ class HttpCall:
         return _SHARE_BYTES
 
     async def reserve(self, size: int) -> None:
-        """Do nothing: HttpConnection bounds the unsent data."""
+        """Reserve no response buffer space, because HttpConnection already limits unsent data."""

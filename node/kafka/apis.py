@@ -26,7 +26,7 @@ from quorumlog.proto.methods import Method
 
 
 class Api(NamedTuple):
-    """One API key."""
+    """One Kafka request type: its API key, supported versions, required permission and handler."""
 
     key: int
     name: str

@@ -32,24 +32,24 @@ _EMPTY_BYTES: Final = records.PREFIX.size + records.HEAD.size
 def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, bytes]:
     """Return the header and body of a produced batch, without decoding its records. Raises BatchError."""
     if len(batch) > max_bytes:
-        raise BatchTooLarge(f"batch: at most {max_bytes} bytes (max.message.bytes), got {len(batch)}")
+        raise BatchTooLarge(f"batch of {len(batch)} bytes exceeds max.message.bytes ({max_bytes})")
     if len(batch) < _EMPTY_BYTES:
-        raise BadBatch(f"records: expected a batch of format {records.MAGIC}, got {len(batch)} bytes")
+        raise BadBatch(f"{len(batch)} bytes are too short for a Kafka v{records.MAGIC} record batch")
     _, length, _, magic, crc = records.PREFIX.unpack_from(batch)
     body = bytes(batch[records.PREFIX.size :])
     if magic != records.MAGIC or length != records.length_of(len(body)):
-        raise BadBatch(f"records: expected exactly one batch of format {records.MAGIC}")
+        raise BadBatch(f"expected exactly one Kafka v{records.MAGIC} record batch per partition")
     if crc != crc32c(body):
         raise BadChecksum("batch checksum mismatch")
     head = records.head_of(body)
     if not compression.NONE <= head.attributes <= compression.ZSTD:
         raise BadBatch(
-            f"attributes: expected a codec, and no transaction or control bit, got {head.attributes:#x}"
+            f"unsupported batch attributes {head.attributes:#x}: only a known compression codec may be set"
         )
     if head.records < 1 or head.records != head.last_offset_delta + 1:
-        raise BadBatch(f"count: expected {head.last_offset_delta + 1}, and at least 1, got {head.records}")
+        raise BadBatch(f"invalid record count {head.records} for last offset delta {head.last_offset_delta}")
     if head.records > (most := min(records.RECORDS_MAX, _RECORDS_PER_BYTE_MAX * len(body))):
-        raise BatchTooLarge(f"count: at most {most} records in this batch, got {head.records}")
+        raise BatchTooLarge(f"record count {head.records} exceeds the limit of {most} for a batch this size")
     header = batch_pb2.BatchHeader(
         encoding=ENCODING_KAFKA,
         count=head.records,
@@ -61,14 +61,14 @@ def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, b
     )
     if head.producer_id >= 0:
         if head.producer_id == 0 or head.producer_epoch < 0 or head.sequence < 0:
-            raise BadBatch("producer: expected an id from InitProducerId, an epoch and a sequence")
+            raise BadBatch("invalid producer id, epoch or sequence in the batch; call InitProducerId first")
         header.producer_id, header.producer_epoch = head.producer_id, head.producer_epoch
         header.sequence = head.sequence
     return header, body
 
 
 def is_compressed(body: bytes) -> bool:
-    """Return whether the records are compressed, in a batch body that `checked` returned."""
+    """Return whether the body of a validated Kafka batch is compressed."""
     return records.head_of(body).attributes != compression.NONE
 
 
@@ -82,10 +82,10 @@ def can_run_inline(batches: Batches) -> bool:
 def framed(batches: Batches, offset: int, next_offset: int, is_end: bool, max_bytes: int) -> list[bytes]:
     """Encode a partition's records for a Fetch response: at least one record, regardless of `max_bytes`.
 
-    `batches` cover the offsets from `offset` to `next_offset`. `is_end` means that the partition ends there.
-    Kafka's response cannot express a gap, so a gap with no record after it is closed by a control batch.
+    `batches` cover the offsets from `offset` to `next_offset`; `is_end` means that the partition ends there.
+    If the last offsets have no records, a control batch is added so that the consumer advances past them.
 
-    Raises BatchError if the first batch is columnar and cannot be decoded.
+    Raises BatchError if the first batch is in quorumlog's native format and cannot be decoded.
     """
     pieces: list[bytes] = []
     position, bytes_left = offset, _TRANSLATED_BYTES  # the client's position afterwards
@@ -122,7 +122,7 @@ def framed(batches: Batches, offset: int, next_offset: int, is_end: bool, max_by
 
 
 def _ending_at_last_record(row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]:
-    """End a filtered batch at its last record: librdkafka's position() would not pass removed offsets."""
+    """Cut trailing deleted offsets off a batch's range, since librdkafka's position() stops before them."""
     last = decode_checked_batch(row.header(), body).offset_deltas[-1]
     body = (
         records.HEAD.pack(*records.head_of(body)._replace(last_offset_delta=last)) + body[records.HEAD.size :]
@@ -133,8 +133,8 @@ def _ending_at_last_record(row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]
 def _translated(row: BatchRow, body: bytes, offset: int, bytes_left: int) -> tuple[int, int, bytes, bool]:
     """Translate a native (columnar) batch to Kafka's format, from `offset` on.
 
-    It takes up to `bytes_left`, but at least one record. Return the result's offset range, its body (empty if
-    no record remains), and whether the batch is complete.
+    Output is limited to `bytes_left`, but has at least one record if any remains. Return the first offset,
+    the end offset, the Kafka batch body (empty without records), and whether all remaining records fitted.
     """
     parsed = ParsedBatch(row.header(), body)
     deltas = parsed.offset_deltas

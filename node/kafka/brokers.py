@@ -131,10 +131,10 @@ class Brokers:
         )
 
     def read_replica(self, view: ClusterView, rack: str) -> int:
-        """Return a follower in this rack that is ready to serve reads, or -1.
+        """Return the broker id of a follower in this rack that is ready to serve reads, or -1.
 
-        The followers are polled in the background, and only while clients ask. If the follower has just
-        become stale, it refuses the client, which returns to the leader.
+        Readiness is polled in the background, so it may be outdated. That is harmless: a stale follower
+        refuses the fetch, and the client returns to the leader.
         """
         in_rack = [
             each.node_id for each in view.brokers if each.rack == rack and each.node_id in view.in_sync

@@ -52,7 +52,7 @@ class Positions:
         return last[0] != place.topic.topic_id and last[1] <= offset <= last[2]
 
     def record(self, place: TopicPartition, offset: int, next_offset: int) -> None:
-        """Remember a fetch."""
+        """Remember the offset range that this connection last fetched from a partition."""
         topic_id = _FORMER_TOPIC if self.is_stale(place, offset) else place.topic.topic_id
         self._last[place.topic.name, place.number] = topic_id, offset, next_offset
         if len(self._last) > MAX_PARTITIONS:
@@ -96,7 +96,7 @@ class Client(Protocol):
 
 
 class IdleRequest(Protocol):
-    """A long poll that found nothing. Until something changes, an identical request is not parsed again."""
+    """The cached empty response to a long poll, reused for identical requests until something changes."""
 
     response: list[bytes]
 
@@ -109,7 +109,7 @@ class IdleRequest(Protocol):
 
 @dataclass(slots=True)
 class KafkaCall:
-    """One request as its handler sees it. It also implements Call for the services."""
+    """The context of one Kafka request: its connection, caller and API version. It implements Call."""
 
     context: ListenerContext
     client: Client
@@ -149,7 +149,7 @@ class KafkaCall:
         return [each for each in topics if self.caller.sees(each.name) and queue_id_of(each) is None]
 
     async def native(self, method: Method, request: Message, response: type[_Response]) -> _Response:
-        """Call a native service, which authorizes, audits and forwards the request to the leader."""
+        """Run the handler of a gRPC method, with its authorization, audit and forwarding to the leader."""
         call = replace(self, caller=self.caller.calling(method))
         call.caller.admit()
         raw = await self.context.services.runner.handlers[method](request.SerializeToString(), call)

@@ -125,7 +125,7 @@ class KafkaConnection(asyncio.Protocol):
         self._is_draining = self._skips_acks and not self._is_full
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Run the remaining acks=0 requests, or end the connection. Proposed writes may still be applied."""
+        """Clean up after a disconnect, but first run any acks=0 requests that have already arrived."""
         if self._is_draining:
             self.advance()
         else:
@@ -170,7 +170,7 @@ class KafkaConnection(asyncio.Protocol):
             self._end()
 
     def abort(self) -> None:
-        """Close the connection immediately, even if it is being drained."""
+        """Close the connection immediately, and discard buffered requests, even those with acks=0."""
         self.transport.abort()
         if self._is_draining:
             self._end()

@@ -85,7 +85,7 @@ class KafkaListener(TcpListener[KafkaConnection]):
         self._held_bytes -= self._held.pop(connection, 0)
 
     def admit_call(self, connection: KafkaConnection) -> bool:
-        """Take a call slot. If none is free, return False and call `connection.advance` later."""
+        """Count a request against the concurrency limit. If full, return False and resume it later."""
         if not self._has_free_slot or (self._waiting and connection is not self._resumed):
             self._waiting[connection] = None
             return False
@@ -117,11 +117,11 @@ class KafkaListener(TcpListener[KafkaConnection]):
             self._held[connection] = size
         self._held_bytes += size - before
         while self._held_bytes > HELD_BYTES_MAX:
-            self._warn(f"unfinished requests take more than {HELD_BYTES_MAX // MIB} MiB")
+            self._warn(f"unfinished requests take more than {HELD_BYTES_MAX // MIB} MiB of buffer memory")
             self._drop(next(iter(self._held)))
 
     def caller(self, method: str, proof: Principal | bytes | None, peer: str) -> Caller:
-        """Return the caller. Handlers check its grants, because Kafka reports errors per topic or group."""
+        """Identify the client by certificate or SASL user. Handlers authorize each topic or group later."""
         if (access := self._access(method, proof, peer)) is None:
             return ANYONE
         if access.identity.is_node:

@@ -24,7 +24,7 @@ class Sasl:
     """The SASL exchange of one connection, which gets a single attempt."""
 
     def __init__(self, logins: Logins | None, peer: str) -> None:
-        """`logins` is None if password authentication is off."""
+        """Start a SASL exchange. `logins` verifies passwords; it is None if password logins are off."""
         self.mechanisms = [] if logins is None else [PLAIN, *scram.HASHES]
         self.mechanism = ""  # from the handshake
         self.user: Principal | None = None

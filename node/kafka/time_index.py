@@ -1,7 +1,7 @@
 """Finds records by their producer timestamps, which are not ordered.
 
 A search skips files by their largest timestamps, which are kept in memory, scans the index of one file, and
-decodes one batch. A native (columnar) batch is selected only by its first and last timestamp.
+decodes one batch. For a batch from a native client, the index has only the first and last record's timestamp.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Maps Kafka's topic configs to topic settings.
 
-A topic stores the configs that Kafka clients set, verbatim, and returns them. Those that have an effect also
-become settings. If a native client changes such a setting later, its value is returned instead.
+Configs set by Kafka clients are stored verbatim for DescribeConfigs. Those that quorumlog implements are also
+applied as topic settings. If a native client later changes such a setting, its new value is reported.
 """
 
 from __future__ import annotations
@@ -134,7 +134,7 @@ def _stored(text: str) -> dict[str, str]:
 
 
 def _effects(configs: Mapping[str, str]) -> dict[str, Any]:
-    """Return the settings for valid configs, by name."""
+    """Translate validated Kafka topic configs to the values of quorumlog's topic settings, by name."""
     policy = items(configs.get(POLICY, "delete"))
     effects: dict[str, Any] = {
         "cleanup": entry_pb2.CLEANUP_COMPACT if "compact" in policy else entry_pb2.CLEANUP_DELETE

@@ -14,7 +14,7 @@ Level = Literal["info", "good", "warn", "bad"]
 
 
 class Event(NamedTuple):
-    """One event. Only viewers with access to `topic` see it; `text` never names a topic."""
+    """An event on the status page. It is hidden from users without access to `topic`, if that is set."""
 
     number: int
     time_ms: int

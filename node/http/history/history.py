@@ -1,4 +1,4 @@
-"""Samples the node every STEP_S. It only reads existing counters, so it adds no cost per record."""
+"""Samples the node's counters periodically for the status page's charts, at no cost per record."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ logger = logging.getLogger(__name__)
 
 
 class History:
-    """Holds all time series. They are sampled together, so each one ends with the newest sample."""
+    """Holds the time series of the status page's charts. All are sampled at the same times."""
 
     def __init__(self, raft_group: RaftGroup, cleaner: CleanerStats, ask_peers: AskPeers) -> None:
         self.events = Events()
@@ -101,7 +101,7 @@ class History:
                 self._lags[group.group_id] = (lag,)
 
     def _sampled_groups(self) -> Iterable[Group]:
-        """Return the groups to sample. If there are many, an idle one is sampled only after a viewer asks."""
+        """Return the consumer groups to chart: all or, if there are many, the active and viewed ones."""
         groups = self._machine.groups
         if len(groups) <= LEVEL_3_GROUPS:
             return groups

@@ -62,7 +62,7 @@ class NodeSampler:
         if 0 < self._first_index < status.first_index:
             self._events.add("cleaner", f"Deleted the segments before entry {status.first_index:,}")
         if self._cleaner.failures > self._failures:
-            self._events.add("cleaner", "A cleaner pass failed; see this node's log", "warn")
+            self._events.add("cleaner", "Retention or compaction failed; see this node's log", "warn")
         self._first_index, self._failures = status.first_index, self._cleaner.failures
 
     def _mean_ms(self, name: str, histogram: Histogram) -> float:
@@ -105,9 +105,9 @@ class NodeSampler:
 
 
 class PeerSampler:
-    """Samples the peers' read counters and the leader's queue totals.
+    """Polls the other nodes for their read traffic per topic, and the leader for its queues' job counts.
 
-    The counters are by topic id and never decrease. A peer contributes once it has responded twice in a row.
+    It sums the increases between consecutive responses of each node, so its traffic totals never decrease.
     """
 
     def __init__(self, topics: Topics, ask: AskPeers) -> None:
@@ -176,7 +176,7 @@ class TopicSampler:
         self._started_ms = int(time.time() * 1000)
 
     async def sample(self, now_s: float) -> None:
-        """Update the topics' rates. On an idle node, the topics are not visited."""
+        """Update each topic's read and write rates. Skip the scan if nothing was read or written."""
         elapsed_s, self._sampled_s = now_s - self._sampled_s, now_s
         # Entries replayed at startup are not traffic, and their topics are not new.
         compares = self._has_caught_up

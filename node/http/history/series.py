@@ -36,7 +36,7 @@ class Series:
 
 
 class SeriesSet:
-    """At most SERIES_MAX series, by id.
+    """The time series of at most SERIES_MAX topics or consumer groups, by id.
 
     A series starts with its first value unless the set is full, and is dropped after an hour of zeros. A
     series that a viewer requests is always added, and evicts the least recently requested one.
@@ -64,7 +64,7 @@ class SeriesSet:
                 del self._series[key]
 
     def watch(self, key: int) -> Columns:
-        """Return a series, and keep sampling it."""
+        """Return the time series with this id, creating it if needed, and mark it as recently viewed."""
         series = self._series[key] = self._series.pop(key, Series(self._names))
         series.quiet = 0
         if len(self._series) > SERIES_MAX:

@@ -37,7 +37,7 @@ _BATCH_BYTES: Final = 1024 * 1024  # a larger batch, compressed or not, is shown
 
 
 class LiveTails:
-    """Serves the live tails of one node."""
+    """Streams the newest records of topics to the status page, as server-sent events."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._reader = raft_group.reader
@@ -47,7 +47,7 @@ class LiveTails:
         self._stopping = False
 
     def stop(self) -> None:
-        """End all live tails. Those that wait for records are woken separately, by Tails.end."""
+        """Make all record streams end. Streams that wait for records end once Tails.end wakes them."""
         self._stopping = True
 
     def open(

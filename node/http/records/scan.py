@@ -1,10 +1,10 @@
-"""Searches the records of partitions in bounded steps, in the order in which batches were appended.
+"""The status page's record search, which scans partitions in order of append time.
 
-A step ends when it has enough records, or after SCAN_S. The client gets the cursors' positions and sends them
-with its next request, so the node keeps no state between steps.
+Each HTTP request scans until it has enough matches, or for SCAN_S. The response has the offsets reached, and
+the client sends them back to continue, so the node keeps no state between requests.
 
-Records are matched on the event loop, in slices. A thread would delay the loop more, because it holds the GIL
-for 5 ms after each of the loop's system calls. Only large batches are decompressed in a thread.
+Matching runs on the event loop and yields often. A thread would delay the loop more, because it would hold
+the GIL for 5 ms after each of the loop's system calls. Only large batches are decompressed in a thread.
 """
 
 from __future__ import annotations
@@ -128,7 +128,7 @@ def end_of(batch: service_pb2.FetchedBatch) -> int:
 
 
 class Scan:
-    """One step of a search. `unreadable` counts the records in batches that cannot be decoded."""
+    """Searches records for one HTTP request. `unreadable` counts the records that cannot be decoded."""
 
     def __init__(self, executor: Executor, wanted: RecordFilter, limit: int, show: Show) -> None:
         self.records: list[dict[str, Any]] = []
@@ -142,7 +142,7 @@ class Scan:
         self._until = 0.0
 
     async def run(self, cursors: Sequence[PartitionCursor]) -> None:
-        """Search and advance the cursors, always by at least one record. Raises what Reader raises."""
+        """Collect matches until the count or time limit, advancing the cursors by at least one record."""
         turns: list[tuple[int, int]] = []
 
         async def line_up(number: int) -> None:

@@ -129,7 +129,7 @@ class RecordViews:
         if (cursor := request.query_params.get("cursor")) is not None:
             topic_id, *positions = (query.as_number("cursor", each) for each in cursor.split("."))
             if topic_id != topic.topic_id or len(positions) != len(places):
-                raise Refusal(Reason.BAD_REQUEST, "cursor: the topic has changed; start the search again")
+                raise Refusal(Reason.BAD_REQUEST, "the topic was recreated or resized; restart the search")
             return positions
         offset, time_ms = query.number(request, "offset"), query.number(request, "time_ms")
         positions = [place.partition.next_offset if backwards else 0 for place in places]

@@ -65,7 +65,7 @@ GROUPS: Final[Area] = {
 
 
 class KafkaError(Exception):
-    """An error that has a Kafka error code and no native reason."""
+    """An error with a Kafka error code, for failures that have no equivalent in quorumlog's own API."""
 
     def __init__(self, code: ErrorCode, message: str = "") -> None:
         super().__init__(message)

@@ -62,7 +62,7 @@ class Cursor:
         if size < 0:
             return None if is_nullable else ""
         if size > _STRING_BYTES_MAX:
-            raise BadRequest(f"string: at most {_STRING_BYTES_MAX} bytes, got {size}")
+            raise BadRequest(f"request string too long: at most {_STRING_BYTES_MAX} bytes, got {size}")
         try:
             return self.data[self._skip(size) : self.at].decode()
         except UnicodeDecodeError:
@@ -102,7 +102,7 @@ class Cursor:
     def _skip(self, size: int) -> int:
         at = self.at
         if at + size > len(self.data):
-            raise BadRequest(f"{size} bytes at position {at} exceed the frame of {len(self.data)}")
+            raise BadRequest(f"truncated request: {size} bytes needed at position {at} of {len(self.data)}")
         self.at = at + size
         return at
 

@@ -1,4 +1,4 @@
-"""Loads kio's message classes on first use, because all of them together take 22 MB."""
+"""Loads the kio library's Kafka message classes on first use, because together they take 22 MB."""
 
 from __future__ import annotations
 

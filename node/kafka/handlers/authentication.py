@@ -10,7 +10,7 @@ from quorumlog.proto.reason import Reason
 
 
 async def sasl_handshake(call: KafkaCall, request: Fields) -> Fields:
-    """Choose the mechanism. Version 0 is only advertised, so that librdkafka turns SASL on."""
+    """Select the SASL mechanism. Version 0 is refused; it is advertised only as librdkafka requires it."""
     sasl, code = call.client.sasl, ErrorCode.none
     if call.version == 0:
         code = ErrorCode.unsupported_version

@@ -89,5 +89,5 @@ async def describe_acls(call: KafkaCall, request: Fields) -> Fields:
     """Return SECURITY_DISABLED, which makes admin tools hide their ACL pages."""
     return {
         "error_code": ErrorCode.security_disabled,
-        "error_message": "grants are managed with `quorumlog grant`",
+        "error_message": "Kafka ACLs are not supported; manage access with `quorumlog grant`",
     }

@@ -146,7 +146,7 @@ def _changed(configs: dict[str, str], changes: list[Fields]) -> dict[str, str]:
             )
             configs[name] = ",".join(dict.fromkeys(kept))
         else:
-            raise KafkaError(ErrorCode.invalid_config, f"operation {operation} does not apply to {name}")
+            raise KafkaError(ErrorCode.invalid_config, f"operation {operation} is invalid for config {name}")
     return configs
 
 

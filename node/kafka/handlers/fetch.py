@@ -56,7 +56,7 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
     if request.get("session_id") and request["session_epoch"] > 0:
         return await _response(call, [], [], -1, ErrorCode.fetch_session_id_not_found)
     if (count := sum(len(topic["partitions"]) for topic in request["topics"])) > MAX_PARTITIONS:
-        raise BadRequest(f"a cluster has at most {MAX_PARTITIONS} partitions, got {count}")
+        raise BadRequest(f"a fetch request may name at most {MAX_PARTITIONS} partitions, got {count}")
     wanted = [
         _Wanted(topic, each["partition"], each["fetch_offset"], max(0, each["partition_max_bytes"]))
         for topic in request["topics"]
@@ -116,7 +116,7 @@ def _redirect_error(call: KafkaCall) -> Exception | None:
     if not context.services.runner.is_open:
         return shutting_down()
     if context.raft_group.consensus.lacks_snapshot or context.raft_group.consensus.lacks_files:
-        return NotConfirmed("this node is still fetching its data")
+        return NotConfirmed("this node is still fetching its data from its peers; use another node")
     if context.raft_group.readiness.is_stale and context.raft_group.consensus.role is not Role.LEADER:
         # The client falls back to the leader, which always serves it.
         return NotConfirmed("this node is stale: it may lack recent writes")
@@ -124,7 +124,7 @@ def _redirect_error(call: KafkaCall) -> Exception | None:
 
 
 def _left_s(call: KafkaCall, wait_s: float) -> float:
-    """Return the remaining wait. Long waits end on a common grid, so one wakeup serves many consumers."""
+    """Return a long poll's remaining seconds. Deadlines are rounded up, so that polls share a wakeup."""
     until_s = call.began_s + wait_s
     if wait_s >= 10 * _GRID_S:
         until_s += -until_s % _GRID_S
@@ -132,7 +132,7 @@ def _left_s(call: KafkaCall, wait_s: float) -> float:
 
 
 async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
-    """Look up the requested partitions. Return those whose lookup may have failed only because of lag."""
+    """Look up a Fetch's partitions. Return those whose topic or offset this node may not know yet."""
     redirect, doubtful, budget = _redirect_error(call), [], YieldBudget()
     for each in wanted:
         await budget.spend(_PARTITION_US)
@@ -153,10 +153,10 @@ async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
 
 
 async def _refuse_stale(call: KafkaCall, wanted: list[_Wanted]) -> None:
-    """Return OFFSET_OUT_OF_RANGE once to a group member whose position belongs to a deleted topic.
+    """Fail a fetch once with OFFSET_OUT_OF_RANGE if its offset is from before the topic was recreated.
 
-    Only members are affected: another client may have chosen that offset, and a reset could make it skip
-    records.
+    This applies only to members of consumer groups. Any other client may have chosen the offset on purpose,
+    and an offset reset could make it skip records.
     """
     positions, groups, budget = call.client.positions, call.context.raft_group.machine.groups, YieldBudget()
     for each in wanted:

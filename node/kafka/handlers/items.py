@@ -14,7 +14,7 @@ _ITEM_US = 20
 
 
 async def outcome(work: Awaitable[Fields | None], area: Area, /, **names: object) -> Fields:
-    """Run the work for one item, and return its response entry: `names`, plus the result or the error."""
+    """Await `work` for one topic, partition or group. Return `names` plus its result or error fields."""
     try:
         return {**names, **(await work or {})}
     except Exception as error:  # noqa: BLE001 - the table knows each, or logs it
@@ -28,7 +28,7 @@ async def by_partition(
     /,
     **unknown: int,
 ) -> list[Fields]:
-    """Run `work` for each partition; return response entries by topic. `unknown` has their default fields."""
+    """Run `work` for each partition; return response entries by topic, with `unknown` as field defaults."""
     budget, entries = YieldBudget(), []
     for topic in topics:
         partitions = []
@@ -43,9 +43,9 @@ async def by_partition(
 
 
 class ReadBarrier:
-    """Makes the reads of one request linearizable, with one round trip for all its items.
+    """Makes the reads of one Kafka request linearizable, with a single round trip to the leader.
 
-    Each item calls it, so it also yields to the event loop during a long request.
+    Handlers await it for each topic, partition or group. It also yields to the event loop now and then.
     """
 
     def __init__(self, call: KafkaCall) -> None:

@@ -42,7 +42,7 @@ async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
             if kind == _TRANSACTION
             else ErrorCode.invalid_request
         )
-        message = NO_TRANSACTIONS if kind == _TRANSACTION else f"key type: expected {_GROUP}, got {kind}"
+        message = NO_TRANSACTIONS if kind == _TRANSACTION else f"unsupported coordinator type {kind}"
         found = {"node_id": -1, "port": -1, "error_code": code, "error_message": message}
     return found | {"coordinators": [found | {"key": key} for key in request.get("coordinator_keys", ())]}
 
@@ -58,7 +58,7 @@ async def coordinating(call: KafkaCall, name: str) -> ClassicManager:
 
 
 def audit_operator(call: KafkaCall, name: str) -> None:
-    """If the caller may not join the group, require permission to reset its offsets, and audit that."""
+    """Treat a caller that may not join the group as an admin: require and audit offset reset rights."""
     if not call.caller.calling(Method.JOIN_GROUP).sees_group(name):
         call.caller.calling(Method.SEEK_GROUP).require_group(name)
 
@@ -237,7 +237,7 @@ def _member_of(request: Fields) -> tuple[str, str]:
 
 
 class _Waiter:
-    """A request that waits for a Rebalancer. The member stays if its connection closes meanwhile."""
+    """Holds a JoinGroup or SyncGroup until the rebalance answers. A disconnect does not end membership."""
 
     def __init__(self) -> None:
         self._future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()

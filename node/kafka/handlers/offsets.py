@@ -40,7 +40,7 @@ class _Commit(NamedTuple):
 
 
 async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
-    """Replicate the valid offsets of a request in one command."""
+    """Handle OffsetCommit: commit all valid offsets of the request atomically."""
     commits: dict[tuple[int, int], _Commit] = {}
     barrier = ReadBarrier(call)
 

@@ -67,13 +67,13 @@ class ProduceHandler:
             (topic["name"], each) for topic in request["topic_data"] for each in topic["partition_data"]
         ]
         if len(self._given) > MAX_PARTITIONS:  # even their errors would stall the event loop
-            raise BadRequest(f"a cluster has at most {MAX_PARTITIONS} partitions, got {len(self._given)}")
+            raise BadRequest(f"at most {MAX_PARTITIONS} partitions per request, got {len(self._given)}")
         self._size = sum(len(each["records"]) for _, each in self._given)
         self._outcomes: list[_Outcome] = []
         self._left = 0
 
     def begin_now(self) -> bool:
-        """Validate and propose the batches without waiting. Return False if `begin` is needed instead."""
+        """Validate and propose the batches synchronously. Return False if the caller must await `begin`."""
         consensus = self._raft_group.consensus
         if len(self._given) > _QUICK_BATCHES or not consensus.is_leader:
             return False
@@ -87,7 +87,7 @@ class ProduceHandler:
         return True
 
     async def begin(self) -> None:
-        """Like `begin_now`, but wait for an election, for buffer space or for decoding if necessary."""
+        """Validate and propose the batches, waiting for an election, buffer space or decoding if needed."""
         call, budget = self._call, YieldBudget()
         is_confirmed = not self._raft_group.consensus.is_leader and await call.context.brokers.confirm()
         checked = []
@@ -113,7 +113,7 @@ class ProduceHandler:
                 raise KafkaError(ErrorCode.transactional_id_authorization_failed, NO_TRANSACTIONS)
             if len(self._given) > PRODUCE_BATCHES_MAX:
                 raise KafkaError(
-                    ErrorCode.invalid_request, f"a request has at most {PRODUCE_BATCHES_MAX} batches"
+                    ErrorCode.invalid_request, f"a request may have at most {PRODUCE_BATCHES_MAX} batches"
                 )
             if not consensus.is_leader:
                 raise not_leader(consensus)
@@ -220,7 +220,7 @@ def _has(topic: Topic | None, partition: int) -> TypeGuard[Topic]:
 
 
 def _result(outcome: _Outcome) -> int | Fields:
-    """Return the base offset, or the error."""
+    """Return the base offset of an appended batch, or the Kafka error fields if the append failed."""
     if isinstance(outcome, Committed):
         try:
             (appended,) = results_of(outcome.result)

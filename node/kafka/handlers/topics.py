@@ -34,7 +34,7 @@ async def create_topics(call: KafkaCall, request: Fields) -> Fields:
     async def create(topic: Fields) -> Fields:
         await yield_now()
         if len(request["topics"]) > _CREATIONS_MAX:
-            raise KafkaError(ErrorCode.policy_violation, f"a request creates at most {_CREATIONS_MAX} topics")
+            raise KafkaError(ErrorCode.policy_violation, f"at most {_CREATIONS_MAX} topics per request")
         name, configs = topic["name"], given_configs(topic["configs"])
         call.caller.require(name)
         _check_once(name, repeated)
@@ -69,7 +69,7 @@ def _partitions(call: KafkaCall, topic: Fields) -> int:
             )
         count = len(assignments)
         if {each["partition_index"] for each in assignments} != set(range(count)):
-            raise KafkaError(ErrorCode.invalid_replica_assignment, f"expected partitions 0 to {count - 1}")
+            raise KafkaError(ErrorCode.invalid_replica_assignment, f"must assign partitions 0 to {count - 1}")
     elif factor < 1 and factor != _DEFAULT:
         raise KafkaError(
             ErrorCode.invalid_replication_factor,
