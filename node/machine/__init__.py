@@ -1,56 +1,43 @@
-"""The state machine: computes a state from the log's entries, the same on every node.
+"""The replicated state machine: applies the log's entries, with the same outcome on every node.
 
-What it guarantees
-------------------
-- Equal entries give equal results, equal offset indexes and, byte for byte, equal snapshots.
-- A command takes effect as a whole, or not at all; then its result says why.
-- No command of a client can stop it: it refuses commands that it cannot apply, with the same result on every
-  node. An entry of a newer build does stop it (UnknownEntry): continuing would make the nodes differ.
-- Its memory is bounded: each part limits what it holds.
+An entry holds *commands*. A command is an atomic list of *operations*, such as create_topic or append (see
+entry.proto). The state is divided into *parts*, such as Topics and Producers; each handles some operations.
 
-That is why it uses no clock, randomness or I/O. The only time is the entry's, and the
-position of a batch's body is computed from the sizes of earlier ones. It knows nothing of Raft or gRPC.
+Guarantees:
 
-How the parts fit
------------------
-    LogMachine ─┬─ Topics      names, ids, limits, partitions' offsets        create_topic, ...
-                ├─ Producers   the sequence that each producer's next batch   open_producer
-                │              must have, and the results for retries
-                ├─ Appends     gives batches their offsets; it changes        append
-                │              topics and producers
-                ├─ Settings    the sync policy, quotas, limits of the log     set_sync_policy, ...
-                ├─ Access      what clients may do                            add_grant, set_role, ...
-                ├─ Retention   the starts of partitions and of the log        move_starts, move_log_start
-                └─ PartitionGrowth   more partitions                          add_partitions
+- The same entries give the same results, the same offset indexes and byte-identical snapshots. So this
+  package uses no clock, randomness or I/O. Time comes from the entry, and a batch's file position is computed
+  from the sizes of earlier batches. It knows nothing of Raft or gRPC.
+- A command is either applied completely or refused with a reason. No client can stop the state machine.
+  An entry that needs a newer release does stop it (UnknownEntry), because the nodes would diverge.
+- Memory is bounded: each part limits its own size.
 
-    machine.py    entry -> commands -> operations -> parts, by a table; snapshots
-    part.py       Part: its operations (check, apply), its bounds, save and load; Context
-    result.py     the results of operations, and refusals
-    snapshot.py   when a snapshot is taken, and how it is captured for another thread to encode
-    producer/     producers and transactions; group/: consumer groups and queues
+A command is applied in four steps:
 
-Terms: an *operation* is one change, a message in entry.proto; a *finding* is the result of an operation's
-check, for its application; a *repeat* is a batch that its producer retried, which gets its first result; a
-*stamp* is a command's sequence number (Raft index and position in the entry), used as an id or a generation.
-
-The life of a command
----------------------
-1. Each operation is looked up in the table. Batches' bodies take their positions in the segment's file.
+1. Each operation's handler is looked up, and the position of each batch in the segment is computed.
 2. Each operation is checked, as if those before it in the command had been applied. Checks change nothing.
    The first refusal is the result of the whole command.
 3. Each operation is applied, and gives a result.
-4. The parts enforce their limits: the least recently used producers are evicted.
+4. The parts enforce their limits, for example by evicting the least recently used producers.
 
-To add a part
--------------
-Add its operations and its state to entry.proto, write a subclass of Part, and name it in machine.PARTS. The
-Handler of an operation says whether it may share a command with others. A part finds the parts that it
-builds on by class (`parts[Topics]`); `forget_topic` tells it of deleted topics. Older builds do not know the
-operation: feature_level.py explains the consequences.
+Layout:
 
-Left out on purpose
--------------------
-- A node's own counters (traffic) and the readers that wait at the end of a partition: neither is replicated,
-  so both are in node/. The machine only says which partitions changed.
-- Decisions that need a clock, such as those of retention: the leader decides and proposes the outcome.
+    machine.py    decodes entries, and dispatches their operations to the parts listed in PARTS
+    part.py       the base class of the parts
+    result.py     the results of operations, and refusals
+    snapshot.py   when a snapshot is taken, and how it is captured for another thread to encode
+    topics.py     topics and their partitions' offsets; appends.py assigns offsets to batches
+    producer/     producers, deduplication and transactions
+    group/        consumer groups and queues
+
+Terms: a *finding* is a value that an operation's check passes to its apply function. A *repeat* is a batch
+that its producer retried; it gets the original result. A *stamp* is a command's sequence number (Raft index
+and position in the entry), used as an id or a generation.
+
+To add a part, add its operations and its state to entry.proto, subclass Part, and list it in machine.PARTS.
+It can look up other parts by class (`parts[Topics]`). New operations need a new feature level, because older
+releases do not know them (feature_level.py).
+
+Traffic counters and waiting readers are not replicated, so they are not here: the state machine only reports
+which partitions changed. Decisions that need a clock, such as retention, are made and proposed by the leader.
 """

@@ -1,7 +1,7 @@
-"""Replicated access control, which adds to the grants in the nodes' files.
+"""The access control rules in the replicated state. They apply in addition to each node's grants file.
 
 A *grant* gives clients roles for some topics, groups and producer names. A *named role* is a set of
-permissions that grants refer to by name. This part stores them; node/security authorizes calls with them.
+permissions that grants refer to by name. This module only stores them; node/security enforces them.
 
 A *user* is a client with a password instead of a certificate. The log stores only password verifiers.
 """
@@ -28,7 +28,7 @@ MAX_NAME_BYTES: Final = 249
 
 
 class Access(Part):
-    """Stores grants, named roles and users. Grants and roles are replaced as a whole."""
+    """Stores grants, named roles and users. A change replaces the `grants` or `roles` tuple."""
 
     def __init__(self, _parts: Parts) -> None:
         self.grants: tuple[entry_pb2.Grant, ...] = ()  # ascending by id
@@ -129,9 +129,9 @@ class Access(Part):
             if len(self.users) >= MAX_USERS:
                 return table_full("users", f"users: the limit of {MAX_USERS} is reached")
         if user.ByteSize() > MAX_BYTES:
-            return _refused(f"user: at most {MAX_BYTES} bytes, got {user.ByteSize()}")
+            return _refused(f"user credentials too large: at most {MAX_BYTES} bytes, got {user.ByteSize()}")
         if len({each.mechanism for each in user.verifiers}) < len(user.verifiers):
-            return _refused("verifiers: expected at most one for each mechanism")
+            return _refused("password verifiers: expected at most one for each SCRAM mechanism")
         return next((_refused(why) for why in map(why_invalid, user.verifiers) if why), None)
 
     def _set_user(self, user: entry_pb2.User, _finding: None, context: Context) -> AccessChanged:
@@ -162,10 +162,10 @@ def _check_rights(rights: entry_pb2.Rights) -> Refused | None:
     if not rights.roles:
         return _refused("roles: expected at least one")
     if rights.ByteSize() > MAX_BYTES:
-        return _refused(f"rights: at most {MAX_BYTES} bytes, got {rights.ByteSize()}")
+        return _refused(f"grant or role too large: at most {MAX_BYTES} bytes, got {rights.ByteSize()}")
     patterns = (*rights.topics, *rights.groups, *rights.producers)
     if not all(patterns) or any(map(has_controls, patterns)):
-        return _refused("patterns: must not contain control characters")
+        return _refused("name patterns must not be empty or contain control characters")
     return None
 
 

@@ -1,4 +1,4 @@
-"""The state machine's bounded tables. Gauges, the alarm and `quorumlog doctor` all derive from this list."""
+"""Lists the limits on partitions, groups, users and so on, for metrics, alarms and `quorumlog doctor`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NEARLY_FULL: Final = 0.8
 
 
 class Table(NamedTuple):
-    """The usage and limit of one bounded table. result.table_full reports the same name."""
+    """The usage and limit of one resource in the replicated state, such as partitions or groups."""
 
     name: str
     used: int
@@ -24,12 +24,12 @@ class Table(NamedTuple):
 
     @property
     def is_nearly_full(self) -> bool:
-        """Whether an operator should act before requests are refused."""
+        """Whether usage is close to a limit at which requests will be refused."""
         return not self.evicts and self.used >= NEARLY_FULL * self.limit
 
 
 def tables(machine: LogMachine) -> list[Table]:
-    """Return every table, with the limit at the current feature level."""
+    """Return the usage and current limit of each bounded resource, such as partitions or groups."""
     usage, writers = machine.groups.usage, machine.producers
     named, evicts = writers.named(), not writers.protects_recent
     max_producers = producers.MAX_PRODUCERS if evicts else producers.MAX_RECENT_PRODUCERS

@@ -16,7 +16,7 @@ _Pairs = Sequence[tuple[int, int]]
 
 
 class ClockChanges(Part):
-    """Records clock changes, which are fields of an entry's header and not operations."""
+    """Records the forward jumps and rewinds of the cluster's clock that entry headers announce."""
 
     def __init__(self, _parts: Parts) -> None:
         # Never replaced, because storage holds a reference to it; see storage/rewinds.py.
@@ -24,7 +24,10 @@ class ClockChanges(Part):
         self.steps: _Pairs = ()  # the log's time after each step, and its size in ms; oldest first
 
     def after_steps_ms(self, time_ms: int) -> int:
-        """Return `time_ms` plus the clock's forward jumps since then. The result is an upper bound."""
+        """Shift a past timestamp forward by the jumps that the cluster's clock has made since then.
+
+        Elapsed time measured from the result excludes the jumps, so a jump cannot end a job's delay early.
+        """
         moved_ms = time_ms
         for at_ms, size_ms in self.steps:
             if at_ms >= time_ms:
@@ -32,7 +35,7 @@ class ClockChanges(Part):
         return moved_ms
 
     def step(self, size_ms: int, context: Context) -> None:
-        """Record that the cluster's clock has stepped forward before this entry."""
+        """Record that the cluster's clock jumped forward by `size_ms` before the entry being applied."""
         steps = [*self.steps, (context.time_ms, size_ms)]
         if len(steps) > MAX_STEPS:
             steps[:2] = [(steps[1][0], steps[0][1] + steps[1][1])]

@@ -19,12 +19,11 @@ MAX_KEYS: Final = 1_000  # keys whose counts are kept: a dozen bytes each in eve
 
 
 class CurrentKey(Part):
-    """Tracks the current key id and counts the encryptions of each key.
+    """Tracks the id of the current encryption key, and counts how many batches each key has encrypted.
 
-    - Without a UseKey, the first encrypted batch decides. From then on no leader can append a plain record.
-    - After a UseKey, every appended batch has that key: see Appends. So a rewrite of all earlier entries
-      leaves no record that needs an older key.
-    - Encryptions are counted per key, so a key that is used again resumes its count.
+    A UseKey operation selects the key. Without one, the key of the first encrypted batch becomes current.
+    From then on, batches that are unencrypted or use another key are refused. So once all earlier records
+    have been rewritten, no older key is needed. A key that is selected again keeps its count.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -39,8 +38,7 @@ class CurrentKey(Part):
     def encryptions(self) -> int:
         """Return an upper bound on how many batches the current key encrypted, in the log and archives.
 
-        For a key in use before feature level COUNTING_LEVEL, each offset of the existing topics counts as
-        one.
+        If the key predates counting (COUNTING_LEVEL), assume one batch per offset of the existing topics.
         """
         if not self.key_id:
             return 0
@@ -50,11 +48,11 @@ class CurrentKey(Part):
 
     @property
     def key_count(self) -> int:
-        """The number of keys whose encryptions are counted."""
+        """The number of encryption keys for which a usage count is stored."""
         return len(self._counts)
 
     def appended(self, key_id: int) -> None:
-        """Record that a batch with this key was appended."""
+        """Count an appended batch against its encryption key, which becomes current if no key is yet."""
         if self.key_id is None:
             self._choose(key_id)
         self._count(1)

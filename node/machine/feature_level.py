@@ -1,19 +1,18 @@
-"""The feature level: which features entries may use, so that different builds compute the same state.
+"""The feature level: which features entries may use, so that different releases compute the same state.
 
 A node stops at an entry of an unknown level, because continuing would make its state diverge. So the level
 is raised by a dedicated entry, and only after every member supports it.
 
     level 1   topics, appends, idempotent producers, retention of the whole log
-    level 2   guards, transactions, producers with names
-    level 3   undo and compaction state survive moves, redactions finish in rounds; topics note their
-              last compaction, and where they ended when they were restored; encryptions are counted;
-              rewinds of the append time, and jumps of the cluster's clock; Kafka's batches, producers, groups
-              and topic configs
-    level 4   the entry that raises the level carries the cluster's id, which the first release did not store;
-              compaction in steps; topics note their last batch; the size limit counts derived files;
-              merged batches; timestamps in views; more groups and their expiry; recent producers are kept
+    level 2   guards, transactions, named producers
+    level 3   Kafka batches, producers, groups and topic configs; usage counts of encryption keys; clock jumps
+              and rewinds; a compaction can still be undone after archiving; new redactions do not delay
+              pending ones; topics store their last compaction, and their end offsets at a restore
+    level 4   the upgrade entry carries the cluster's id; incremental compaction; merging of archived batches;
+              topics store their last write; the log's size limit counts indexes and snapshots; timestamps in
+              offset indexes; higher group limits and group expiry; recently used producers are not evicted
 
-A level's features are in at least one release. A new field of a known operation needs a new level, too.
+A released level never changes. Even a new field of an existing operation needs a new level.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ MERGE_LEVEL: Final = 4  # archive files and backups may hold merged batches
 
 
 class FeatureLevel(Part):
-    """The log's feature level. The machine saves it in snapshots itself, because it must be loaded first."""
+    """Holds the log's feature level. LogMachine saves it in snapshots, since it must be checked first."""
 
     def __init__(self, _parts: Parts) -> None:
         self.level = 0  # 0: the log has no command yet; the first one decides
@@ -46,17 +45,17 @@ class FeatureLevel(Part):
         self.on_birth_id: Callable[[bytes], None] = lambda birth_id: None
 
     def begin(self, level: int) -> None:
-        """Check the feature level of an entry with commands. The first such entry sets the log's level."""
+        """Set the log's initial feature level from an entry's header, unless the log already has one."""
         if not self.level:
             self.level = level or 1
 
     def check_known(self, level: int, where: str) -> None:
-        """Raise UnknownEntry if this node does not know the level."""
+        """Raise UnknownEntry if this release does not support the feature level."""
         if level > self.newest:
             raise UnknownEntry(f"{where}: feature level: expected at most {self.newest}, got {level}")
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """Return the upgrade operation. It belongs to level 1, so that a log at any level can use it."""
+        """Return the handler of set_feature_level, which is allowed at every feature level."""
         return {"set_feature_level": Handler(self._check, self._apply)}
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:

@@ -1,4 +1,4 @@
-"""The base class of the state machine's parts, and the context in which they apply an entry."""
+"""The base class of the state machine's components (*parts*), such as Topics, Producers and Groups."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ STAMP_BITS: Final = 12  # the low bits of a stamp number the commands within an 
 
 
 class Context:
-    """The entry that is being applied: its index, time and offset index, and the changes that parts report.
+    """Describes the log entry being applied (index, time), and collects the partitions that it changes.
 
-    There is no clock: `time_ms` is the only time, and it is the same on every node.
+    Handlers must use `time_ms` instead of a clock, because it is the same on every node.
     """
 
     __slots__ = ("body", "changed", "next_body", "offset_index", "raft_index", "staged", "stamp", "time_ms")
@@ -60,7 +60,7 @@ def _no_result(_operation: object, _context: Context) -> None:
 
 
 class CommandPosition(IntEnum):
-    """Where an operation may appear in a command. Positions must ascend within a command."""
+    """The order in which kinds of operations must appear within one atomic command."""
 
     ALONE = 0  # the only operation of its command
     GUARD = 1
@@ -73,10 +73,10 @@ class CommandPosition(IntEnum):
 class Handler(Generic[Operation, Finding]):
     """How to check and apply one operation. A command's operations are all checked before any is applied.
 
-    `check` changes only `Context.staged`. It returns a refusal, or a finding that is passed to `apply`, such
-    as the operation's target or the original result of a retried operation.
+    `check` returns an error, or a value for `apply` such as the topic that it looked up. It may modify only
+    `Context.staged`, the scratch space that the checks of one command share.
 
-    `first_result` detects retries before anything is checked; see commands.py.
+    `first_result` runs before all checks. If the operation is a retry, it returns the original result.
     """
 
     check: Callable[[Operation, Context], Finding | Refused]
@@ -99,16 +99,16 @@ def _is_given(value: object) -> bool:
 
 
 class Part:
-    """One kind of replicated state, and the operations that change it.
+    """A component of the state machine, such as Topics: some state, and the operations that change it.
 
-    A part uses no clock, randomness or I/O. The default methods suit a stateless part.
+    It must not use a clock, randomness or I/O. The default methods suit a component without state.
     """
 
     def __init__(self, parts: Parts) -> None:
-        """`parts` provides the parts that this one depends on."""
+        """Create a state machine component, which may look up the components that it needs in `parts`."""
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        """Return the operations that this part performs, by their field names in entry.proto."""
+        """Return this component's operation handlers, keyed by the operation's field name in entry.proto."""
         return {}
 
     def forget_topic(self, topic_id: int, context: Context) -> None:
@@ -121,10 +121,10 @@ class Part:
         """Drop the state below the new start offsets of these topics' partitions."""
 
     def rewind_time(self, context: Context) -> None:
-        """Lower the stored times that decide an expiry, after the time was set back to `context.time_ms`."""
+        """Cap the timestamps used for expiry at `context.time_ms`, after an operator set the time back."""
 
     def end_command(self) -> None:
-        """Enforce the limits after a command. Within a command, checked state must not be evicted."""
+        """Evict state beyond the size limits. This runs between commands, so it cannot invalidate a check."""
 
     def save(self) -> Saved:
         """Capture the state for a snapshot. This runs on the event loop: copy little, encode nothing."""
@@ -136,10 +136,7 @@ class Part:
 
 
 class Parts:
-    """The parts of one machine, by class.
-
-    - Each is created on first request, so dependencies cannot be circular.
-    """
+    """The components of one state machine, by class. Each is created at its first lookup."""
 
     def __init__(self, kinds: Iterable[type[Part]]) -> None:
         self._by_kind: dict[type[Part], Part] = {}
@@ -147,14 +144,14 @@ class Parts:
             self[kind]
 
     def __getitem__(self, kind: type[P]) -> P:
-        """Return the part of that class."""
+        """Return the state machine component of this class, creating it if necessary."""
         part = self._by_kind.get(kind)
         if part is None:
             part = self._by_kind[kind] = kind(self)
         return cast(P, part)
 
     def __iter__(self) -> Iterator[Part]:
-        """Yield all parts, each after its dependencies."""
+        """Yield all components of the state machine, each after those that it depends on."""
         return iter(self._by_kind.values())
 
 

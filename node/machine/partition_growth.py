@@ -35,14 +35,10 @@ class PartitionGrowth(Part):
             )
         added = wanted - present
         if added and topic.settings.is_compacted and not request.force:
-            problem = f"{topic.name} is compacted: a key may change partition, where new records do not"
-            return Refused(
-                Reason.BAD_REQUEST, f"{problem} replace the old ones; force the change if that is acceptable"
-            )
+            problem = f"{topic.name} is compacted: keys that change partition would keep stale values"
+            return Refused(Reason.BAD_REQUEST, f"{problem}; force the change if that is acceptable")
         if added and topic.settings.key_guards and not request.force:
-            problem = (
-                f"{topic.name} has key guards: a key may move to a partition that its guard does not see"
-            )
+            problem = f"{topic.name} has key guards: they can miss writes to keys that change partition"
             return Refused(Reason.BAD_REQUEST, f"{problem}; force the change if that is acceptable")
         return self._topics.why_full(added) or self._groups.why_not_grow(topic, added) or topic
 

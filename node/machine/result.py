@@ -23,12 +23,12 @@ class Refused:
 
     @property
     def full_table(self) -> str:
-        """The name of the table whose limit caused the refusal, or an empty string."""
+        """The resource, such as `groups`, whose limit caused this error; empty for other errors."""
         return dict(self.metadata).get("full", "")
 
 
 def table_full(table: str, problem: str, reason: Reason = Reason.BAD_REQUEST) -> Refused:
-    """Return the refusal for a full table (see capacity.py). `problem` states the limit."""
+    """Return the error for reaching the limit on a resource, such as `groups` (see capacity.py)."""
     return Refused(reason, problem, (("full", table),))
 
 
@@ -46,9 +46,9 @@ NO_OFFSET: Final = -1
 
 
 class Appended(NamedTuple):
-    """A batch was appended. A duplicate carries the first append's result.
+    """The result of appending a batch. For a retried batch it has the offset of the original append.
 
-    A tuple, since one is made for each batch: a frozen dataclass takes three times as long.
+    It is a tuple because one is created per batch, and a frozen dataclass takes three times as long.
     """
 
     base_offset: int  # NO_OFFSET for a retried transaction whose topic was deleted since
@@ -59,7 +59,7 @@ class Appended(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TopicCreated:
-    """The topic exists and is empty."""
+    """An empty topic was created."""
 
     topic_id: int
 
@@ -123,12 +123,12 @@ class ProducersForgotten:
 
 @dataclass(frozen=True, slots=True)
 class GuardHeld:
-    """A guard's condition was true just before the command."""
+    """The precondition of a conditional write was met."""
 
 
 @dataclass(frozen=True, slots=True)
 class Transacted:
-    """The command was applied as a transaction. A duplicate carries the first result."""
+    """A transaction was committed. For a retry it has the time and index of the original commit."""
 
     time_ms: int
     raft_index: int
@@ -166,7 +166,7 @@ class MemberJoined:
 
 @dataclass(frozen=True, slots=True)
 class MembersLeft:
-    """The members left. Their partitions are free, or have passed to their pending owners."""
+    """Members left the group. Their partitions are unassigned, or went to members that waited for them."""
 
     member_ids: tuple[int, ...]
 
@@ -192,7 +192,7 @@ class OffsetsCommitted:
 
 @dataclass(frozen=True, slots=True)
 class GroupSought:
-    """The group's offsets were reset. Owners keep their partitions, under a new assignment."""
+    """The group's offsets were reset. Members keep their partitions, in a new assignment generation."""
 
     granted_at: int
 

@@ -44,10 +44,10 @@ class Retention(Part):
     def _check_move(self, move: entry_pb2.MoveLogStart, context: Context) -> Refused | None:
         active = context.offset_index.base
         if move.HasField("archived_at") and move.archived_at != self._archives.changed_at:
-            return Refused(Reason.BAD_REQUEST, "log start not advanced: archive files changed; retry")
+            return Refused(Reason.BAD_REQUEST, "segments not deleted: archive files have changed; retry")
         if self.log_start < move.raft_index <= active:
             return None
-        problem = f"log start: expected {self.log_start + 1} to {active}, got {move.raft_index}"
+        problem = f"invalid log start index: expected {self.log_start + 1} to {active}, got {move.raft_index}"
         return Refused(Reason.BAD_REQUEST, problem)
 
     def _move(self, move: entry_pb2.MoveLogStart, _finding: None, context: Context) -> LogStartMoved:
@@ -68,7 +68,7 @@ class Retention(Part):
             for number, start in enumerate(each.start_offsets):
                 end = topic.partitions[number].next_offset
                 if start > end:
-                    problem = f"{topic.name}/{number}: start: expected at most {end}, got {start}"
+                    problem = f"{topic.name}/{number}: new log start: expected at most {end}, got {start}"
                     return Refused(Reason.BAD_REQUEST, problem)
         return None
 

@@ -80,7 +80,7 @@ class Settings(Part):
     def _check_limit(self, setting: entry_pb2.SetLogLimit, _context: Context) -> Refused | None:
         is_too_new = setting.limit == entry_pb2.LOG_GROUP_EXPIRY_MS and self._level.level < CAPACITY_LEVEL
         if is_too_new or setting.limit not in entry_pb2.LogLimit.values():
-            return Refused(Reason.BAD_REQUEST, f"unknown log limit: {setting.limit}")
+            return Refused(Reason.BAD_REQUEST, f"unknown cluster-wide retention setting: {setting.limit}")
         return None
 
     def _set_limit(self, setting: entry_pb2.SetLogLimit, _finding: None, _context: Context) -> LogLimitSet:

@@ -18,17 +18,15 @@ class _Frozen(NamedTuple):
 
 
 class SnapshotCapture:
-    """The state as of one entry, frozen on the event loop and encoded in another thread.
+    """A copy of the replicated state, taken on the event loop and serialized later in another thread.
 
-    With 20,000 partitions and 30,000 producer streams, encoding takes half a second, which is too long for
-    the loop that handles heartbeats. A capture therefore shares immutable objects with the machine (such as a
-    producer's encoded state), and copies the rest.
-
-    The bytes are the same on every node, whatever the machine has applied meanwhile.
+    Serializing 20,000 partitions and 30,000 producer sequences takes half a second, which would delay Raft
+    heartbeats. Taking the copy is fast, because it shares immutable objects with the state machine. Entries
+    that are applied afterwards do not affect it, so the bytes are the same on every node.
     """
 
     def __init__(self, head: entry_pb2.StateSnapshot, parts: Sequence[Saved]) -> None:
-        """`head` is the snapshot without the parts' fields."""
+        """Store the snapshot's header fields, and the functions that serialize each component's state."""
         # Replaced by the encoded bytes in one step, because two threads may encode at the same time.
         self._content: _Frozen | bytes = _Frozen(head, parts)
 
@@ -58,9 +56,9 @@ class SnapshotInterval:
     times the snapshot's size before the next one is taken. A restart replays at most that much, plus one
     segment.
 
-    All replicas decide alike. Entries and snapshots have the same sizes everywhere, and each snapshot records
-    the size of its predecessor, so a replica that starts from it continues like the others. The predecessor's
-    size is the one that counts, because the newest snapshot may not be encoded yet.
+    All replicas must choose the same rolls. The rule uses the size of the second newest snapshot, because the
+    newest may not be serialized yet. Each snapshot stores the size of its predecessor, so a replica that
+    starts from a snapshot decides like the others.
     """
 
     def __init__(self) -> None:
@@ -86,7 +84,7 @@ class SnapshotInterval:
         return self._newest if isinstance(self._newest, int) else len(self._newest.to_bytes())
 
     def made(self, capture: SnapshotCapture) -> None:
-        """Record the newest snapshot."""
+        """Record that a snapshot was just taken, and restart the count of log bytes until the next."""
         self.start(self.newest_bytes, 0)
         self._newest = capture
 

@@ -36,7 +36,7 @@ _KAFKA_FIELDS: Final = dict.fromkeys(("settings.kafka_batch_bytes", "settings.ka
 
 
 def check_name(name: str) -> Refused | None:
-    """Return why `name` is not a valid topic name, or None. The message quotes only a short name."""
+    """Return an error if `name` is not a valid topic name, or else None."""
     if _NAME.fullmatch(name) and name not in (".", ".."):
         return None
     shown = repr(name) if len(name) <= 64 else f"{len(name)} characters"
@@ -112,7 +112,7 @@ class Topic:
 
 
 class FrozenTopic(NamedTuple):
-    """A topic as of one entry."""
+    """An immutable copy of a topic's state, for a snapshot."""
 
     topic_id: int
     name: str
@@ -125,7 +125,7 @@ class FrozenTopic(NamedTuple):
     written_at: int
 
     def to_state(self) -> entry_pb2.TopicState:
-        """Return the topic's snapshot form."""
+        """Return the topic as a protobuf message for a snapshot."""
         return entry_pb2.TopicState(
             topic_id=self.topic_id,
             name=self.name,
@@ -154,11 +154,7 @@ def unknown_partition(topic: Topic, partition: int) -> Refused:
 
 @checked
 class Topics(Part):
-    """All topics, by id and by name.
-
-    - Both tables hold the same topics.
-    - `_partition_count` is the number of all their partitions.
-    """
+    """Stores all topics by id and by name, and creates, configures and deletes them."""
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
@@ -338,7 +334,7 @@ class Topics(Part):
             self._add(topic)
 
     def mark_filtered(self, topic_id: int, context: Context) -> None:
-        """Record that individual records of a topic were removed or restored."""
+        """Record that the current entry removes or restores records within a topic, as compaction does."""
         self._by_id[topic_id].thinned_at = context.raft_index
 
     def move_starts(self, starts: Iterable[entry_pb2.TopicStart]) -> None:

@@ -146,7 +146,7 @@ async def test_a_callback_that_fails_ends_nothing(
 
     async with log.consumer("one", group="billing", on_assigned=assigned) as consumer:
         assert await take(consumer, 1) == numbers(1)
-    assert "a callback of a consumer group failed" in caplog.text
+    assert "a rebalance callback of group" in caplog.text
 
 
 async def test_with_manual_commits_only_those_count(log: AsyncEmbeddedLog) -> None:
@@ -254,7 +254,7 @@ async def test_a_partition_of_another_consumer_cannot_be_committed(log: AsyncEmb
         await take(consumer, 1)
         with pytest.raises(GroupFenced, match="orders/0 is not assigned to this consumer"):
             await consumer.commit({("orders", 0): 2})
-        with pytest.raises(GroupFenced, match=r"it is assigned to"):
+        with pytest.raises(GroupFenced, match=r"the partition is assigned to"):
             await log.commit_offsets("billing", {ONE: 3})
 
 

@@ -309,7 +309,7 @@ async def test_kinds_are_not_mixed(log: AsyncEmbeddedLog) -> None:
     with pytest.raises(InvalidRequest, match=r"client\.queue\(\)"):
         async with log.consumer("jobs", group="mail") as consumer:
             await consumer.getone()
-    with pytest.raises(InvalidRequest, match="acknowledged individually"):
+    with pytest.raises(InvalidRequest, match="cannot commit offsets to a queue"):
         await log.commit_offsets("mail", {("jobs", 0): 1})
     await log.commit_offsets("billing", {("jobs", 0): 1})
     with pytest.raises(InvalidRequest, match=r"client\.consumer\(\)"):

@@ -49,7 +49,7 @@ def test_each_change_follows_the_one_before(node: MachineOnLog) -> None:
     assert node.one(archive(0, 5, 7)) == (TopicArchived(TOPIC),)
     first = archived(node)
     assert (first.files, first.next_base, first.before) == ((7,), 5, None)
-    assert "changed in entry" in refusal(node, archive(0, 9, 8))
+    assert "changed concurrently" in refusal(node, archive(0, 9, 8))
     assert node.one(archive(first.raft_index, 9, 7, 8)) == (TopicArchived(TOPIC),)
     assert archived(node).files == (7, 8)
 
@@ -57,8 +57,8 @@ def test_each_change_follows_the_one_before(node: MachineOnLog) -> None:
 def test_what_is_archived_does_not_go_back(node: MachineOnLog) -> None:
     node.one(archive(0, 9, 7))
     replaces = archived(node).raft_index
-    assert "archive end: expected 9 to" in refusal(node, archive(replaces, 5, 8))
-    assert "archive end: expected 9 to" in refusal(node, archive(replaces, 10_000, 8))
+    assert "archive must end at entry 9 to" in refusal(node, archive(replaces, 5, 8))
+    assert "archive must end at entry 9 to" in refusal(node, archive(replaces, 10_000, 8))
 
 
 def test_bad_lists_are_refused(node: MachineOnLog) -> None:

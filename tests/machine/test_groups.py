@@ -164,7 +164,7 @@ def test_a_partition_moves_when_its_owner_gives_it_back(side: Side) -> None:
     assert side.group.epoch == epoch, "what the epoch says was carried out"
     late = side.commit(first, 0, 9, old)
     assert reason(late) is Reason.FENCED_MEMBER
-    assert "it is assigned to b@" in late.message
+    assert "the partition is assigned to b@" in late.message
     assert side.offset(0) == 6
 
 

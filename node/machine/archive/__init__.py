@@ -1,1 +1,1 @@
-"""The state of archive files and redactions. Redactions depends on Archives, and that on Topics."""
+"""The replicated state of archive files and of pending redactions."""

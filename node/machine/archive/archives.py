@@ -25,9 +25,8 @@ _FIELD_LEVELS: Final = _LEVEL_3 | {"progress": CLEANER_LEVEL}
 class Archives(Part):
     """Tracks each topic's archive files.
 
-    The leader decides what is archived, and proposes it once a majority of nodes has the files.
-
-    - The end of a topic's archive never moves back.
+    The leader proposes a topic's new file list once a majority of nodes has the files. The Raft index up to
+    which the topic is archived must not decrease in such a proposal.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -40,7 +39,7 @@ class Archives(Part):
 
     @property
     def file_count(self) -> int:
-        """The number of files that count towards MAX_FILES."""
+        """The number of current archive files of all topics, which is limited to MAX_FILES."""
         return self._file_count
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
@@ -76,7 +75,7 @@ class Archives(Part):
         self._file_count -= len(self.topics.pop(topic_id, NOT_ARCHIVED).files)
 
     def reconfigure_topic(self, topic_id: int, context: Context) -> None:
-        """Restart the period in which the last compaction can be undone: new settings may be a mistake."""
+        """Restart the time limit for undoing a topic's last compaction, because its settings changed."""
         present = self.topics.get(topic_id)
         if present is not None and present.before is not None and self._level.level >= 3:
             self.topics[topic_id] = present._replace(
@@ -110,10 +109,14 @@ class Archives(Part):
             return Refused(Reason.BAD_REQUEST, f"{topic.name}: the topic is no longer compacted")
         replaces, next_base = (present.raft_index, present.next_base) if present is not None else (0, 1)
         if change.replaces != replaces:
-            return Refused(Reason.BAD_REQUEST, f"{topic.name}: its archive files changed in entry {replaces}")
+            return Refused(
+                Reason.BAD_REQUEST, f"{topic.name}: archive files changed concurrently (entry {replaces})"
+            )
         if not next_base <= change.next_base <= context.offset_index.base:
             expected = f"{next_base} to {context.offset_index.base}"
-            return Refused(Reason.BAD_REQUEST, f"archive end: expected {expected}, got {change.next_base}")
+            return Refused(
+                Reason.BAD_REQUEST, f"archive must end at entry {expected}, not {change.next_base}"
+            )
         if len(change.files) != len(change.sizes):
             return Refused(Reason.BAD_REQUEST, f"{len(change.files)} files, {len(change.sizes)} sizes")
         others = self._file_count - len((present or NOT_ARCHIVED).files)
@@ -209,7 +212,7 @@ def _rewound(archived: ArchivedTopic, time_ms: int) -> ArchivedTopic:
 def _with_tombstones(
     archived: ArchivedTopic, present: ArchivedTopic | None, change: entry_pb2.ArchiveTopic, context: Context
 ) -> ArchivedTopic:
-    """Record since when the tombstones have been the only records of their keys, and which were removed."""
+    """After a compaction, record when its tombstones' retention starts, and which ones it removed."""
     last = present or NOT_ARCHIVED
     if change.progress.pending or (last.alone_before and not change.tombstones_before):
         archived = archived._replace(

@@ -1,13 +1,13 @@
-"""Redactions: records that must no longer be read, and topics whose bytes must be erased.
+"""Tracks redacted records and deleted topics until their bytes are erased from disk.
 
-A redacted record is hidden from its redaction entry on. Its bytes are erased once the log starts after that
-entry and the topic's archive files have been rewritten without it. The leader then marks the redaction as
-done, which removes it from this state.
+A record is hidden from readers as soon as its redaction is applied. It is erased once all segments up to the
+redaction's entry are deleted and the topic's archive files have been rewritten without it. The leader then
+marks the redaction as done.
 
-From feature level 3 on, new redactions do not delay pending ones: those become the `earlier` round, which
-finishes on its own.
+From feature level 3, a topic's oldest pending redactions are tracked separately (`earlier`), so that a stream
+of new redactions cannot postpone their completion.
 
-Key rotation uses the same steps to rewrite topics, without hiding any record.
+Rotating the encryption key uses the same mechanism to rewrite topics, without hiding any record.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ class RedactedRecords(NamedTuple):
 
     @property
     def oldest(self) -> RedactedRecords:
-        """The oldest pending round of this topic's redactions, which is erased first."""
+        """The oldest set of this topic's redactions that still awaits erasure from disk."""
         return self.earlier or self
 
     @property
     def key_index(self) -> int:
-        """The Raft index before which files may use an older encryption key; 0 if none is to be replaced."""
+        """The Raft index of a pending key rotation, or 0. Files from before it must be re-encrypted."""
         return next((each.raft_index for each in (self.oldest, self) if each.changes_key), 0)
 
 
@@ -53,10 +53,9 @@ _NOTHING: Final = RedactedRecords(0, {})
 class Redactions(Part):
     """Tracks redactions and topic deletions until their bytes are erased.
 
-    - `topics`: the topics with redacted records that may still be on disk; from level 3 on, also deleted
-      ones.
-    - `deleted_before`: entries up to this one may hold bytes of deleted topics, the first of which was
-      deleted at `deleted_ms`; 0 if there are none.
+    `topics` has the redacted records that may still be on disk, by topic id; from feature level 3 it includes
+    deleted topics. Log entries up to the index `deleted_before` may hold records of deleted topics, and
+    `deleted_ms` is the time of the earliest such deletion. Both are 0 if there is none.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -87,7 +86,7 @@ class Redactions(Part):
         return max(through, self.topics.get(topic_id, _NOTHING).raft_index)
 
     def is_done(self, topic_id: int, index: int) -> bool:
-        """Return whether the records that entries up to `index` redacted in a topic are erased."""
+        """Return whether a topic's redactions up to this Raft index have been erased from disk."""
         archived = self._archives.topics.get(topic_id)
         if archived is None:
             return self._log_start > index
@@ -96,7 +95,7 @@ class Redactions(Part):
         return self._log_start > index and archived.redacted_through >= index and is_undo_clean
 
     def rewrite_all(self, context: Context) -> None:
-        """Make the cleaner rewrite all existing records and erase their current bytes."""
+        """Make the cleaner rewrite all records with the current encryption key, and erase the old files."""
         for topic in self._topics:
             hidden = self._next_round(topic.topic_id, context)
             earlier = hidden.earlier and hidden.earlier._replace(changes_key=False)
@@ -155,7 +154,7 @@ class Redactions(Part):
         archived = self._archives.topics.get(change.topic_id)
         if change.archived_at != (0 if archived is None else archived.raft_index):
             problem = (
-                f"{topic.name}: its archive files changed, which may have restored older records; try again"
+                f"{topic.name}: cannot redact, because its archive files changed concurrently; try again"
             )
             return Refused(Reason.BUSY, problem)
         partition, is_level_3 = topic.partitions[change.partition], self._level.level >= 3
@@ -168,7 +167,8 @@ class Redactions(Part):
                 else "none, because the partition is empty"
             )
             return Refused(
-                Reason.BAD_REQUEST, f"{place}: offsets: expected {expected}, got {[*change.offsets][:5]}"
+                Reason.BAD_REQUEST,
+                f"{place}: offsets to redact: expected {expected}, got {[*change.offsets][:5]}",
             )
         # From level 3 on, redacting all values of one key may exceed the limit.
         if self.count + (1 if is_level_3 else len(change.offsets)) > MAX_OFFSETS:
@@ -184,7 +184,7 @@ class Redactions(Part):
                 change.topic_id, index
             ):
                 return None
-        problem = f"topic id {change.topic_id}: its redacted records are not erased yet, or it has none"
+        problem = f"cannot finish redaction in topic {change.topic_id}: none pending, or not erased yet"
         return Refused(Reason.BAD_REQUEST, problem)
 
     def _redact(self, change: entry_pb2.Redact, topic: Topic | None, context: Context) -> RecordsRedacted:
@@ -202,7 +202,7 @@ class Redactions(Part):
         return RecordsRedacted(topic.topic_id)
 
     def _finish(self, topic_id: int, through: int) -> RedactedRecords:
-        """Remove and return the round of redactions whose bytes have been erased."""
+        """Remove and return a topic's redactions up to the Raft index `through`, which are now erased."""
         hidden = self.topics.pop(topic_id)
         done = hidden.earlier
         if done is None or through in (0, hidden.raft_index):

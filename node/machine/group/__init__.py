@@ -1,4 +1,4 @@
-"""Consumer groups: partition assignments and committed offsets.
+"""The replicated state of consumer groups and queues: members, assignments and committed offsets.
 
     groups.py       Groups: the table of all groups; create, configure, delete
     memberships.py  Memberships: join_group, leave_group

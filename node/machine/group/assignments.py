@@ -20,10 +20,9 @@ from quorumlog.proto.reason import Reason
 class Assignments(Part):
     """Applies partition assignments and revocations.
 
-    - A partition has one owner. During a rebalance the owner keeps it until it releases it or the leader
-      revokes it.
-    - A partition's start offset is fixed by the entry that first assigns it, so no later record can be
-      missed.
+    A partition has one owner, which keeps it during a rebalance until it releases it or the leader revokes
+    it. The first assignment of a partition also commits the group's initial offset there, so that records
+    appended afterwards cannot be skipped.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -137,7 +136,7 @@ def _move(ownership: Ownership, partition: int, member_id: int, stamp: int) -> N
 
 
 def _first_offset(group: Group, topic: Topic, partition: int, found: int) -> int:
-    """Return where a group starts in a partition. For a start by time, the leader looked up `found`."""
+    """Return a group's initial offset in a partition. `found` is the offset at its start time, if any."""
     bounds = topic.partitions[partition]
     if topic.topic_id > group.group_id >> 12:  # a topic created later is read from its first record
         return bounds.start_offset

@@ -19,11 +19,11 @@ from quorumlog.proto.reason import Reason
 
 
 class Generations(Part):
-    """Replicates each generation of a Kafka group. Limits on members are enforced earlier, by the leader.
+    """Stores the members and assignments that result from each rebalance of a group of Kafka consumers.
 
-    - The generation never decreases. It repeats when a static member is replaced.
-    - Metadata and assignments are opaque here. Partition owners are stored only for display; commits are
-      checked by generation.
+    The generation number never decreases, and stays the same when a static member is replaced. Member
+    metadata and assignments are opaque bytes. Partition owners are stored only for display, because commits
+    are checked by generation. The leader enforces the limits on members before it proposes the result.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -38,7 +38,7 @@ class Generations(Part):
         if isinstance(group, Refused):
             return group
         if not is_open_to_kafka(group):
-            return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name}: native consumers are using it")
+            return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name} is in use by non-Kafka consumers")
         if group.classic is not None and sync.generation.number < group.classic.number:
             return Refused(
                 Reason.STALE_EPOCH,
@@ -89,5 +89,5 @@ class Generations(Part):
 
 
 def is_open_to_kafka(group: Group) -> bool:
-    """Return whether Kafka consumers may use a group. An empty one keeps its offsets for either kind."""
+    """Return whether Kafka consumers may join: it is a Kafka group, or an empty native consumer group."""
     return group.is_classic or (group.kind == entry_pb2.GROUP_ORDERED and not group.members)

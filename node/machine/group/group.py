@@ -38,7 +38,7 @@ class Member(NamedTuple):
 
     @property
     def label(self) -> str:
-        """The name that users see."""
+        """The member's display name: its instance id, or else client_id@host."""
         return self.instance_id or f"{self.client_id}@{self.host}"
 
     @property
@@ -54,7 +54,7 @@ class Member(NamedTuple):
 
     @classmethod
     def joining(cls, member_id: int, join: entry_pb2.JoinGroup, joined_ms: int) -> Member:
-        """Return the member that a join describes."""
+        """Create a group member from a JoinGroup operation."""
         return cls(
             member_id,
             join.uuid,
@@ -89,15 +89,15 @@ class Member(NamedTuple):
         )
 
     def to_state(self) -> entry_pb2.GroupMember:
-        """Return the member's snapshot form."""
+        """Return the member as a protobuf message for a snapshot."""
         return entry_pb2.GroupMember(**self._asdict())
 
 
 class TopicChange(NamedTuple):
-    """The deletion or growth of a topic, as it affects the groups that read it.
+    """A topic deletion or an increase of its partition count, to be applied to the groups that read it.
 
-    It carries its command's sequence number and time, so the result does not depend on when a group applies
-    it.
+    Groups without members apply it lazily. It carries the sequence number and time of the original command,
+    so the result is the same whenever that happens.
     """
 
     topic_id: int
@@ -120,12 +120,11 @@ class Event(NamedTuple):
 
 
 class FrozenGroup:
-    """A group as of one entry. It is encoded once, by the first thread that needs it."""
+    """An immutable copy of a consumer group for snapshots. It is serialized on first use, and cached."""
 
     __slots__ = ("_content",)
 
     def __init__(self, head: entry_pb2.GroupState, topics: dict[int, Ownership]) -> None:
-        """`head` is the group's state without its partitions."""
         self._content: tuple[entry_pb2.GroupState, dict[int, Ownership]] | bytes = head, topics
 
     def fragment(self) -> bytes:
@@ -143,20 +142,20 @@ class FrozenGroup:
 
 
 class PatchedGroup(NamedTuple):
-    """A group's immutable copy, plus later topic changes that the snapshot's encoding thread applies."""
+    """A consumer group's copy for snapshots, plus topic deletions and new partitions not yet applied."""
 
     base: FrozenGroup
     changes: tuple[TopicChange, ...]
 
     @classmethod
     def of(cls, frozen: FrozenGroup | PatchedGroup, changes: tuple[TopicChange, ...]) -> PatchedGroup:
-        """Return the immutable copy `frozen`, combined with further topic changes."""
+        """Combine a group's immutable copy with topic deletions and new partitions that happened later."""
         if isinstance(frozen, PatchedGroup):
             return cls(frozen.base, frozen.changes + changes)
         return cls(frozen, changes)
 
     def fragment(self) -> bytes:
-        """Return the group's serialized snapshot, as if the changes had been applied before it was copied."""
+        """Apply the pending topic changes to a copy of the group, and serialize it for a snapshot."""
         group = Group.of(entry_pb2.StateSnapshot.FromString(self.base.fragment()).groups[0])
         group.deferred = self.changes
         return group.freeze().fragment()
@@ -164,11 +163,11 @@ class PatchedGroup(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Group:
-    """One consumer group. Only the state machine modifies it, and then calls Groups.change.
+    """The replicated state of one consumer group or queue. Call Groups.change after modifying it.
 
-    - Every owner, and every member that waits for a partition, is a member.
-    - Only an idle group (one without members) defers topic deletions and new partitions. Looking it up or
-      reading `topics` applies them, so no operation or snapshot depends on when a node does that.
+    The current and the next owner of each partition are always members. A group without members applies topic
+    deletions and new partitions lazily: when it is looked up, or when `topics` is read. Operations and
+    snapshots therefore never see the delay.
     """
 
     group_id: int  # the stamp of its creation
@@ -277,7 +276,7 @@ class Group:
         self.generation += 1
 
     def add_event(self, context: Context, kind: str, member_id: int = 0, **details: int | str) -> None:
-        """Add an event. `details` are the other fields of Event."""
+        """Add an event to the group's bounded history. `details` are the other fields of Event."""
         reason = str(details.pop("reason", ""))
         shortened = reason.encode()[:MAX_REASON_BYTES].decode(errors="ignore")
         place = {name: int(value) for name, value in details.items()}
@@ -285,7 +284,7 @@ class Group:
         self.history = (*self.history[1 - MAX_EVENTS :], tuple(event))
 
     def remove(self, member_ids: Collection[int], context: Context) -> None:
-        """Remove members. Their partitions pass to the pending owners, or become unassigned."""
+        """Remove members. Each of their partitions goes to the member that waits for it, if any."""
         for ownership in self.topics.values():
             for partition, waiting in enumerate(ownership.pending):
                 if waiting in member_ids:  # the owner keeps it until the next assignment

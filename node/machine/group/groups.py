@@ -32,7 +32,7 @@ ASSIGNORS: Final = ("", "sticky", "range")
 
 
 class Usage(NamedTuple):
-    """How much one group, or all groups together, count towards the state machine's size limits."""
+    """The resources (members, partitions, bytes) that one or all consumer groups count against limits."""
 
     queues: int = 0
     partitions: int = 0
@@ -44,7 +44,7 @@ class Usage(NamedTuple):
 
     @classmethod
     def of(cls, group: Group) -> Usage:
-        """Return the usage of one group."""
+        """Count a consumer group's members, partitions and stored bytes, for the cluster-wide limits."""
         partitions = metadata = settled = 0
         for each in group.topics.values():
             partitions += len(each)
@@ -57,9 +57,9 @@ class Usage(NamedTuple):
 
 
 class Totals:
-    """Running totals over all groups, so that checking a limit does not visit every group.
+    """Sums the members, partitions and bytes of all consumer groups, so that limit checks are cheap.
 
-    Changed groups are recounted on demand, which keeps counting out of offset commits.
+    A changed group is recounted only when the totals are read, so that offset commits stay fast.
     """
 
     def __init__(self, groups: Iterable[Group] = ()) -> None:
@@ -70,24 +70,24 @@ class Totals:
         self.current()
 
     def current(self) -> Usage:
-        """Return the usage of all groups."""
+        """Recount the groups that changed, and return the resource usage of all groups together."""
         for group_id in list(self.stale):
             self.recount(group_id)
         return Usage(**self._total)
 
     def users(self, name: str) -> KeysView[int]:
-        """Return the ids of the groups whose Usage field `name` was non-zero when last counted."""
+        """Return the ids of the groups that used the resource `name` (a Usage field) when last counted."""
         return self._counted[name].keys()
 
     def adjust(self, name: str, differences: Mapping[int, int]) -> None:
-        """Add each group's difference to its Usage field `name`, without recounting the group."""
+        """Add `differences`, by group id, to the usage of the resource `name` without a full recount."""
         counted = self._counted[name]
         for group_id, difference in differences.items():
             counted[group_id] = counted.get(group_id, 0) + difference
         self._total[name] += sum(differences.values())
 
     def recount(self, group_id: int) -> None:
-        """Update the total for one group, if it has changed."""
+        """Recount one consumer group's resource usage if it has changed, and update the totals."""
         if group_id not in self.stale:
             return
         group = self.stale.pop(group_id)
@@ -102,8 +102,7 @@ class Totals:
 class Groups(Part):
     """Stores the groups by id and by name, and creates, configures and deletes them.
 
-    - Both tables hold the same groups. Every owner and pending owner of a partition is a member.
-    - A group's partitions belong to existing topics.
+    Invariants: a partition's current and next owner are group members, and groups hold only existing topics.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -141,7 +140,7 @@ class Groups(Part):
 
     @property
     def usage(self) -> Usage:
-        """The total usage of all groups, as of the last call of change() for each."""
+        """The members, partitions and stored bytes of all groups together, for limit checks."""
         return self._totals.current()
 
     @property
@@ -160,7 +159,7 @@ class Groups(Part):
         return [self._by_id[group_id] for group_id in sorted(self._active)]
 
     def encode_idle(self) -> bool:
-        """Encode one changed idle group ahead of the next snapshot. Return False if none is left."""
+        """Serialize one changed empty group now, to speed up the next snapshot. Return False if none."""
         if not self._unencoded:
             return False
         group_id, group = self._unencoded.popitem()
@@ -169,7 +168,7 @@ class Groups(Part):
         return True
 
     def release_unused(self, group: Group) -> None:
-        """Drop an idle group's topics that have no offsets."""
+        """If a group has no members, remove from it the topics in which it has no committed offsets."""
         if self._level.level >= CAPACITY_LEVEL and group.is_idle:
             for topic_id in [key for key, each in group.topics.items() if not any(each.offsets)]:
                 self.drop_topic(group, topic_id)
@@ -197,7 +196,7 @@ class Groups(Part):
         return group
 
     def change(self, group: Group, *, moves: bool = True) -> None:
-        """Mark a group as changed. Set `moves` if more than its offsets changed."""
+        """Mark a group as modified. Pass `moves=False` if only its committed offsets changed."""
         group.frozen = None
         self._totals.stale[group.group_id] = group
         if group.is_idle:
@@ -210,14 +209,17 @@ class Groups(Part):
         self._changed[group.group_id] = moves or self._changed.get(group.group_id, False)
 
     def take_changed(self) -> dict[int, bool]:
-        """Map each group changed or deleted since the last call to whether more than offsets changed."""
+        """Return and reset the ids of the groups that were modified or deleted since the last call.
+
+        Each id maps to False if only the group's committed offsets changed, and otherwise to True.
+        """
         changed = self._changed
         if changed:
             self._changed = {}
         return changed
 
     def add_topics(self, group: Group, topic_ids: Iterable[int]) -> None:
-        """Add these topics to a group. They must exist and have passed `why_no_capacity`."""
+        """Start tracking these existing topics in a group. Check the limit with `why_no_capacity` first."""
         added = {}
         for topic_id in topic_ids:
             if topic_id not in group.topics:
@@ -229,7 +231,7 @@ class Groups(Part):
             self._index(group)
 
     def set_metadata(self, group: Group, changes: Iterable[tuple[int, int, str]]) -> None:
-        """Store a commit's metadata with each partition's offset, as far as space allows."""
+        """Store the metadata of committed offsets. Drop long strings that exceed the cluster-wide limit."""
         total: int | None = None  # the size across all groups, computed on demand
         for topic_id, partition, text in changes:
             ownership = group.topics[topic_id]
@@ -249,7 +251,7 @@ class Groups(Part):
                     total += len(text)
 
     def why_no_capacity(self, group: Group, topic_ids: Iterable[int]) -> Refused | None:
-        """Return why the group cannot add these topics, or None."""
+        """Return an error if adding these topics would exceed the partition limit of all groups."""
         added = 0
         for topic_id in dict.fromkeys(topic_ids):
             topic = self._topics.with_id(topic_id)
@@ -258,7 +260,7 @@ class Groups(Part):
         return self._why_full(added, f"group {group.name}")
 
     def why_not_grow(self, topic: Topic, partitions: int) -> Refused | None:
-        """Return why the groups that read a topic have no capacity for that many more partitions, or None."""
+        """Return an error if a topic's new partitions would exceed the partition limit of all groups."""
         readers = len(self._readers.get(topic.topic_id, ()))
         return self._why_full(readers * partitions, f"topic {topic.name}")
 
@@ -287,7 +289,7 @@ class Groups(Part):
                 self.change(group)
 
     def _change_topic(self, readers: Mapping[int, Group], change: TopicChange) -> None:
-        """Apply a topic change to the active groups. Idle groups defer it, since there may be very many."""
+        """Apply a topic's deletion or new partitions to the groups that read it; lazily for empty ones."""
         if not readers:
             return
         before = len(next(iter(readers.values())).topics[change.topic_id])
@@ -307,10 +309,10 @@ class Groups(Part):
                 self._unencoded[group.group_id] = group
 
     def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
-        """Move committed offsets past deleted records, or stop the group at those partitions.
+        """Advance committed offsets that point to trimmed records. Groups with GAP_STOP also stop reading.
 
-        With more groups than feature level 3 allows, this would stall every trim. Groups without members then
-        defer it until wake().
+        With very many groups this would make every trim slow, so groups without members are then updated only
+        when they are next used (see `wake`).
         """
         is_large = self._level.level >= CAPACITY_LEVEL and (
             len(self) > LEVEL_3_GROUPS or self.usage.partitions > LEVEL_3_PARTITIONS
@@ -318,7 +320,7 @@ class Groups(Part):
         self._lift_groups(self.active() if is_large else self, topic_ids, context)
 
     def wake(self, group: Group, context: Context, topic_ids: Collection[int] = ()) -> None:
-        """Move an idle group's offsets past records deleted meanwhile; by default, in all its topics."""
+        """Advance an empty group's committed offsets past trimmed records, in `topic_ids` or all topics."""
         if group.is_idle and self._level.level >= CAPACITY_LEVEL:
             self._lift_groups([group], topic_ids or group.topics, context)
 
@@ -370,9 +372,9 @@ class Groups(Part):
         if settings.dead_letters and self._topics.with_id(settings.dead_letters) is None:
             return unknown_id(settings.dead_letters)
         if settings.ByteSize() > MAX_SETTINGS_BYTES:
-            return Refused(Reason.BAD_REQUEST, f"settings: at most {MAX_SETTINGS_BYTES} bytes")
+            return Refused(Reason.BAD_REQUEST, f"the group's settings exceed {MAX_SETTINGS_BYTES} bytes")
         if len(self) > LEVEL_3_GROUPS and self.usage.settings_bytes + settings.ByteSize() > MAX_ALL_SETTINGS:
-            problem = f"settings of all groups: at most {MAX_ALL_SETTINGS} bytes: delete a group"
+            problem = f"the settings of all groups would exceed {MAX_ALL_SETTINGS} bytes: delete a group"
             return table_full("group_settings_bytes", problem)
         return None
 

@@ -30,10 +30,10 @@ class _Finding(NamedTuple):
 
 
 class JobAcks(Part):
-    """Applies settle operations, which mark jobs as done or failed.
+    """Applies the acknowledgements and failures of queue jobs (the `settle` operation).
 
-    - After a seek, the outcomes of jobs that were delivered before it are refused.
-    - A done record stays done, whoever reported it. A failed one stays open, and its attempts are counted.
+    An acknowledgement is final, whichever worker sent it. A failed job stays in the queue, and its attempts
+    are counted. After the queue's offsets are reset, outcomes of jobs delivered before the reset are refused.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -53,7 +53,7 @@ class JobAcks(Part):
             return unknown_partition(topic, settle.partition)
         ownership = group.topics.get(settle.topic_id)
         if group.kind != entry_pb2.GROUP_QUEUE or ownership is None:
-            return Refused(Reason.BAD_REQUEST, f"group {group.name} is not a queue of topic {topic.name}")
+            return Refused(Reason.BAD_REQUEST, f"group {group.name} is not a queue that reads {topic.name}")
         if ownership.granted_at[settle.partition] != settle.granted_at:
             problem = f"the offset of {topic.name}/{settle.partition} was reset after the job was delivered"
             return Refused(Reason.FENCED_MEMBER, f"group {group.name}: {problem}")
@@ -73,7 +73,7 @@ class JobAcks(Part):
         where = f"group {found.group.name}: {topic.name}/{settle.partition}"
         ends = [end for _, end in found.runs] + [each.offset + 1 for each in settle.failed]
         if max(ends, default=0) > found.end:
-            return Refused(Reason.BAD_REQUEST, f"{where}: offset: at most {found.end - 1}")
+            return Refused(Reason.BAD_REQUEST, f"{where}: a job's offset must be at most {found.end - 1}")
         settled = found.ownership.settled.get(settle.partition)
         if settle.require_open:
             below = found.ownership.offset(settle.partition) or 0

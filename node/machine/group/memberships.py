@@ -27,11 +27,11 @@ _GLOB: Final = re.compile(r"[A-Za-z0-9._*-]{1,249}")
 
 
 class Memberships(Part):
-    """Applies join_group and leave_group.
+    """Applies the operations by which native consumers join and leave a group.
 
-    - A repeated join, recognized by its uuid, changes only the subscription and the lease.
-    - A process that joins with another's instance id takes over its partitions in the same entry. The
-      assignments are new, so the old process can no longer commit.
+    - If a member joins again (with the same uuid), only its subscription and session timeout are updated.
+    - A consumer that joins with the instance id of an existing member replaces it atomically. It gets that
+      member's partitions in a new generation, which fences the old member's commits.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -88,7 +88,7 @@ class Memberships(Part):
         return MemberJoined(member.member_id, group.epoch)
 
     def _make_ordered(self, group: Group, context: Context) -> None:
-        """Convert an empty Kafka group to a native one, whose offsets must be within their partitions."""
+        """Convert an empty Kafka group to a native one, clamping its offsets to the partitions' ranges."""
         group.kind = entry_pb2.GROUP_ORDERED
         for topic in filter(None, map(self._topics.with_id, group.topics)):
             ownership = group.topics[topic.topic_id]
@@ -117,7 +117,7 @@ class Memberships(Part):
 
 
 def unknown_member(group: Group, member_id: int) -> Refused:
-    """Return the refusal for an unknown member, including what happened to it."""
+    """Return the UNKNOWN_MEMBER error, with the reason for the member's removal if that is still known."""
     last = next((each for each in reversed(group.events) if each.member_id == member_id), None)
     why = f": {last.kind}: {last.reason}" if last is not None else ""
     problem = f"group {group.name}: member {member_id} is no longer in the group{why}"
@@ -126,7 +126,7 @@ def unknown_member(group: Group, member_id: int) -> Refused:
 
 
 def _replace(group: Group, before: Member, member: Member, context: Context) -> None:
-    """Transfer everything from one member to another."""
+    """Replace the static member `before` with `member`, which takes over all its partitions."""
     for ownership in group.topics.values():
         for partition, waiting in enumerate(ownership.pending):
             if waiting == before.member_id:
@@ -145,7 +145,7 @@ def _why_bad(join: entry_pb2.JoinGroup) -> str | None:
     if join.ByteSize() > MAX_JOIN_BYTES:
         return f"subscription and member names: at most {MAX_JOIN_BYTES} bytes, got {join.ByteSize()}"
     if len(join.globs) > MAX_GLOBS:
-        return f"patterns: at most {MAX_GLOBS}, got {len(join.globs)}"
+        return f"too many topic patterns: at most {MAX_GLOBS}, got {len(join.globs)}"
     bad = next((glob for glob in join.globs if not _GLOB.fullmatch(glob)), None)
     if bad is not None:
         return f"patterns: expected letters, digits, '.', '_', '-' and '*', got {bad[:249]!r}"

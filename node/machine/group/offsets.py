@@ -26,7 +26,7 @@ _Offsets: TypeAlias = Sequence[entry_pb2.TopicOffsets]
 
 
 class _Step(NamedTuple):
-    """The offset of one partition in a request."""
+    """One partition's offset and metadata in an offset commit or reset."""
 
     topic_id: int
     partition: int
@@ -36,13 +36,13 @@ class _Step(NamedTuple):
 
 
 class GroupOffsets(Part):
-    """Applies commit_offsets and seek_group.
+    """Applies offset commits (commit_offsets) and offset resets (seek_group).
 
-    - A member commits only partitions that it owns, under their current assignment.
-    - The last commit wins, even a lower one: a consumer may rewind.
-    - A seek ends the current assignments, so records that were in flight can no longer be committed.
-    - In a classic (Kafka) group a member commits any partition, under the current generation. The offset may
-      be outside the partition, and metadata that does not fit is refused instead of dropped.
+    - A native consumer may commit only partitions that it owns, with their current assignment generation.
+    - The last commit wins, even with a lower offset, so a consumer can rewind.
+    - A reset starts a new assignment generation, which fences commits for records fetched before it.
+    - A Kafka consumer of the current generation may commit any partition, even beyond its end. If its
+      metadata exceeds the cluster-wide limit the commit is refused; a native consumer's metadata is dropped.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -62,10 +62,10 @@ class GroupOffsets(Part):
         if isinstance(group, Refused):
             return group
         if group.kind == entry_pb2.GROUP_QUEUE:
-            problem = "its jobs are acknowledged individually"
+            problem = "cannot commit offsets to a queue; acknowledge its jobs, or reset its offsets"
             return Refused(
                 Reason.BAD_REQUEST,
-                f"group {group.name} is a queue: {problem}; use a seek instead of a commit",
+                f"group {group.name}: {problem}",
             )
         if group.is_classic or commit.generation:
             refused = _why_not_current(group, commit) or self._why_no_metadata(group, commit.topics)
@@ -109,7 +109,7 @@ class GroupOffsets(Part):
         context: Context,
         why_not: Callable[[Topic, _Step], Refused | None] = lambda topic, step: None,
     ) -> Group | Refused:
-        """Check the offsets. `why_not` is an additional check for each offset."""
+        """Validate the offsets of a commit or reset, also with `why_not`. Return the group or an error."""
         if any(len(each.partitions) != len(each.offsets) for each in topics):
             return Refused(Reason.BAD_REQUEST, "offsets: expected one for each partition")
         for step in _steps(topics):
@@ -122,7 +122,7 @@ class GroupOffsets(Part):
             key = group.group_id, step.topic_id, step.partition
             if key in context.staged:
                 return Refused(
-                    Reason.BAD_REQUEST, f"{topic.name}/{step.partition}: appears twice in one command"
+                    Reason.BAD_REQUEST, f"the request has two offsets for {topic.name}/{step.partition}"
                 )
             context.staged[key] = True
         return self._groups.why_no_capacity(group, [each.topic_id for each in topics]) or group
@@ -180,7 +180,6 @@ class GroupOffsets(Part):
         return GroupSought(context.stamp)
 
     def _kept_steps(self, group: Group, topics: _Offsets) -> list[_Step]:
-        """Return the offsets in a request, and add their topics to the group."""
         steps = list(_steps(topics))
         self._groups.add_topics(group, dict.fromkeys(step.topic_id for step in steps))
         return steps
@@ -205,9 +204,9 @@ def _why_bad(topic: Topic, step: _Step, is_classic: bool) -> Refused | None:
         return unknown_partition(topic, step.partition)
     end = _KAFKA_OFFSET_MAX if is_classic else topic.partitions[step.partition].next_offset
     if len(step.metadata.encode()) > MAX_METADATA_BYTES:
-        problem = f"metadata: at most {MAX_METADATA_BYTES} bytes"
+        problem = f"offset metadata too large: at most {MAX_METADATA_BYTES} bytes"
     elif step.offset > end:
-        problem = f"offset: at most {end}, got {step.offset}"
+        problem = f"cannot commit or seek beyond the end offset: at most {end}, got {step.offset}"
     else:
         return None
     return Refused(Reason.BAD_REQUEST, f"{topic.name}/{step.partition}: {problem}")
@@ -240,7 +239,7 @@ def _why_not_owner(group: Group, member_id: int, topic: Topic, step: _Step) -> R
 
 def _fenced(group: Group, place: str, owner: int, since: int) -> Refused:
     member = group.members.get(owner)
-    who = f"it is assigned to {member.label}" if member is not None else "it is unassigned"
+    who = f"the partition is assigned to {member.label}" if member is not None else "it is unassigned"
     metadata = (("place", place), ("owner", str(owner)), ("since", str(since)))
     problem = f"group {group.name}: {place} is not assigned to this member: {who}"
     return Refused(Reason.FENCED_MEMBER, problem, metadata)

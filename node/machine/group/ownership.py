@@ -1,4 +1,4 @@
-"""One topic's partitions in a group, stored in columns: 40 bytes per partition."""
+"""A consumer group's offsets and partition owners for one topic, in arrays: 40 bytes per partition."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ _COLUMNS: Final = ("offsets", "commit_ms", "owners", "granted_at", "pending")
 
 
 class Ownership:
-    """The owners and offsets of a topic's partitions. Each column has one number per partition.
+    """A consumer group's state for one topic, as arrays that are indexed by partition.
 
-    offsets     of the next record for the group, plus one; 0: none yet
-    commit_ms   when that offset was committed
-    owners      member id; 0: none
-    granted_at  assignment generation: the sequence number of the command that assigned or revoked it
-    pending     the next owner, once the current one releases it; 0: no change; NO_ONE
+    offsets     the committed offset plus one, or 0 if there is none
+    commit_ms   the time of that commit
+    owners      the id of the member that owns the partition, or 0
+    granted_at  the assignment generation: the sequence number of the command that assigned or revoked it
+    pending     the next owner in a rebalance; 0 if the owner stays, NO_ONE if it is only to be revoked
 
-    A queue has no owners. Its `granted_at` identifies the command that started it in the partition, or the
-    last seek. `offsets` rises as jobs are done, and `settled` holds the outcomes of later jobs.
+    In a queue, partitions have no owners, and `granted_at` changes only when the offset is initialized or
+    reset. All jobs before the committed offset are done; `settled` holds the outcomes of later ones.
     """
 
     __slots__ = (*_COLUMNS, "dead", "expired", "metadata", "settled", "stopped_at")
@@ -47,7 +47,7 @@ class Ownership:
         return len(self.owners)
 
     def grow(self, partitions: int) -> None:
-        """Extend the columns to this many partitions."""
+        """Extend the per-partition arrays after the topic has grown to this many partitions."""
         more = bytes(8 * (partitions - len(self)))
         for name in _COLUMNS:
             getattr(self, name).frombytes(more)
@@ -69,7 +69,7 @@ class Ownership:
         self.granted_at[partition] = stamp
 
     def release(self, partition: int, stamp: int) -> None:
-        """Revoke a partition from its owner, and assign it to its pending owner, if any."""
+        """Revoke a partition from its owner, and assign it to the member that waits for it, if any."""
         waiting = self.pending[partition]
         self.grant(partition, 0 if waiting == NO_ONE else waiting, stamp)
 
@@ -87,7 +87,7 @@ class Ownership:
         return copied
 
     def to_state(self, topic_id: int) -> entry_pb2.GroupPartitions:
-        """Return the snapshot form."""
+        """Return the topic's offsets and partition owners as a protobuf message for a snapshot."""
         columns = {name: getattr(self, name).tolist() for name in _COLUMNS}
         return entry_pb2.GroupPartitions(
             topic_id=topic_id,
@@ -104,7 +104,7 @@ class Ownership:
 
     @classmethod
     def of(cls, state: entry_pb2.GroupPartitions) -> Ownership:
-        """Load an instance from its snapshot form."""
+        """Load a group's offsets and partition owners for one topic from a snapshot."""
         made = cls(0)
         for name in _COLUMNS:
             setattr(made, name, array("Q", getattr(state, name)))

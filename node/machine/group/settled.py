@@ -21,10 +21,9 @@ class Failure(NamedTuple):
 
 
 class Settled:
-    """The runs of done records, and the failed records. Any number of consecutive done records take one run.
+    """The jobs of one partition that are done or have failed, beyond the queue's committed offset.
 
-    - Runs are ascending and not adjacent. The first one begins above the queue's offset.
-    - No record is both done and failed.
+    Done jobs are stored as *runs*: sorted, non-adjacent offset ranges. No job is both done and failed.
     """
 
     __slots__ = ("_ends", "_firsts", "failed")
@@ -38,12 +37,12 @@ class Settled:
         self.failed: dict[int, Failure] = dict(failed)
 
     def __len__(self) -> int:
-        """Return the number of stored runs and failures."""
+        """Return the number of ranges of completed jobs plus the number of failed jobs."""
         return len(self._firsts) + len(self.failed)
 
     @property
     def runs(self) -> Iterator[Run]:
-        """The runs of done records."""
+        """The offset ranges of completed jobs, as (first, end) with `end` exclusive."""
         return zip(self._firsts, self._ends, strict=True)
 
     @property
@@ -51,29 +50,29 @@ class Settled:
         return sum(self._ends) - sum(self._firsts)
 
     def count_below(self, offset: int) -> int:
-        """Return the number of done records below this offset."""
+        """Return how many of the jobs that were completed out of order lie before this offset."""
         return sum(min(end, offset) - first for first, end in self.runs if first < offset)
 
     def is_done(self, offset: int) -> bool:
         return offset < self.done_until(offset)
 
     def done_until(self, offset: int) -> int:
-        """Return the first offset from this one on that is not done."""
+        """Return the first offset at or after `offset` whose job is not completed."""
         number = bisect_right(self._firsts, offset) - 1
         return max(offset, self._ends[number]) if number >= 0 else offset
 
     def next_done(self, offset: int) -> int | None:
-        """Return the first offset above this one that is done, or None."""
+        """Return the start of the next range of completed jobs after `offset`, or None."""
         number = bisect_right(self._firsts, offset)
         return self._firsts[number] if number < len(self._firsts) else None
 
     def overlaps(self, run: Run) -> bool:
-        """Return whether any record of a run is done."""
+        """Return whether any job in the offset range `run` is completed."""
         following = self.next_done(run[0])
         return self.is_done(run[0]) or (following is not None and following < run[1])
 
     def add(self, run: Run) -> None:
-        """Mark records as done."""
+        """Mark the jobs in the offset range `run` as completed."""
         first, end = run
         low, high = bisect_left(self._ends, first), bisect_right(self._firsts, end)
         if low < high:
@@ -83,19 +82,19 @@ class Settled:
         self._forget_failures(*run)
 
     def advance(self, offset: int) -> int:
-        """Return the first offset from this one on that is not done, and discard the runs below it."""
+        """Return the committed offset `offset` advanced over completed jobs, and forget those jobs."""
         reached = self.done_until(offset)
         below = bisect_right(self._firsts, offset)
         del self._firsts[:below], self._ends[:below]
         return reached
 
     def lift(self, start: int) -> int:
-        """Like `advance`, but from a partition's new start offset: also forget the records below it."""
+        """Forget the jobs before a trimmed partition's new start; return the queue's new committed offset."""
         self._forget_failures(0, start)
         return self.advance(start)
 
     def fail(self, offset: int, failure: Failure) -> None:
-        """Record a failed attempt. Ignore it if the record is done, or the attempt number is not the next."""
+        """Record a job's failed attempt, unless the job is completed or the attempt is out of sequence."""
         known = self.failed.get(offset)
         if not self.is_done(offset) and failure.attempts == (known.attempts if known else 0) + 1:
             self.failed[offset] = failure
@@ -104,14 +103,14 @@ class Settled:
         return Settled(self.runs, self.failed.items())
 
     def to_state(self, offset: int) -> entry_pb2.SettledRecords:
-        """Return the snapshot form. `offset` is the queue's offset."""
+        """Encode the completed and failed jobs for a snapshot, relative to the committed offset `offset`."""
         return entry_pb2.SettledRecords(
             runs=lengths_of(offset, self.runs), failed=failed_records(self.failed.items())
         )
 
     @classmethod
     def of(cls, state: entry_pb2.SettledRecords, offset: int) -> Settled:
-        """Load an instance from its snapshot form."""
+        """Load the completed and failed jobs from a snapshot, given the queue's committed offset."""
         failed = [
             (each.offset, Failure(each.attempts, each.delay_ms, each.since_ms)) for each in state.failed
         ]
@@ -126,13 +125,13 @@ class Settled:
 
 
 def runs_of(first: int, lengths: Sequence[int]) -> Iterator[Run]:
-    """Decode runs of done records. `lengths` alternate between done and not done, starting at `first`."""
+    """Yield the offset ranges of done jobs from run lengths that alternate done, not done from `first`."""
     bounds = list(accumulate(lengths, initial=first))
     return (run for number, run in enumerate(pairwise(bounds)) if number % 2 == 0 and run[0] < run[1])
 
 
 def lengths_of(offset: int, runs: Iterable[Run]) -> list[int]:
-    """Encode runs as lengths that alternate between not done and done, starting at `offset`."""
+    """Run-length encode offset ranges of done jobs: lengths alternate not done, done from `offset`."""
     lengths = []
     for first, end in runs:
         lengths += [first - offset, end - first]
@@ -141,5 +140,5 @@ def lengths_of(offset: int, runs: Iterable[Run]) -> list[int]:
 
 
 def failed_records(failed: Iterable[tuple[int, Failure]]) -> list[entry_pb2.FailedRecord]:
-    """Return failures in the form that entries and snapshots use."""
+    """Convert failed jobs to protobuf messages for a log entry or snapshot, sorted by offset."""
     return [entry_pb2.FailedRecord(offset=offset, **failure._asdict()) for offset, failure in sorted(failed)]

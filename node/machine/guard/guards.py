@@ -19,7 +19,7 @@ _HELD = GuardHeld()
 
 
 class Guards(Part):
-    """Checks the guards of a command."""
+    """Checks the preconditions of a conditional write, such as the expected end offset of a partition."""
 
     def __init__(self, parts: Parts) -> None:
         self._topics = parts[Topics]
@@ -49,14 +49,14 @@ class Guards(Part):
         window = self._recent_keys.window((guard.topic_id, guard.partition), end, guard.key_id, context)
         last = window.last_offsets.get(guard.key_hash, -1)
         if last >= guard.since:
-            problem = f"the key was written at offset {last}"
+            problem = f"guard failed because the key was written at offset {last}"
         elif window.start <= guard.since <= end:
             return None
         elif guard.since > end:
             problem = f"the partition ends at offset {end}, before the guard's offset {guard.since}"
         else:
-            why = "are forgotten" if topic.settings.key_guards else "are unknown without key_guards"
-            problem = f"the key may have changed: keys before offset {window.start} {why}"
+            why = "its history was evicted" if topic.settings.key_guards else "key_guards is off"
+            problem = f"the guarded key may have changed before offset {window.start}: {why}"
         stale = "false" if last >= guard.since else "true"
         return _failed("unchanged", topic, guard.partition, guard.since, problem, stale=stale)
 

@@ -1,9 +1,9 @@
-"""The last offset of each recently appended key, for guards on single keys.
+"""The last offset of each recently written record key, to check guards that require an unchanged key.
 
-The table is cleared at each segment. A replay also starts at a segment, so all nodes have the same keys
-although no snapshot holds them. Forgetting is always safe: a guard that reaches back too far is refused.
+The table is not in snapshots. It is cleared at the start of each segment, which is also where a log replay
+starts, so all nodes have the same table. Clearing is safe: a guard that needs older history is refused.
 
-In an encrypted log the hashes depend on the encryption key, so a key change also clears the table.
+In an encrypted log, record keys are hashed with the encryption key, so a key rotation clears the table too.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ KEYS_MAX: Final = 65_536
 
 
 def key_hash(key: bytes | None, secret: bytes) -> int:
-    """Return the hash of a key. A collision can refuse a write, but never wrongly allow one."""
+    """Hash a record key for guards. A collision can wrongly refuse a write, but never wrongly allow one."""
     return 0 if key is None else int.from_bytes(blake2b(key, key=secret, digest_size=8).digest(), "little")
 
 
@@ -36,7 +36,7 @@ class Window:
 
 
 class RecentKeys(Part):
-    """Holds a window of recent keys for each partition."""
+    """Remembers the recently written record keys of each partition, to check guards on keys."""
 
     def __init__(self, _parts: Parts) -> None:
         self._windows: dict[PartitionKey, Window] = {}
@@ -45,16 +45,16 @@ class RecentKeys(Part):
 
     @property
     def count(self) -> int:
-        """The number of keys that count towards KEYS_MAX."""
+        """The number of remembered record keys, which is limited to KEYS_MAX."""
         return self._count
 
     def window(self, partition: PartitionKey, end: int, key_id: int, context: Context) -> Window:
-        """Return the recent keys up to a partition's end. A batch without key hashes empties this window."""
+        """Return the remembered record keys of a partition; none unless they reach its end offset `end`."""
         window = self._windows.get(partition) if self._scope == (context.offset_index.base, key_id) else None
         return window if window is not None and window.end == end else Window(end, end)
 
     def add(self, append: entry_pb2.Append, offset: int, context: Context) -> None:
-        """Note the keys of a batch that begins at `offset`."""
+        """Remember the offset of each record key in a batch that was appended at `offset`."""
         partition = append.topic_id, append.partition
         hashes, key_id = append.key_hashes, append.batch.key_id
         if self._scope != (context.offset_index.base, key_id) or self._count + len(hashes) > KEYS_MAX:

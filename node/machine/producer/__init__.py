@@ -1,7 +1,7 @@
 """Idempotent producers, their names and their transactions.
 
-producers.py     the table of all producers; open_producer, forget_producers
-producer.py      one producer: its recent batches, its outbox position and its last transaction
-transactions.py  the operation that makes a command a transaction, and deduplicates it
+producers.py     the table of all producers, and the operations that open and delete them
+producer.py      one producer: its recent batches, its last transaction, the last outbox row that it wrote
+transactions.py  deduplicates retried transactions
 kafka.py         the sequence rules for Kafka producers
 """

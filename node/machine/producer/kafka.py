@@ -1,11 +1,11 @@
 """The sequence rules for Kafka producers, which differ from those of native ones.
 
-- A client raises its epoch itself (KIP-360), one partition after the other, and starts again at sequence 0.
+- A client bumps its own epoch (KIP-360), separately for each partition, and restarts at sequence 0.
 - Sequences wrap from 2^31 - 1 to 0.
-- A producer that was forgotten, or whose topic was deleted, may begin a partition at any sequence: a refusal
-  would be fatal to librdkafka. As in Kafka, a retry of such a producer may be stored twice.
+- If a producer's state was evicted, or deleted with a topic, its next batch may have any sequence, because an
+  error would be fatal to librdkafka. As in Kafka, a retry by such a producer may be stored twice.
 
-Neither kind of producer can write under the id of the other.
+A Kafka producer cannot use the id of a native producer, and vice versa.
 """
 
 from __future__ import annotations

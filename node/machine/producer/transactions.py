@@ -1,12 +1,12 @@
-"""Transactions: commands that are deduplicated as a whole, and whose outcome can be queried later.
+"""Deduplicates retried transactions, and stores each producer's last one so that its outcome is known.
 
-A producer has one transaction in flight. Its transactions are numbered from 1 in each epoch, so:
+A producer has at most one transaction in flight, and numbers its transactions from 1 in each epoch.
 
-- the number and digest of the last applied one identify a repeat, which gets the first result;
-- the next number is new, and anything else is out of sequence;
-- reopening the producer fences what is still in flight, and returns the last applied number.
+- A transaction with the number and digest of the last applied one is a retry, and gets the original result.
+- The next number is applied as a new transaction. Any other number is refused.
+- Reopening the producer fences a transaction in flight, and returns the last applied number.
 
-Batch sequences are not enough, because a transaction's other operations have none.
+Batch sequence numbers cannot do this, because a transaction may also hold offset commits, which have none.
 """
 
 from __future__ import annotations
@@ -64,10 +64,10 @@ class Transactions(Part):
             return Refused(Reason.BAD_REQUEST, "mark: only a named producer can store an outbox position")
         if transaction.mark > producer.mark:
             return producer
-        problem = f"producer {producer.name!r}: outbox mark {transaction.mark} is not above {producer.mark}"
+        problem = f"producer {producer.name!r}: outbox row {transaction.mark} must exceed {producer.mark}"
         metadata = (("mark", str(producer.mark)),)
         return Refused(
-            Reason.ALREADY_DONE, f"{problem}: an earlier transaction has already written this row", metadata
+            Reason.ALREADY_DONE, f"{problem}: an earlier transaction already wrote this outbox row", metadata
         )
 
     def _apply(self, transaction: entry_pb2.Transaction, producer: Producer, context: Context) -> Transacted:
