@@ -60,10 +60,7 @@ class AccessService:
         return await self._router.submit(Method.CHANGE_ACCESS, raw, call, apply)
 
     def _check(self, caller: Caller, operation: entry_pb2.Operation, *, may_open: bool) -> None:
-        """Refuse a change that the caller could not undo, or that would leave the cluster open to everyone.
-
-        Raises Refusal.
-        """
+        """Raise Refusal if a change would lock the caller out, or remove the last grant unconfirmed."""
         if caller.identity is None:
             return
         access, name, in_file = self._machine.access, caller.identity.name, caller.grants_in_file()
@@ -85,7 +82,7 @@ class AccessService:
         if access.grants and not grants and in_file is None and not may_open:
             problem = "this is the last grant: without grants, a certificate without roles has full access"
             raise Refusal(
-                Reason.BAD_REQUEST, f"{problem}; to remove it anyway, confirm that it is the last one"
+                Reason.BAD_REQUEST, f"{problem}; to remove it anyway, pass --last (in Python, last=True)"
             )
         after = granted(caller.identity, in_file, GrantTable.agreed(grants, roles))
         if not why_allowed(after, name, ADMIN, "", "")[0]:
@@ -135,7 +132,7 @@ class AccessService:
         if grants is None:
             answer.reason = "TLS is off, so clients are not identified and have full access"
         elif client != own_name and not self._machine.access.grants and caller.grants_in_file() is None:
-            answer.reason = "no grants are defined, so only the roles in its certificate apply"
+            answer.reason = "no grants are defined, so only the roles in the client's certificate apply"
             if client in self._machine.access.users:
                 answer.allowed, answer.reason = False, f"no grant names the user {client}"
         else:
@@ -153,7 +150,7 @@ def _described(user: entry_pb2.User) -> pb.UserDescription:
 
 
 def _shown(operation: entry_pb2.Operation) -> str:
-    """Format a change as one line. Verifiers are omitted, because they allow password guessing."""
+    """Format an access control change for the audit log, leaving out password verifiers."""
     if operation.HasField("set_user"):
         return f"{'set' if operation.set_user.verifiers else 'delete'}_user {operation.set_user.name}"
     return " ".join(str(operation).split())

@@ -1,4 +1,4 @@
-"""Authorization that grants alone do not decide: delayed jobs, the audit topic, objects named by id."""
+"""Extra authorization rules for the delayed jobs of queues, the audit topic, and requests that use ids."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ async def require_job_topics(
 ) -> None:
     """Raise Refusal unless the caller may access the topics that these delayed jobs were sent to.
 
-    A queue does not know its topics before its first worker joins. Raises BatchError.
+    Each job's header is checked, since a queue has no topics until its first worker joins. Raises BatchError.
     """
     budget = budget or YieldBudget()
     for batch in batches:
@@ -94,9 +94,9 @@ def trusted_subscription(
 ) -> tuple[list[str], list[str]]:
     """Return the topic names and patterns that a joining group member may subscribe to.
 
-    A queue's creator chooses its dead-letter topic, and could read failed jobs there. Raises Refusal if the
-    creator has no access to a subscribed topic. A pattern that the creator has no grant for is replaced by
-    the topics that it matches now, because later ones would go unchecked. `matching` returns their ids.
+    A queue's creator can read failed jobs in the dead-letter topic that it chose. So such a queue may read
+    only topics that its creator has a grant for; any other raises Refusal. A pattern that the creator's
+    grants do not cover is expanded with `matching` to the current topics, so that each can be checked.
     """
     names, globs = list(join.topics), list(join.globs)
     grants = caller.grants_of(group.creator) if group.settings.dead_letters and group.creator else None
@@ -113,13 +113,13 @@ def trusted_subscription(
         names += [each.name for each in topics if each.topic_id != group.settings.dead_letters] or [glob]
         globs.remove(glob)
     for name in filterfalse(is_trusted, names):
-        problem = f"it has a dead-letter topic, and its creator {group.creator} has no grant for {name}"
+        problem = f"queue creator {group.creator} has no grant for {name}, but would see its dead letters"
         raise Refusal(Reason.PERMISSION_DENIED, f"queue {group.name}: {problem}: use another queue")
     return list(dict.fromkeys(names)), globs
 
 
 def sees_topic(caller: Caller, topic: str) -> bool:
-    """Return whether the description of a group may name one of its topics to this caller."""
+    """Return whether a topic's name may be shown to this caller in the description of a group."""
     return topic.startswith(PREFIX) or caller.sees(topic)
 
 
@@ -146,7 +146,7 @@ def require_changeable(caller: Caller, machine: LogMachine, topic: str) -> None:
 
 @contextmanager
 def hiding_names(asked_for: str) -> Iterator[None]:
-    """Remove names from a denial of a request by id, so that enumerating ids reveals no names."""
+    """Strip topic and group names from permission errors, so that a client cannot learn them from ids."""
     try:
         yield
     except Refusal as refusal:
@@ -157,7 +157,7 @@ def hiding_names(asked_for: str) -> Iterator[None]:
 
 
 def audit_request(caller: Caller, request: Message) -> None:
-    """Audit a request for a cluster-wide change. The request must hold no secret."""
+    """Write an administrative request to the audit log. The request must contain no secret."""
     if caller.identity is not None:
         change = " ".join(str(request)[:_REQUEST_LENGTH_MAX].split())
         audit("requested", caller=str(caller.identity), change=change)

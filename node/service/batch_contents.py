@@ -1,4 +1,4 @@
-"""BatchContents: reads the records of a batch in slices. A batch may have millions of records or headers."""
+"""Inspects the records of a batch, yielding to the event loop because there may be millions of them."""
 
 from __future__ import annotations
 
@@ -77,4 +77,4 @@ class BatchContents:
 
 def _check_size(size: int, limit: int) -> None:
     if size > limit:
-        raise BatchTooLarge(f"record: at most {limit} bytes in this topic, got {size}")
+        raise BatchTooLarge(f"record too large: at most {limit} bytes in this topic, got {size}")

@@ -1,7 +1,7 @@
 """The interfaces between listeners and request handlers.
 
-A handler gets the request's bytes and a Call, and does not know which listener received them. It returns the
-response's bytes, writes responses to the stream, or raises. runner.py has the steps around it.
+A handler gets the request's bytes and a Call, and does not know which transport received them. It returns the
+response's bytes, writes responses to a stream, or raises. runner.py admits calls and maps their errors.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Caller(Protocol):
         """Raise Refusal unless the caller may call the method, regardless of its arguments."""
 
     def calling(self, method: str) -> Caller:
-        """Return this caller as if it had called `method`, to authorize work that belongs to that method."""
+        """Return a copy of this caller whose checks use the permission that the RPC `method` requires."""
 
 
 class CallerGone(asyncio.CancelledError):
@@ -94,7 +94,7 @@ class Anyone:
         """Return None, because callers are not identified."""
 
     def grants_in_file(self) -> None:
-        """Return None, because there is no table of grants."""
+        """Return None, because a node without authentication has no grants file."""
 
     def check_fresh(self) -> None:
         """Do nothing, because there are no credentials."""
@@ -110,15 +110,15 @@ ANYONE: Final = Anyone()
 
 
 class Call(Protocol):
-    """A handler's view of a request: its caller, its deadline and its response budget."""
+    """A request's context, independent of the transport: its caller, deadline and response size limit."""
 
     @property
     def caller(self) -> Caller:
-        """The caller."""
+        """The client that sent the request, with its permissions."""
 
     @property
     def owner(self) -> str:
-        """The key for fair scheduling of writers: the certificate's name, or else the connection."""
+        """The client's key for quotas and fair scheduling: its authenticated name, or else its address."""
 
     @property
     def may_forward(self) -> bool:
@@ -147,10 +147,13 @@ class StreamCall(Call, Protocol):
         """Send a response, and wait for buffer space for the next. Raises Refusal (SLOW_READER)."""
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        """Pass arriving requests to `take`, which returns True to consume one. Transports may ignore it."""
+        """Register a synchronous fast path: requests for which `take` returns True bypass `read`.
+
+        This is an optimization, which a transport may ignore.
+        """
 
     def try_write(self, message: bytes) -> bool:
-        """Send a response if that neither blocks nor raises. Return False if `write` is needed instead."""
+        """Send a response without waiting, if possible. Return False if the caller must await `write`."""
 
 
 # Takes the request (empty if requests are streamed) and a Call. A stream's handler gets a StreamCall and
@@ -168,7 +171,7 @@ class WriteRouter(Protocol):
     async def submit(
         self, method: Method, raw: bytes, call: Call, apply: Apply, timeout_s: float | None = None
     ) -> bytes:
-        """Return the result of `apply` if this node leads, or else the leader's response to `raw`.
+        """Run `apply` if this node is the leader, or else forward the request `raw`. Return the response.
 
         `timeout_s` defaults to `limits.produce_timeout`; the caller's deadline may shorten it.
         """
@@ -203,7 +206,7 @@ def without_margin(remaining_s: float) -> float:
 
 
 def deadline_of(call: Call, default_s: float) -> Deadline:
-    """Return the call's deadline. See Call.time_left_s."""
+    """Return the client's deadline for this call, but at most `default_s` seconds from now."""
     return Deadline.after(call.time_left_s(default_s), asyncio.get_running_loop().time)
 
 

@@ -1,6 +1,7 @@
-"""CapacityMonitor: periodic upkeep of the state machine's bounded tables, on every node.
+"""Watches the cluster-wide limits on partitions, groups, producers and so on, on every node.
 
-It raises the alarm for nearly full tables, logs refusals, and encodes idle groups ahead of the next snapshot.
+It raises an alarm when a limit is nearly reached, and logs requests that are refused by one. It also
+serializes consumer groups without members in the background, to speed up the next snapshot.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _GROUPS_PER_TURN: Final = 16  # about 2 ms
 
 
 class CapacityMonitor:
-    """Watches how full the state machine's tables are. Only applied entries trigger a check."""
+    """Raises an alarm when the number of partitions, groups, producers and so on nears its limit."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._machine = raft_group.machine
@@ -34,7 +35,7 @@ class CapacityMonitor:
         self._consensus.on_applied.append(self._schedule)
 
     def stop(self) -> None:
-        """Cancel the pending check, and schedule no more."""
+        """Stop checking how close the replicated state is to its size limits."""
         self._is_stopped = True
         if self._next is not None:
             self._next.cancel()
@@ -60,4 +61,6 @@ class CapacityMonitor:
         table, now_s = refused.full_table, asyncio.get_running_loop().time()
         if table not in self._logged_s or now_s >= self._logged_s[table] + _LOG_S:
             self._logged_s[table] = now_s
-            logger.warning("refused a request because table %s is full: %s", table, refused.message)
+            logger.warning(
+                "refused a request: the cluster's limit on %s is reached: %s", table, refused.message
+            )

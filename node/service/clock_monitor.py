@@ -1,8 +1,8 @@
-"""ClockMonitor: on the leader, compares the cluster's clock with append times and with elapsed time.
+"""Detects, on the leader, problems with the cluster's clock: the time that a majority of nodes agrees on.
 
-- A forward jump is recorded in the log, so that a process that starts later does not count it as elapsed.
-- If the newest append time is in the future, it raises an alarm. Only an operator rewinds that time, since
-  the clocks may be the ones that are wrong, and a rewind would then make every record look old.
+- If the clock jumps forward, the jump is recorded in the log, so that it is not mistaken for elapsed time.
+- If the newest append time is ahead of the clock, an alarm is raised. Only an operator may set the append
+  time back: if the clock is what is wrong, that would make every record look old to retention.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ class ClockMonitor:
         self._stopwatch = raft_group.stopwatch
 
     def lead(self) -> Coroutine[Any, Any, None]:
-        """Monitor the clock. The baseline is read now, before this leader's first entry is applied."""
+        """Return the task that detects clock jumps, measured against the previous leader's append times."""
         return self._watch(self._stopwatch.apply_times.offset_ms)
 
     def resign(self) -> None:
         self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, "")
 
     async def _watch(self, offset_ms: float) -> None:
-        """Check the clock periodically. `offset_ms` is the last leader's append time minus monotonic time."""
+        """Check for clock jumps periodically. `offset_ms` is the expected cluster minus monotonic time."""
         while True:
             if now_ms := self._consensus.cluster_time_ms:
                 ahead_ms = self._machine.time_ms - now_ms

@@ -39,14 +39,14 @@ _SESSION_S = 10.0  # and to connect to the leader; callers retry meanwhile
 
 
 class FigureService:
-    """Reports the counters that only this node has, for the status pages of its peers."""
+    """Reports this node's read traffic and queue counts, for the status pages of the other nodes."""
 
     def __init__(self, raft_group: RaftGroup, queues: QueueInspection) -> None:
         self._raft_group = raft_group
         self._queues = queues
 
     def fill(self, figures: service_pb2.Figures, caller: Caller) -> None:
-        """Add the counters to a response, unless the caller is a client, which may not see all topics."""
+        """Add read traffic and queue counts to a status response. With TLS, only other nodes get them."""
         if caller.identity is not None and not caller.identity.is_node:
             return
         for topic_id, traffic in self._raft_group.reader.traffic.by_id.items():
@@ -62,7 +62,7 @@ class StatusSource(Protocol):
     """Provides the status of the nodes. node/peers/status.py implements it."""
 
     async def gather(self, timeout_s: float | None) -> service_pb2.StatusResponse:
-        """Describe this node and every peer that responds within the timeout; with None, only this node."""
+        """Return the status of all nodes, or only of this node if `timeout_s` is None."""
 
 
 class ClusterService:
@@ -77,7 +77,7 @@ class ClusterService:
         config: Config,
         probe_address: Callable[[str, float], Awaitable[str]] | None = None,
     ) -> None:
-        """`probe_address` is reachability.why_unreachable, or None to add nodes without probing them."""
+        """Create the service. `probe_address`, if given, checks that a member's new address is reachable."""
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
@@ -90,7 +90,7 @@ class ClusterService:
 
     @handles(Method.STATUS)
     async def status(self, raw: bytes, call: Call) -> bytes:
-        """Describe this node, and every other that responds in time."""
+        """Return the status of this node, and of every other node that responds in time."""
         request = parse(service_pb2.StatusRequest, raw)
         timeout_s = None
         if not request.local:
@@ -167,7 +167,7 @@ class ClusterService:
         async def apply(left_s: float) -> bytes:
             await self._check_known(node_id, left_s / 4)
             configured = (await self._configured_addresses(left_s / 4)).get(node_id, address)
-            problem = f"its configured address is {configured}" if configured != address else ""
+            problem = f"that node's configured address is {configured}" if configured != address else ""
             if not problem and self._probe_address is not None:
                 problem = await self._probe_address(address, min(_NEWCOMER_S, left_s / 4))
             if problem:
@@ -183,10 +183,10 @@ class ClusterService:
         return {node.node_id: node.peer_address for node in nodes if node.reachable}
 
     async def _why_moved(self, stopping: str, left_s: float) -> str:
-        """Describe a voter whose configured address is not the one that the cluster knows; empty if none.
+        """Return a warning if a voter has moved and is unreachable at its registered address, or else "".
 
-        Such a node still participates by dialling the others, but two of them may not find each other.
-        Another spelling of a working address is harmless.
+        Such a voter still works, because it connects to the others. But two moved voters cannot reach each
+        other, so stopping another node could lose the quorum.
         """
         if self._probe_address is None:
             return ""
@@ -239,11 +239,7 @@ class ClusterService:
         return await self._router.submit(Method.CHECK_STOP, raw, call, apply)
 
     async def _check_known(self, node_id: str, left_s: float) -> None:
-        """Raise Refusal if no committed member has this name.
-
-        Otherwise a mistyped name would get a normal response. The router confirms the leadership before it
-        refuses.
-        """
+        """Raise Refusal (UNKNOWN_NODE) unless `node_id` is a member, so that a typo cannot succeed."""
         if node_id not in self._consensus.members:
             await self._consensus.members_committed(left_s)
         if node_id not in self._consensus.members:

@@ -1,4 +1,4 @@
-"""Health: the node's capabilities, by service name in gRPC's health protocol.
+"""The service names that gRPC health checks can query, and what SERVING means for each.
 
     ""                 serves reads
     quorumlog.v1.Log   the same
@@ -6,7 +6,7 @@
     intact             none of its files is corrupt (the node quarantines those and serves the rest)
     leader             is the leader, and so does not forward writes
 
-Only the last depends on a majority, because restarting a node whose peers are down does not help.
+Only `leader` depends on a quorum: a probe should not restart a node just because its peers are down.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """KeyService: chooses the key that encrypts new records.
 
-A leader starts to use its first key once every member has it. Until then, a log with unencrypted records
-accepts more of them, so that a rolling restart can distribute the key. An empty log accepts none: a new
-cluster with keys never stores an unencrypted record.
+Encryption starts, with the leader's first configured key, once every node has that key. Until then, a cluster
+that already has unencrypted records keeps accepting writes, so that a rolling restart can distribute the key.
+An empty cluster refuses writes instead, so a new cluster with keys never stores an unencrypted record.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class KeyService:
 
     @handles(Method.USE_KEY)
     async def use(self, raw: bytes, call: Call) -> bytes:
-        """Replicate the choice of a key, if every member has it."""
+        """Switch the cluster to another encryption key, if every node has that key."""
         request = parse(service_pb2.UseKeyRequest, raw)
         use = entry_pb2.UseKey(key_id=_parse_id(request.key_id), rewrite=request.rewrite)
         audit_request(call.caller, request)
@@ -106,7 +106,7 @@ async def check_members(statuses: StatusSource, key_id: int, timeout_s: float) -
         problem = f"no response from {absent}: start the node, or remove it from the cluster"
         raise Refusal(Reason.BAD_REQUEST, f"every member needs key {name}; {problem}")
     if lacking := ", ".join(node.node_id for node in nodes if name not in node.key_ids):
-        advice = "add it there, and wait until `quorumlog key ls` shows it"
+        advice = "add the key to those nodes, and wait until `quorumlog key ls` shows it"
         raise Refusal(Reason.BAD_REQUEST, f"key {name} is missing on {lacking}: {advice}")
 
 

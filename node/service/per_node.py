@@ -51,7 +51,7 @@ class SegmentChecksums:
 
     @handles(Method.SUM_SEGMENTS)
     async def sum_segments(self, raw: bytes, call: StreamCall) -> None:
-        """Stream a SegmentSum for each sealed and applied segment, oldest first, and for a partial one."""
+        """Stream the checksums of this node's segments, oldest first, up to the requested Raft index."""
         request = parse(service_pb2.SumSegmentsRequest, raw)
         asked = request.bytes_per_second or _BYTES_PER_S
         rate = min(max(asked, _BYTES_PER_S_MIN), _BYTES_PER_S_MAX)
@@ -77,7 +77,7 @@ class SegmentChecksums:
 
 
 async def _check_archive(log: Log, rate: int) -> AsyncIterator[service_pb2.SegmentSum]:
-    """Yield the result for each archive file. Its name is its checksum, so intact replicas are equal."""
+    """Verify each archive file against the checksum in its name, and yield the result for each."""
     archive = log.archive
     listed = {each for topic in archive.topics.values() for each in topic.all_files}
     deadline = Deadline.after(_ARRIVAL_S)
@@ -99,7 +99,7 @@ async def _check_archive(log: Log, rate: int) -> AsyncIterator[service_pb2.Segme
 
 
 async def _check(log: Log, file: SealedFile, rate: int) -> FileCheck:
-    """Read a sealed file from the disk, in a thread. Raises Corrupt or OutOfLog."""
+    """Verify a sealed file's checksums, reading `rate` bytes per second. Raises Corrupt or OutOfLog."""
     check = await asyncio.to_thread(log.begin_check, file)
     await asyncio.to_thread(check.file.forget_cache)
     while not check.is_done:
@@ -109,7 +109,7 @@ async def _check(log: Log, file: SealedFile, rate: int) -> FileCheck:
 
 
 async def _sum(log: Log, base: int, last_index: int, rate: int) -> service_pb2.SegmentSum | None:
-    """Return the checksums of a segment, or its corruption; None if it was dropped meanwhile."""
+    """Return a segment's checksums or a corruption error, or None if the segment was deleted meanwhile."""
     answer = service_pb2.SegmentSum(base=base, last_index=last_index)
     for suffix in ("log", "view", "state"):
         file = SealedFile(base, suffix)
@@ -172,7 +172,7 @@ class SnapshotExport:
     async def read(self, raw: bytes, call: StreamCall) -> None:
         """Stream the snapshot in chunks. It covers everything acknowledged before the call.
 
-        A backup lease is taken first, so that the cleaner starts no deletion after the snapshot.
+        It first takes a lease that pauses retention and compaction, so the backup can still read the records.
         """
         request = parse(service_pb2.ReadStateRequest, raw)
         is_leased = False
@@ -196,7 +196,6 @@ class DiagnosisService:
     """Collects diagnostics for `quorumlog debug bundle`."""
 
     def __init__(self, data: Path) -> None:
-        """`data` is the node's data directory."""
         self._data = data
 
     @handles(Method.DIAGNOSE)
@@ -211,7 +210,7 @@ class DiagnosisService:
 
 
 def _files(data: Path) -> list[str]:
-    """Return each file's size, modification time and name; only the first by name if there are many."""
+    """List the size, modification time and name of up to FILES_MAX files in the data directory."""
     found = []
     for path in sorted(data.rglob("*"))[:FILES_MAX]:
         try:

@@ -1,14 +1,13 @@
-"""ResponseBudget: bounds the memory held by responses that slow readers have not taken yet.
+"""Limits the memory of responses that clients have not read yet.
 
-A response counts from before the node reads it from the disk until its call is over, or until the transport's
-flow control has taken it. So the sum is bounded, whatever readers do:
+A response counts against the limit from before its records are read from disk until the transport has sent it
+or the call has ended.
 
-- When buffer space is low, responses get smaller; when there is none, they wait.
-- A stream is overdue if its reader takes nothing for the write timeout. When the reader resumes, it gets
-  SLOW_READER and the stream ends. Ending it earlier would not help, because the transport keeps a response
-  until the reader takes it.
-- When others wait for space, or too many responses are overdue, the node closes the connection of the reader
-  that has waited longest. Nothing else makes the transport free the memory.
+- When buffer space is low, responses get smaller. When there is none, they wait.
+- If a client reads nothing for the write timeout, its stream ends with SLOW_READER when it reads again.
+  Ending the stream earlier would free nothing, because the transport keeps unread responses.
+- Only closing the connection frees that memory. The node closes the connection that has been stalled longest
+  when other responses wait for space, or when too many have exceeded the write timeout.
 """
 
 from __future__ import annotations
@@ -50,7 +49,7 @@ class ResponseSlot:
 
     @property
     def peer(self) -> str:
-        """The response's connection; empty until it is sent."""
+        """The address of the client that the response was sent to; empty until it is sent."""
         return self._peer() if self._peer is not None else ""
 
     def sent_to(self, peer: Callable[[], str]) -> None:
@@ -58,7 +57,7 @@ class ResponseSlot:
         self._peer = peer
 
     def release(self, _: object = None) -> None:
-        """Free the space. Idempotent, and usable as a callback at the end of a call."""
+        """Free the response's buffer space. It is idempotent, and can serve as a done callback."""
         self._peer = None
         self._budget.released(self)
 
@@ -67,7 +66,7 @@ class ResponseBudget:
     """Accounts for the unsent responses of one node. Used only on the event loop."""
 
     def __init__(self, write_timeout_s: float, disconnect: Callable[[str], None]) -> None:
-        """`disconnect` closes the connection of a peer such as ipv4:127.0.0.1:50000, in a thread."""
+        """Create the budget. `disconnect` is run in a thread to close a slow client's connection."""
         self.write_timeout_s = write_timeout_s
         self.held_bytes = 0
         self._disconnect = disconnect
@@ -101,7 +100,7 @@ class ResponseBudget:
             await self._released.wait(self._released.count, _LOOK_AGAIN_S)
 
     def hold(self, size: int) -> ResponseSlot:
-        """Account for a response that is already built, without waiting."""
+        """Count an already built response against the memory limit, without waiting for space."""
         slot = ResponseSlot(self, size, asyncio.get_running_loop().time())
         self._slots[slot] = None
         self.held_bytes += size
@@ -115,7 +114,7 @@ class ResponseBudget:
             self._released.fire()
 
     def check_pace(self, late_s: float) -> None:
-        """Raise Refusal (SLOW_READER) if the reader took a response after more than the write timeout."""
+        """Raise Refusal (SLOW_READER) if the client needed more than the write timeout to read a response."""
         if late_s > self.write_timeout_s:
             raise Refusal(
                 Reason.SLOW_READER,
@@ -123,7 +122,7 @@ class ResponseBudget:
             )
 
     async def sweep(self) -> None:
-        """Close connections while too many responses are overdue. Runs until it is cancelled."""
+        """Periodically disconnect the slowest clients if too many responses exceed the write timeout."""
         loop = asyncio.get_running_loop()
         while True:
             await asyncio.sleep(_SWEEP_S)

@@ -22,16 +22,16 @@ from quorumlog.raft.base.histogram import Histogram
 
 
 class ListenerCall(Call, Protocol):
-    """A Call, with the steps that depend on the transport."""
+    """A request as a transport implements it: how to admit it, send its response or error, and clean up."""
 
     def admit(self, method: Method, request: bytes) -> None:
-        """Check the listener's limits, `CallRunner.admit` and the caller's permission. Raises Refusal."""
+        """Raise Refusal if the node is overloaded or stopping, or the caller may not make this call."""
 
     async def respond(self, response: bytes | None) -> None:
         """End the call successfully; `response` is None for a stream."""
 
     async def refuse(self, refused: Refused) -> None:
-        """End the call with an error. Some transports raise it."""
+        """Send an error response and end the call. With some transports this raises an exception."""
 
     def close(self) -> None:
         """Release the call's resources. It always follows `admit`, however the call ends."""
@@ -47,7 +47,7 @@ class CallMetrics:
 
 
 class CallRunner:
-    """Runs and counts the calls of a node's listeners."""
+    """Runs the requests of all transports: admits and throttles each, calls its handler, records metrics."""
 
     def __init__(
         self, raft_group: RaftGroup, cluster: str, handlers: dict[Method, Handler], throttle: Throttle
@@ -92,10 +92,10 @@ class CallRunner:
         *,
         while_stopping: bool = False,
     ) -> None:
-        """Admit a request from any listener, first applying any committed entries that were deferred.
+        """Bring the state machine up to the commit index, and check that this node can accept a request.
 
-        Raises Refusal if the node is stopping, or if the caller expects another cluster (None: any).
-        Set `while_stopping` if the listener still responds during shutdown, as Kafka and HTTP do.
+        Raises Refusal if the client expects another cluster name or id, or if the node is stopping. The Kafka
+        and HTTP listeners still respond during shutdown, and pass `while_stopping` to skip that check.
         """
         self._consensus.catch_up()
         if not (self.is_open or while_stopping):

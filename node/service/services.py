@@ -44,11 +44,11 @@ class LeaderTask(Protocol):
         """Return the coroutine for one term. It is cancelled when the term ends."""
 
     def resign(self) -> None:
-        """Discard the last term's state, if any. Called immediately, before the cancelled task unwinds."""
+        """Discard leader-only state when the node's role changes, before the cancelled task has exited."""
 
 
 class LeaderTasks:
-    """Starts and cancels the leader's tasks in order. A TaskGroup would make simulated runs unrepeatable."""
+    """Starts and cancels leader-only tasks in a fixed order, which keeps simulation tests deterministic."""
 
     def __init__(self, consensus: Consensus, *leader_tasks: LeaderTask) -> None:
         self._leader_tasks = leader_tasks
@@ -70,7 +70,7 @@ class LeaderTasks:
 
 
 class Services:
-    """The services of one node. Listeners reach their handlers through `runner`."""
+    """All request handlers and leader-only tasks of one node. Listeners call the handlers via `runner`."""
 
     def __init__(
         self,
@@ -81,7 +81,11 @@ class Services:
         probe_address: Callable[[str, float], Awaitable[str]] | None = None,
         to_member: Callable[[Method, Handler], Handler] | None = None,
     ) -> None:
-        """`probe_address` checks that a peer address is reachable. `to_member` is MemberRelay.routed."""
+        """Create all request handlers and leader-only tasks.
+
+        `probe_address` checks that a new member's address is reachable. `to_member` wraps a handler so that
+        requests addressed to another node are forwarded there.
+        """
         self.throttle = throttle = Throttle(raft_group.machine)
         self.produce = ProduceService(raft_group, router, config.limits, throttle)
         self.group_manager = group_manager = GroupManager(raft_group)
@@ -121,7 +125,7 @@ class Services:
         self.runner = CallRunner(raft_group, config.cluster, handlers, throttle)
 
     def stop(self) -> None:
-        """Refuse new calls, and end waits and streams. Requests that were read still get responses."""
+        """Refuse new calls, and end long polls and streams. Requests already received are still answered."""
         self.runner.is_open = False
         self.fetch.stop()
         self.produce_streams.stop()

@@ -58,7 +58,7 @@ class SettingsService:
 
     @handles(Method.SET_SETTING)
     async def set(self, raw: bytes, call: Call) -> bytes:
-        """Replicate a setting."""
+        """Change a cluster-wide setting through the replicated log."""
         request = parse(service_pb2.SetSettingRequest, raw)
         audit_request(call.caller, request)
         is_rewind = (request.key, request.value) == REWIND
@@ -76,7 +76,7 @@ class SettingsService:
 
     @handles(Method.SET_SYNC_POLICY)
     async def set_sync_policy(self, raw: bytes, call: Call) -> bytes:
-        """Replicate the setting `log.sync`: the deprecated form of `set`."""
+        """Change the cluster-wide setting `log.sync`. This RPC is deprecated in favour of SetSetting."""
         request = parse(service_pb2.SetSyncPolicyRequest, raw)
         names = {number: name for name, number in _POLICIES.items()}
         value = names.get(request.policy, str(request.policy))
@@ -128,7 +128,7 @@ class SettingsService:
         return entry_pb2.Operation(set_log_limit=limit)
 
     def _described(self, own: ShownSetting) -> service_pb2.Setting:
-        """Return a setting's effective value: the cluster's, if it has one."""
+        """Describe a setting of this node, with the cluster-wide value if that overrides the local one."""
         value, source = own.value, own.source
         limit = LIMITS.get(own.key)
         agreed = self._machine.log_limits.get(limit) if limit is not None else None
@@ -160,7 +160,7 @@ class SettingsService:
         raise Refusal(Reason.BAD_REQUEST, problem)
 
     def _limit(self, key: str, value: str) -> int | None:
-        """Parse a limit into bytes or ms; None means each node's own configuration. Raises BadValue."""
+        """Parse a retention setting into bytes or ms, or None for `default`. Raises BadValue."""
         if value == DEFAULT:
             return None
         if value == NONE and key in _RETENTION:
@@ -192,7 +192,7 @@ class QuotaService:
 
     @handles(Method.SET_QUOTA)
     async def set(self, raw: bytes, call: Call) -> bytes:
-        """Replicate a quota."""
+        """Set or remove the quota of the clients that match a pattern."""
         request = parse(pb.SetQuotaRequest, raw)
         audit_request(call.caller, request)
 

@@ -54,14 +54,14 @@ class Throttle:
         return bool(self._machine.quotas)
 
     async def wait(self, owner: str, kind: str, size: int) -> int:
-        """Wait until the owner may write or read this much; return the wait in ms."""
+        """Wait until the client `owner` is within its quota, then charge `size`. Return the wait in ms."""
         began_s = asyncio.get_running_loop().time()
         while (left_s := self._charge(owner, kind, size)) > 0:  # noqa: ASYNC110 - time is what it waits for
             await asyncio.sleep(min(left_s, _POLL_S))
         return self._held(owner, kind, began_s)
 
     async def allow(self, owner: str, kind: str, size: int) -> int:
-        """Like `wait`, for a unary request. Raises Refusal (BUSY) if the wait would be long."""
+        """Wait for a client's quota and charge it; return the ms waited. Raises Refusal (BUSY) above 1 s."""
         began_s = asyncio.get_running_loop().time()
         while (left_s := self._charge(owner, kind, size)) > 0:
             if asyncio.get_running_loop().time() + left_s > began_s + _WAIT_S:
@@ -72,18 +72,18 @@ class Throttle:
         return self._held(owner, kind, began_s)
 
     def owe(self, owner: str, kind: str, size: int) -> None:
-        """Charge the owner for data already transferred, which delays its next request."""
+        """Charge a client's quota for data already transferred, which delays its next request."""
         if self._charge(owner, kind, size):
             self._paid_s[_client(owner), kind] += size / self._limit(owner, kind)[0]
 
     def debt_s(self, owner: str, kind: str) -> float:
-        """Return how long the owner must wait to be within its quota again."""
+        """Return how long the client `owner` must wait to be within its quota again."""
         if not self._limit(owner, kind)[0]:
             return 0.0
         return max(0.0, self._paid_s.get((_client(owner), kind), 0.0) - asyncio.get_running_loop().time())
 
     def count_held(self, owner: str, kind: str, held_s: float) -> None:
-        """Add throttle time that a listener has imposed itself to the metrics."""
+        """Record in the metrics that a client was throttled for `held_s` seconds."""
         if pattern := self._limit(owner, kind)[1]:
             self.held_s[pattern, kind] += held_s  # type: ignore[assignment]  # typeshed knows only counts
 
@@ -96,7 +96,7 @@ class Throttle:
         return int(held_s * 1000)
 
     def _charge(self, owner: str, kind: str, size: int) -> float:
-        """Charge the owner and return 0.0, or return how long it must wait first."""
+        """Charge `size` to a client's quota and return 0.0, or return how long it must wait first."""
         limit, _ = self._limit(owner, kind)
         if not limit:
             return 0.0
@@ -123,7 +123,7 @@ class Throttle:
 
 
 def lowest_limit(quotas: Iterable[Quota], owner: str, kind: str) -> tuple[int, str]:
-    """Return the lowest limit that applies to this owner (0 if none), and its quota's pattern."""
+    """Return a client's strictest quota of this kind (0 if none), and that quota's client pattern."""
     if owner == AUDITOR.name:  # a quota for "*" must not silence the audit topic
         return 0, ""
     limits = [(getattr(each, kind), each.clients) for each in quotas if fnmatchcase(owner, each.clients)]
@@ -131,5 +131,5 @@ def lowest_limit(quotas: Iterable[Quota], owner: str, kind: str) -> tuple[int, s
 
 
 def _client(owner: str) -> str:
-    """Return the client to charge. For an unnamed connection, that is its address without the port."""
+    """Return the key that a quota is charged to: the client's name, or its address without the port."""
     return owner.rpartition(":")[0] if owner.startswith(("ipv4:", "ipv6:")) else owner

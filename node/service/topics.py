@@ -41,7 +41,7 @@ class TopicService:
     """Serves topic requests. The leader makes changes; any node serves reads from its own state."""
 
     def __init__(self, raft_group: RaftGroup, router: WriteRouter, *, is_auditing: bool) -> None:
-        """`is_auditing` means that this node writes to the audit topic, which then must not be deleted."""
+        """Create the service. If `is_auditing` is set, it refuses to delete the audit topic."""
         self._is_auditing = is_auditing
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
@@ -76,12 +76,12 @@ class TopicService:
 
     @handles(Method.CONFIGURE_TOPIC)
     async def configure(self, raw: bytes, call: Call) -> bytes:
-        """Change the limits of a topic, and describe it."""
+        """Change a topic's settings or undo its last compaction, and return the topic's description."""
         request = parse(service_pb2.ConfigureTopicRequest, raw)
 
         def change(topic: Topic) -> entry_pb2.Operation:
             if topic.name == AUDIT_TOPIC and request.settings.retention_bytes:
-                problem = "with a size limit, this topic would be mistaken for the audit topic; limit its age"
+                problem = "a user topic with the audit topic's name cannot have a size limit; limit its age"
                 raise Refusal(Reason.BAD_REQUEST, f"topic {topic.name}: retention_bytes: {problem}")
             if request.undo_compaction:
                 undone = entry_pb2.SettleArchive(topic_id=topic.topic_id, undo=True)
@@ -122,12 +122,12 @@ class TopicService:
 
     @handles(Method.REDACT)
     async def redact(self, raw: bytes, call: Call) -> bytes:
-        """Hide records permanently, and describe the topic."""
+        """Redact records, which hides them now and erases them later. Return the topic's description."""
         request = parse(service_pb2.RedactRequest, raw)
         call.caller.require(request.name)
         require_changeable(call.caller, self._machine, request.name)
         if not request.records:
-            raise Refusal(Reason.BAD_REQUEST, "records: expected at least one")
+            raise Refusal(Reason.BAD_REQUEST, "records to redact: expected at least one")
 
         async def apply(left_s: float) -> bytes:
             topic = self._reader.topic(request.name)
@@ -160,7 +160,7 @@ class TopicService:
         call: Call,
         change: Callable[[Topic], entry_pb2.Operation],
     ) -> bytes:
-        """Replicate a change of a topic that exists, and describe the topic."""
+        """Replicate the operation that `change` builds for a topic, and return the topic's description."""
         call.caller.require(name)
         require_changeable(call.caller, self._machine, name)
         if name.startswith(PREFIX):
@@ -344,7 +344,9 @@ async def offsets_to_redact(reader: Reader, place: TopicPartition, offset: int) 
             each for each, other in keys if other == key and place.partition.start_offset <= each < offset
         ]
         if len(found) >= MAX_KEY_VALUES:
-            problem = f"the key has more than {MAX_KEY_VALUES:,} values: redact one of the older ones first"
+            problem = (
+                f"cannot redact {MAX_KEY_VALUES:,} or more values of a key at once: redact an older one first"
+            )
             raise Refusal(Reason.BAD_REQUEST, f"{problem}, such as offset {found[MAX_KEY_VALUES - 1]}")
     return [*found, offset]
 
@@ -359,7 +361,6 @@ async def _fetched(
 
 
 def _keys(place: TopicPartition, batches: list[service_pb2.FetchedBatch]) -> list[tuple[int, bytes | None]]:
-    """Return offset and key of each record."""
     found: list[tuple[int, bytes | None]] = []
     for batch in batches:
         try:

@@ -1,4 +1,4 @@
-"""Upgrade: raises the log's feature level once every member knows the higher one."""
+"""Raises the cluster's feature level, once every member supports the new level."""
 
 from __future__ import annotations
 
@@ -51,10 +51,10 @@ class UpgradeService:
         return bool(machine.membership) and not machine.birth_id
 
     async def _birth_id(self, timeout_s: float) -> bytes:
-        """Return the cluster's unique id, for all members to adopt.
+        """Return the cluster id that the upgrade entry makes all members adopt.
 
-        A node that replays the log from its start derives an id, and then refuses peers that have another.
-        So a new id is chosen only if no member has one and none can derive one.
+        Snapshots of the first release lack the id. Nodes refuse peers with a different id, so a new one is
+        created only if it can neither be derived from the start of the log nor be obtained from a member.
         """
         group = self._raft_group
         if not self._lacks_birth_id:

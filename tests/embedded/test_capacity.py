@@ -23,6 +23,6 @@ async def test_a_full_table_raises_the_alarm_and_logs_one_refusal(tmp_path, monk
             with pytest.raises(QuorumlogError, match="the limit of 1"):
                 await log.commit_offsets(name, {("orders", 0): 0})
         await logged("TABLE_NEARLY_FULL groups: 1 of 1 used")
-        assert caplog.text.count("table groups is full") == 1
+        assert caplog.text.count("limit on groups is reached") == 1
         await log.delete_group("first")
         await logged("TABLE_NEARLY_FULL groups cleared")

@@ -10,6 +10,6 @@
     classic/         groups of Kafka consumers
     queue/           groups whose members get single jobs instead of partitions
 
-The state machine validates every decision. The coordinator's state is lost with the leadership, and the next
-leader starts with full leases, which can only prolong a membership.
+The state machine validates every decision of the coordinator. Heartbeats are not replicated: after a failover
+every member gets a full session timeout (*lease*), so none expires early.
 """

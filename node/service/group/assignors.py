@@ -18,10 +18,9 @@ Assignor: TypeAlias = Callable[[_Topics, _Subscribers, Mapping[PartitionKey, int
 
 
 def sticky(topics: _Topics, subscribers: _Subscribers, current: Mapping[PartitionKey, int]) -> Owners:
-    """Return an owner for each partition that has a reader.
+    """Assign partitions evenly to their subscribers, moving as few as possible from their current owners.
 
-    `current` is the existing assignment. Among members that read the same topics, partition counts differ by
-    at most one.
+    Among members that subscribe to the same topics, partition counts differ by at most one.
     """
     loads = _Loads(subscribers)
     owners: Owners = {}
@@ -66,7 +65,6 @@ class _Loads:
         self._heaps = {side: [(0, member) for member in side] for side in self._sides.values()}
 
     def add(self, member: int, count: int) -> None:
-        """Change a member's load."""
         self.of[member] += count
         if count < 0:  # an increased load is corrected lazily
             for side, heap in self._heaps.items():
@@ -74,7 +72,7 @@ class _Loads:
                     heapq.heappush(heap, (self.of[member], member))
 
     def least(self, topic_id: int) -> int:
-        """Return the reader with the fewest partitions."""
+        """Return the topic's subscriber that has the fewest partitions."""
         heap = self._heaps[self._sides[topic_id]]
         while heap[0][0] != self.of[heap[0][1]]:
             _, member = heapq.heappop(heap)

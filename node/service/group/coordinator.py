@@ -1,10 +1,8 @@
-"""Coordinator: the leader's decisions for consumer groups.
+"""Decides, on the leader, when members of native consumer groups expire and who gets which partition.
 
-    on_heartbeat(), disconnected()   <- members      due(), decide() -> operations to propose
-    changed()                 <- the log
-
-Each operation names the state that it is based on. If that state has changed, the state machine refuses the
-operation, and the group is evaluated again.
+The caller reports heartbeats, disconnects and applied changes, and proposes the operations that `decide`
+returns. Each operation names the state that it is based on, such as the group's epoch. If that state has
+changed, the state machine refuses the operation, and the group is evaluated again.
 """
 
 from __future__ import annotations
@@ -37,7 +35,7 @@ _STEP_S_MAX: Final = 1.0
 
 
 class LeaseClock:
-    """A clock that advances by at most one second between two readings.
+    """The clock for session timeouts. It advances by at most one second between two readings.
 
     A leader that was suspended or busy has received no heartbeats, and must not expire members for that.
     """
@@ -71,7 +69,7 @@ class Coordinator:
         self._stalled: dict[int, set[int]] = {}  # group id -> ids of members that have stopped polling
 
     def start(self, now_s: float) -> None:
-        """Start coordinating, with a full lease for every member."""
+        """Start coordinating as the new leader, and give every member a full session timeout."""
         self._leases.clear()
         self._epochs.clear()
         self._unsettled.clear()
@@ -86,7 +84,7 @@ class Coordinator:
                 self._due_s[group.group_id] = now_s
 
     def on_heartbeat(self, member: Member, now_s: float) -> None:
-        """Renew a member's lease."""
+        """Restart a group member's session timeout."""
         self._leases[member.member_id] = now_s + member.lease_ms / 1000
 
     def on_poll_delay(self, group_id: int, member: Member, busy_ms: int, now_s: float) -> bool:
@@ -103,7 +101,7 @@ class Coordinator:
         return True
 
     def disconnected(self, member: Member, now_s: float) -> None:
-        """Note that a member disconnected. A static member may be restarting."""
+        """Shorten a disconnected member's session timeout, unless it is static and may be restarting."""
         if not member.instance_id and member.member_id in self._leases:
             ends_s = min(self._leases[member.member_id], now_s + GONE_S)
             self._leases[member.member_id] = ends_s
@@ -113,7 +111,7 @@ class Coordinator:
                     self._due_s[group_id] = min(at_s, ends_s)
 
     def changed(self, group_id: int, now_s: float) -> None:
-        """Note that a group's state has changed."""
+        """Schedule a group whose replicated state changed for a rebalance check, or forget a deleted one."""
         if isinstance(self._groups.find(group_id), Refused):
             self._due_s.pop(group_id, None)
             self._unsettled.pop(group_id, None)
@@ -123,16 +121,16 @@ class Coordinator:
             self._due_s[group_id] = now_s
 
     def topics_changed(self, now_s: float) -> None:
-        """Note that topics were created or deleted: an assignment that did not fit may fit now."""
+        """Retry pending rebalances after topics changed, since the partition limit may now allow them."""
         self._due_s.update(dict.fromkeys(self._unsettled, now_s))
 
     @property
     def next_s(self) -> float:
-        """The time at which the next group is due for evaluation."""
+        """The earliest time at which a group must be checked for expired members or a rebalance."""
         return min(self._due_s.values(), default=float("inf"))
 
     def due(self, now_s: float) -> list[int]:
-        """Return the groups to evaluate now."""
+        """Return the ids of the groups to check now for expired members or a rebalance."""
         return [group_id for group_id, at_s in self._due_s.items() if at_s <= now_s]
 
     def decide(self, group_id: int, now_s: float) -> entry_pb2.Operation | None:
@@ -151,7 +149,7 @@ class Coordinator:
         return operation
 
     def refused(self, group_id: int, now_s: float) -> None:
-        """Note that an operation exceeded the state's capacity. It cannot succeed until something changes."""
+        """Postpone a group's next rebalance attempt, because the last one exceeded a cluster-wide limit."""
         if group_id in self._due_s:
             self._due_s[group_id] = now_s + _FULL_S
 
@@ -233,7 +231,7 @@ class Coordinator:
         return entry_pb2.Operation(assign_partitions=assignment)
 
     def _settles_s(self, group: Group) -> float:
-        """Return when to rebalance: shortly after the last change, but within a bounded time of the first."""
+        """Return when to rebalance: once the group has stopped changing, or after GATHER_S_MAX at most."""
         _, last_s = self._epochs[group.group_id]
         return min(last_s + GATHER_S, self._unsettled[group.group_id] + GATHER_S_MAX)
 
@@ -261,7 +259,7 @@ class Coordinator:
                     yield topic_id, partition
 
     def _readable(self, group: Group, topic_id: int) -> list[int]:
-        """Return the assignable partitions: all except those that wait for a seek."""
+        """Return a topic's partitions, except those where the group stopped at deleted, unread records."""
         topic = self._topics.with_id(topic_id)
         assert topic is not None, f"topic {topic_id} is there"
         stopped = group.topics[topic_id].stopped_at if topic_id in group.topics else {}
@@ -287,14 +285,14 @@ def _take(
 
 
 def _eligible(group: Group, topic_id: int, members: list[int], stalled: Collection[int]) -> list[int]:
-    """Return who may own a topic's partitions: polling subscribers, else current owners, else all."""
+    """Return the subscribers that still poll. If none does, return the topic's current owners, or all."""
     owners = group.topics[topic_id].owners if topic_id in group.topics else ()
     able = [member for member in members if member not in stalled]
     return able or [member for member in members if member in owners] or members
 
 
 def _effective(group: Group) -> Iterator[tuple[PartitionKey, int]]:
-    """Yield each partition with its owner, or with the member that waits for it."""
+    """Yield each partition with the member that will own it once the current rebalance completes."""
     for topic_id, ownership in group.topics.items():
         for partition, owner in enumerate(ownership.owners):
             waiting = ownership.pending[partition]

@@ -37,7 +37,7 @@ Assignments = dict[int, list[tuple[int, int]]]  # member id -> its (topic id, pa
 
 
 class Session(Protocol):
-    """A member's stream, as the manager sees it."""
+    """The interface through which the group coordinator wakes or ends a consumer's stream."""
 
     awake: Signal
 
@@ -46,7 +46,7 @@ class Session(Protocol):
 
 
 class GroupManager:
-    """Connects the coordinator to the log and to the members' sessions."""
+    """Runs the group coordinator: feeds it heartbeats and applied entries, and proposes its decisions."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._sessions: dict[int, tuple[Session, int]] = {}  # the newest of each member, and its group's id
@@ -64,9 +64,9 @@ class GroupManager:
     # For the members' sessions.
 
     def attach(self, session: Session, member_id: int, group_id: int) -> None:
-        """Notify a session of each rebalance of its group, and of the end of the leadership.
+        """Register a consumer's stream, to be woken when its group rebalances or this node loses leadership.
 
-        An older session of the same member is ended, because its messages are stale.
+        An older stream of the same member is ended, because its messages are stale.
         """
         older = self._sessions.pop(member_id, None)
         self._sessions[member_id] = session, group_id
@@ -74,7 +74,7 @@ class GroupManager:
             older[0].stop(Refusal(Reason.DROPPED, "the member has reconnected on another stream"))
 
     def detach(self, session: Session, member_id: int, member: Member | None) -> None:
-        """Undo attach(). Pass `member` if it disconnected without leaving the group."""
+        """Unregister a consumer's stream. Pass `member` if it disconnected without leaving the group."""
         attached = self._sessions.get(member_id)
         if attached is None or attached[0] is not session:
             return
@@ -84,7 +84,7 @@ class GroupManager:
             self._awake.fire()
 
     def on_heartbeat(self, member: Member) -> None:
-        """Renew a member's lease."""
+        """Restart a group member's session timeout."""
         if self._clock is not None:
             self._coordinator.on_heartbeat(member, self._clock())
 
@@ -96,7 +96,7 @@ class GroupManager:
             self._awake.fire()
 
     def held_by(self, group: Group, member_id: int) -> Sequence[tuple[int, int]]:
-        """Return a member's (topic id, partition) pairs. The object is the same until the next rebalance."""
+        """Return the (topic id, partition) pairs that a member owns, cached until the group changes."""
         assignments = self._assignments.get(group.group_id)
         if assignments is None:
             assignments = self._assignments[group.group_id] = {}
@@ -109,7 +109,7 @@ class GroupManager:
     # Leading.
 
     def resign(self) -> None:
-        """Stop coordinating, and wake the sessions, which end with the leadership."""
+        """Stop coordinating after losing leadership, and wake the consumers' streams so that they end."""
         self._clock = None
         for session, _ in self._sessions.values():
             session.awake.fire()
@@ -213,7 +213,7 @@ class GroupManager:
                     )
 
     async def _evaluate(self, group_id: int, now_s: float) -> None:
-        """Replicate the next decision about a group. An error does not affect other groups."""
+        """Propose a group's next member expiry or assignment, if any. Errors are logged, not raised."""
         try:
             operation = self._coordinator.decide(group_id, now_s)
             if operation is None:
@@ -232,7 +232,7 @@ class GroupManager:
             logger.exception("group %d: the coordinator failed", group_id)
 
     async def _add_start_offsets(self, assignment: entry_pb2.AssignPartitions) -> bool:
-        """Add start offsets for a group that starts at a timestamp. Return False if the timestamp changed."""
+        """Add the offsets at a group's start time to an assignment. Return False if that setting changed."""
         if not assignment.topics:
             return True
         group = group_of(self._machine.groups.find(assignment.group_id))
@@ -263,7 +263,7 @@ class GroupManager:
 
 
 def group_of(found: Group | Refused) -> Group:
-    """Return the group. Raises Refusal."""
+    """Return the result of a group lookup, or raise it as a Refusal if it is an error."""
     if isinstance(found, Refused):
         raise Refusal.of(found)
     return found

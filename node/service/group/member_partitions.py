@@ -1,7 +1,7 @@
-"""MemberPartitions: the partitions assigned to one member of a consumer group (not a queue).
+"""Keeps one consumer informed of the partitions that its group assigns to it.
 
-Each update is the difference from what the member was last sent. So the cause of a change does not matter: an
-assignment, a seek, or a new leader.
+The current assignment is compared with what the consumer was last told, and the difference is sent. That one
+mechanism covers rebalances, offset resets and leader changes.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class MemberPartitions:
         held: Iterable[service_pb2.GroupOffset],
         owner: str,
     ) -> None:
-        """`held` has the member's partitions from its last stream. `owner` is its key for fair scheduling."""
+        """Start from `held`, the partitions that the consumer reports to own from before it reconnected."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._manager = manager
@@ -56,7 +56,7 @@ class MemberPartitions:
         return pb.GroupMessage(committed=await self._commit(message.commit))
 
     def leaving(self, leave: service_pb2.MemberLeave) -> Sequence[entry_pb2.Operation]:
-        """Return the final commit, so that processed records are not redelivered."""
+        """Return a leaving consumer's final offset commit, so that processed records are not redelivered."""
         if not leave.offsets:
             return ()
         offsets = entry_pb2.CommitOffsets(
@@ -65,7 +65,7 @@ class MemberPartitions:
         return [entry_pb2.Operation(commit_offsets=offsets)]
 
     def end(self) -> None:
-        """Handle the end of the stream."""
+        """Do nothing when the consumer's stream ends: it keeps its partitions while it is a member."""
 
     async def _commit(self, commit: service_pb2.MemberCommit) -> service_pb2.MemberCommitted:
         answer = pb.MemberCommitted(number=commit.number)

@@ -56,9 +56,9 @@ def require_quota(raft_group: RaftGroup, name: str, kind: str, count: int, what:
 def settings_of(
     given: entry_pb2.GroupSettings, dead_letters: str, raft_group: RaftGroup, caller: Caller
 ) -> entry_pb2.GroupSettings:
-    """Return a group's settings with its dead-letter topic resolved. Raises Refusal.
+    """Return a group's settings, with the name of its dead-letter topic resolved to the topic's id.
 
-    The cluster writes there on the caller's behalf, so the caller needs write permission.
+    Raises Refusal if that topic does not exist, or if the caller may not produce to it.
     """
     settings = entry_pb2.GroupSettings()
     settings.CopyFrom(given)
@@ -71,7 +71,7 @@ def settings_of(
 
 
 def offsets_of(given: Iterable[service_pb2.GroupOffset]) -> list[entry_pb2.TopicOffsets]:
-    """Convert offsets to the columnar form that entries use, grouped by topic."""
+    """Group partition offsets by topic, into the TopicOffsets messages that log entries store."""
     rows: dict[int, list[tuple[int, int, int, str]]] = {}
     for each in given:
         rows.setdefault(each.topic_id, []).append(

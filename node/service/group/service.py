@@ -1,4 +1,4 @@
-"""GroupService: commits and seeks by non-members, group settings and group descriptions."""
+"""The unary RPCs for consumer groups: commit or reset offsets, configure, delete, describe and list."""
 
 from __future__ import annotations
 
@@ -60,11 +60,11 @@ class GroupService:
 
     @handles(Method.SEEK_GROUP)
     async def seek(self, raw: bytes, call: Call) -> bytes:
-        """Reset offsets, even for partitions that are assigned to members.
+        """Reset a consumer group's offsets, even for partitions that are assigned to members.
 
-        A member that keeps its offsets in a database has to distinguish a seek from a lagging commit. So the
-        seek leaves a marker in the commit metadata: a number above all earlier assignment generations and not
-        above any later one.
+        A consumer that stores its offsets in its own database must be able to tell a reset from an outdated
+        commit. So the reset also writes a marker to the offset metadata. The marker is a generation number
+        that is higher than those of all assignments before the reset, and not higher than any later one.
         """
         request = parse(pb.SeekGroupRequest, raw)
         self._check_offsets(request.group, request.offsets, call)
@@ -76,7 +76,7 @@ class GroupService:
                 if await self._seek_once(request, deadline_s - now_s(), call.owner):
                     token = token_at(self._machine, self._machine.applied_index)
                     return pb.GroupChange(token=token).SerializeToString()
-            problem = "its partitions kept changing during the seek; retry"
+            problem = "the offset reset kept conflicting with commits or rebalances; retry"
             raise Refusal(Reason.FENCED_MEMBER, f"group {request.group}: {problem}")
 
         return await self._router.submit(Method.SEEK_GROUP, raw, call, apply)
@@ -119,7 +119,7 @@ class GroupService:
 
     @handles(Method.DESCRIBE_GROUP)
     async def describe(self, raw: bytes, call: Call) -> bytes:
-        """Describe a group from this node's state. Its offsets and the partitions' ends are read together."""
+        """Describe a group's members, offsets and lag, from a consistent view of this node's state."""
         request = parse(pb.DescribeGroupRequest, raw)
         call.caller.require_group(request.group)
         await self._fresh(request, call)
@@ -188,9 +188,10 @@ class GroupService:
     # Internal.
 
     async def _seek_once(self, request: service_pb2.SeekGroupRequest, left_s: float, owner: str) -> bool:
-        """Write a seek marker to the commit metadata, then seek. Return False if a marker was overwritten.
+        """Reset a group's offsets and flag the reset in their metadata. Return False if a flag is missing.
 
-        Only a commit writes metadata, and a seek cannot share a command, so they are proposed back to back.
+        This takes two proposals, because only a commit can write metadata. A consumer's commit between them
+        can overwrite the flag, and then the caller must retry.
         """
         offsets, group = await self._with_ids(request.offsets), self._named(request.group)
         mark = f"{SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
@@ -229,7 +230,7 @@ class GroupService:
         return group
 
     async def _appended_ms(self, topic: Topic, described: service_pb2.GroupPartition) -> int:
-        """Return the append time of the next record; 0 if there is none or it is corrupt."""
+        """Return the append time of a group's next unread record; 0 if there is none or it is corrupt."""
         offset = max(described.offset, described.start)
         if offset >= described.end or self._machine.topics.with_id(topic.topic_id) is None:
             return 0
@@ -305,9 +306,9 @@ class GroupService:
 def _marking(
     group: Group, offsets: Iterable[service_pb2.GroupOffset], mark: str
 ) -> list[entry_pb2.Operation]:
-    """Return commits that write the seek marker `mark` to the metadata of partitions that lack it.
+    """Return the offset commits that store `mark`, the sign of an offset reset, as partitions' metadata.
 
-    They are made on behalf of the owners. Metadata that an application has committed is left unchanged.
+    Each commit is made in the name of the partition's owner. An application's own metadata is not replaced.
     """
     if group.kind != entry_pb2.GROUP_ORDERED:
         return []
@@ -348,7 +349,7 @@ def _describe_offset(described: service_pb2.GroupPartition, ownership: Ownership
 
 
 def _hide_topics(group: service_pb2.DescribeGroupResponse, caller: Caller) -> None:
-    """Omit topics that the caller has no role for: access to a group gives no access to its topics."""
+    """Remove from a group's description the topics that the caller is not allowed to see."""
     caller = caller.calling(Method.LIST_TOPICS)
     tables: tuple[Any, ...] = (group.partitions, group.given_up, group.events)
     sees = cache(partial(sees_topic, caller))

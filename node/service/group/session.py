@@ -1,4 +1,4 @@
-"""MemberSession: one member's stream on the leader, from its join to its end."""
+"""Serves the bidirectional stream between the leader and one member of a consumer group or queue."""
 
 from __future__ import annotations
 
@@ -38,19 +38,19 @@ _ALIVE: Final = pb.GroupMessage(alive=pb.MemberAlive())
 
 
 class MemberWork(Protocol):
-    """A member's partitions or jobs. Its session passes the member's requests to this object."""
+    """Handles what differs between the streams of consumers (partitions) and of queue workers (jobs)."""
 
     async def take(self, message: service_pb2.MemberMessage) -> service_pb2.GroupMessage | None:
-        """Handle a request of the member, and return the response if it is ready."""
+        """Handle a message from the group member. Return the response, or None if there is none yet."""
 
     def updates(self, group: Group) -> Iterable[service_pb2.GroupMessage]:
-        """Return the updates that the member has not been sent yet."""
+        """Return the messages about assigned or revoked partitions or jobs that are still to be sent."""
 
     def leaving(self, leave: service_pb2.MemberLeave) -> Sequence[entry_pb2.Operation]:
-        """Return the operations to propose together with the member's leave."""
+        """Return the operations, such as a final offset commit, to replicate when the member leaves."""
 
     def end(self) -> None:
-        """Handle the end of the stream."""
+        """Clean up after the group member's stream has ended."""
 
 
 class MemberSession:
@@ -122,7 +122,7 @@ class MemberSession:
         group = await group_named(self._raft_group, wanted, caller, PROPOSAL_S)
         if (entry_pb2.GROUP_ORDERED if group.is_classic else group.kind) != join.kind:
             how = "client.queue()" if group.kind == entry_pb2.GROUP_QUEUE else "client.consumer()"
-            problem = f"group {group.name} is of another kind: read it with {how}, or use another name"
+            problem = f"{group.name} cannot be both a queue and a consumer group: use {how} or another name"
             raise Refusal(Reason.BAD_REQUEST, problem)
         self._group_id = group.group_id
         await self._subscribe()
@@ -283,7 +283,7 @@ class MemberSession:
 
 
 class GroupStreams:
-    """All member sessions. Their streams end at a leader change; members reconnect and keep their work."""
+    """Serves the streams of group members. After a failover they reconnect, and keep their assignments."""
 
     def __init__(self, raft_group: RaftGroup, manager: GroupManager, router: WriteRouter) -> None:
         self._raft_group = raft_group
@@ -293,7 +293,7 @@ class GroupStreams:
 
     @handles(Method.JOIN_GROUP)
     async def run(self, _raw: bytes, call: StreamCall) -> None:
-        """Serve one member; a node that does not lead relays the stream."""
+        """Serve a group member's stream on the leader, or proxy it to the leader from a follower."""
         connect_s = call.time_left_s(self._raft_group.leader_wait_s)
         if await self._router.relay(Method.JOIN_GROUP, call, connect_s):
             return

@@ -1,4 +1,4 @@
-"""ClassicManager: runs the rebalancers while this node leads, and replicates what they decide."""
+"""The group coordinator for Kafka consumers: runs rebalances on the leader, and replicates their results."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _RETRY_S: Final = 0.5
 
 
 class ClassicManager:
-    """Coordinates classic groups. It runs even without the Kafka listener, so that members expire."""
+    """Coordinates groups of Kafka consumers. It runs even without a Kafka listener, to expire members."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
@@ -45,17 +45,17 @@ class ClassicManager:
 
     @property
     def is_ready(self) -> bool:
-        """True while this node coordinates."""
+        """Whether this node is the leader and is ready to coordinate groups of Kafka consumers."""
         return self._clock is not None
 
     def now_s(self) -> float:
-        """Return the time for a Rebalancer. Raises NotLeader."""
+        """Return the time on the clock for session and rebalance timeouts. Raises NotLeader."""
         if self._clock is None:
             raise not_leader(self._raft_group.consensus)
         return self._clock()
 
     def rebalancer(self, name: str) -> Rebalancer:
-        """Return the rebalancer of a group; after changing it, call `changed` at once. Raises NotLeader."""
+        """Return a Kafka group's rebalance state. Call `changed` after modifying it. Raises NotLeader."""
         now_s, found = self.now_s(), self._rebalancers.get(name)
         if found is not None:
             self._tick(name, found, now_s)  # no request sees a session that has expired
@@ -83,7 +83,7 @@ class ClassicManager:
                 raise GroupError("group_max_size_reached")
 
     def report_full(self, name: str, table: str, problem: str) -> None:
-        """Log the limit behind a refusal, since Kafka's response cannot name it."""
+        """Log which limit made a group request fail, because Kafka's error code cannot say that."""
         self._machine.on_table_full(table_full(table, f"group {name}: {problem}"))
 
     def members_of(self, identity: str) -> int:
@@ -94,7 +94,7 @@ class ClassicManager:
         return names.count(identity)
 
     def changed(self, name: str, rebalancer: Rebalancer) -> None:
-        """Store a changed rebalancer, and start replicating its changes."""
+        """Store a Kafka group's modified rebalance state, and start replicating it."""
         self._rebalancers[name] = rebalancer
         self._usage[name] = len(rebalancer.members), sum(each.size for each in rebalancer.members.values())
         if name not in self._writers:
@@ -134,8 +134,8 @@ class ClassicManager:
     def _evict_readers_of_replaced_topics(self, name: str, rebalancer: Rebalancer) -> None:
         """Remove the members that subscribe to a topic that was deleted and recreated since their assignment.
 
-        Clients know positions by topic name, so they would skip new records and commit past them.
-        A rebalance is not enough: members commit before it, and cooperative ones keep their positions.
+        Kafka clients track positions by topic name, so they would skip the new topic's first records. A
+        rebalance would not help: members commit before it, and cooperative members keep their positions.
         """
         group, topics = self._machine.groups.named(name), self._machine.topics
         if group is None or group.classic is None or self._checked.get(name) == (group.epoch, topics.version):
@@ -156,7 +156,7 @@ class ClassicManager:
         self._rebalancers, self._writers, self._usage, self._checked = {}, {}, {}, {}
 
     async def _write(self, name: str, rebalancer: Rebalancer) -> None:
-        """Replicate changes one at a time, until the group's replicated state matches its rebalancer."""
+        """Propose a Kafka group's changes one at a time, until the log matches the leader's memory."""
         is_unsure = False  # a proposal that has timed out may still be applied
         while True:
             self._evict_readers_of_replaced_topics(name, rebalancer)  # before a new generation hides them

@@ -42,7 +42,7 @@ class GroupError(Exception):
 
 
 class JoinResult(NamedTuple):
-    """The outcome of a join. Only the leader gets `members`: id, instance id and metadata of each."""
+    """The result of a JoinGroup. Only the group leader gets `members`: (id, instance id, metadata) each."""
 
     generation: int
     protocol: str
@@ -57,7 +57,7 @@ OnSync: TypeAlias = Callable[[bytes | GroupError], None]
 
 @dataclass(slots=True)
 class ClassicMember:
-    """A member, as the leader knows it."""
+    """A Kafka consumer in the coordinator's memory, with its session deadline and pending requests."""
 
     kafka_id: str
     instance_id: str
@@ -88,11 +88,11 @@ class ClassicMember:
 
 @dataclass(slots=True)
 class Rebalancer:
-    """The state machine of one classic group. Its invariants are:
+    """Runs Kafka's rebalance protocol (JoinGroup, SyncGroup, Heartbeat) for one group, without I/O.
 
-    - A member gets an assignment only after `saved` was called for it.
-    - A member whose request waits does not expire.
-    - `next_s` is never later than the next timeout.
+    - A member gets its assignment only after the caller has replicated it and called `saved`.
+    - A member does not expire while its JoinGroup or SyncGroup waits for a response.
+    - The caller must call `tick` at the time `next_s`, which is never later than the next timeout.
     """
 
     state: State = State.EMPTY
@@ -130,7 +130,7 @@ class Rebalancer:
 
     @property
     def is_idle(self) -> bool:
-        """True if the replicated group holds all of this rebalancer's state."""
+        """Whether the group has no members and no reserved member ids, so this object can be discarded."""
         return not self.members and not self._offered
 
     def has_instance(self, instance_id: str) -> bool:
@@ -213,14 +213,14 @@ class Rebalancer:
             self._remove([static or self.member(kafka_id, instance_id)], now_s)
 
     def member(self, kafka_id: str, instance_id: str) -> ClassicMember:
-        """Return the member that a request names."""
+        """Return the member with these ids. Raises GroupError if it is unknown or was fenced."""
         member = self.members.get(kafka_id)
         if member is not None and instance_id in ("", member.instance_id):
             return member
         raise GroupError("unknown_member_id" if self._instance(instance_id) is None else "fenced_instance_id")
 
     def current(self, kafka_id: str, instance_id: str, generation: int) -> ClassicMember:
-        """Return the member that a request names, if it is of this generation."""
+        """Return the member with these ids. Raises GroupError if it is unknown or `generation` is stale."""
         member = self.member(kafka_id, instance_id)
         if generation != self.generation:
             raise GroupError("illegal_generation")
@@ -229,7 +229,7 @@ class Rebalancer:
     # Events.
 
     def saved(self, change: int, now_s: float) -> None:
-        """Complete the rebalance once change number `change` is replicated, unless a newer one is pending."""
+        """Send members their assignments now that version `change` is replicated, unless it is outdated."""
         if change != self.unsaved:
             return
         self.unsaved, self.state = 0, State.STABLE
@@ -242,7 +242,7 @@ class Rebalancer:
                 on_sync(member.assignment)
 
     def not_saved(self, change: int, code: str, now_s: float) -> None:
-        """Handle the failure to replicate change number `change`: the members must rejoin."""
+        """Make the members rejoin, because version `change` of the assignment could not be replicated."""
         if change == self.unsaved:
             self.fail_all(code, now_s)
             self._prepare(now_s)
@@ -255,7 +255,7 @@ class Rebalancer:
                 member.fail(code)
 
     def tick(self, now_s: float) -> None:
-        """Act on timeouts. Call it at `next_s`."""
+        """Expire sessions and rebalance deadlines. Call it again at the time `next_s`."""
         self._offered = {each: at_s for each, at_s in self._offered.items() if at_s > now_s}
         silent = [each for each in self.members.values() if each.on_join is None and each.on_sync is None]
         is_over, keeps_static = now_s >= self._deadline_s, self.state is State.PREPARING
@@ -347,7 +347,7 @@ class Rebalancer:
         return votes.most_common(1)[0][0]
 
     def _may_skip_rebalance(self, before: ClassicMember, member: ClassicMember) -> bool:
-        """Return whether a rejoin needs no rebalance, as for an unchanged follower that missed a response."""
+        """Return whether a member that rejoins with unchanged metadata can stay in this generation."""
         if before.protocols != member.protocols or self.unsaved:
             return False
         return self.state is State.COMPLETING or (
@@ -355,7 +355,7 @@ class Rebalancer:
         )
 
     def _keeps_subscription(self, before: ClassicMember, member: ClassicMember) -> bool:
-        """Return whether a restarted static member may keep its assignment. Other metadata may differ."""
+        """Return whether a restarted static member has the same topics, and so may keep its assignment."""
         if self.protocol not in member.protocols:
             return False
         old, new = before.protocols[self.protocol], member.protocols[self.protocol]

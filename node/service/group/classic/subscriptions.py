@@ -1,9 +1,9 @@
-"""Reads the start of the metadata and assignments of protocol type `consumer`, which all versions share.
+"""Parses the subscriptions and assignments of Kafka consumers, as far as all versions share the format.
 
-    metadata     version 2 | count 4 | topic names
-    assignment   version 2 | count 4 | for each topic: name | count 4 | partitions, 4 bytes each
+    metadata     version (int16) | topic count (int32) | topic names
+    assignment   version (int16) | topic count (int32) | per topic: name | count (int32) | partitions (int32)
 
-A name is its length in 2 bytes, and UTF-8. Malformed bytes end the list: the coordinator accepts any.
+A name is an int16 length and UTF-8. Malformed data only ends parsing, as a coordinator must accept any bytes.
 """
 
 from __future__ import annotations

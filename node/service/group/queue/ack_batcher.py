@@ -1,7 +1,7 @@
-"""AckBatcher: replicates the outcomes of jobs.
+"""Replicates the acknowledgements and failures of queue jobs, with group commit.
 
-One round of proposals is in flight at a time, for all queues. Outcomes that arrive meanwhile join the next
-round. So the busier the queues are, the more records share an entry and its fsync.
+One batch of proposals is in flight at a time, for all queues. Outcomes that arrive meanwhile go into the next
+batch. So the busier the queues are, the more jobs share a log entry and its fsync.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from quorumlog.raft.base.errors import OutcomeUnknown
 
 
 class AckTarget(NamedTuple):
-    """The queue partition that an acknowledgement is for. A seek makes it outdated."""
+    """The queue, partition and generation of an acknowledgement. An offset reset invalidates it."""
 
     group_id: int
     place: PartitionKey
     granted_at: int
 
     def settle_runs(self, runs: Iterable[Run]) -> entry_pb2.Settle:
-        """Return the operation that marks these records as done."""
+        """Return the log operation that marks the jobs in these offset ranges as completed."""
         topic_id, partition = self.place
         settle = entry_pb2.Settle(
             group_id=self.group_id, topic_id=topic_id, partition=partition, granted_at=self.granted_at
@@ -41,14 +41,14 @@ class AckTarget(NamedTuple):
 
 @dataclass(slots=True)
 class _AckBatch:
-    """Outcomes that are proposed together, and their waiters."""
+    """Job acknowledgements and failures for one proposal, and a future that resolves when it commits."""
 
     settled: Settled = field(default_factory=Settled)
     proposed: asyncio.Future[None] = field(default_factory=lambda: asyncio.get_running_loop().create_future())
 
 
 class AckBatcher:
-    """Batches the outcomes of all members into shared proposals."""
+    """Combines the job acknowledgements and failures of all workers into shared Raft proposals."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
@@ -77,13 +77,13 @@ class AckBatcher:
     async def give_up(
         self, where: AckTarget, runs: Iterable[Run], why: entry_pb2.GivenUp, reason: str
     ) -> None:
-        """Mark jobs that no worker completed as done, for the reason `why`. Raises Refusal, raft.errors."""
+        """Remove expired or terminated jobs from the queue, recording why. Raises Refusal, raft.errors."""
         operation = where.settle_runs(runs)
         operation.given_up, operation.reason = why, reason
         await propose_one(self._raft_group, entry_pb2.Operation(settle=operation), PROPOSAL_S)
 
     def stop(self) -> None:
-        """Stop proposing."""
+        """Cancel the replication of job acknowledgements. Waiting callers get OutcomeUnknown."""
         if self._task is not None:
             self._task.cancel()
 
@@ -109,7 +109,7 @@ class AckBatcher:
             gathered.proposed.set_result(None)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """Release all waiters. The task may have been cancelled before it started."""
+        """Restart the proposing task if acknowledgements are waiting, or fail them if it was cancelled."""
         self._task = None
         if not task.cancelled() and self._gathered:  # it arrived after the last check
             self._begin()
@@ -120,7 +120,7 @@ class AckBatcher:
 
 
 def _fail(gathered: _AckBatch, error: BaseException) -> None:
-    """Fail all waiters, so that none assumes that its job's outcome was recorded."""
+    """Raise an error in all callers that wait for this batch of job acknowledgements to commit."""
     known = error if isinstance(error, Exception) else OutcomeUnknown("this node is no longer the leader")
     gathered.proposed.set_exception(known)
     gathered.proposed.exception()  # mark it as retrieved, in case no one is waiting

@@ -91,7 +91,7 @@ class DeadLetters:
 
 
 def _append(topic: Topic, near: int, record: Record) -> tuple[entry_pb2.Append, bytes]:
-    """Return the append of one record; it goes to the partition of the same number, if there is one."""
+    """Build the append of a dead letter to partition `near`, modulo the topic's partition count."""
     header, body = encode_batch([record], max_record_bytes=_UNLIMITED)
     partition = near % len(topic.partitions)
     return entry_pb2.Append(topic_id=topic.topic_id, partition=partition, batch=header), body

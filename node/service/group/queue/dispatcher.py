@@ -1,14 +1,11 @@
-"""Dispatcher: assigns the records of one queue to its members.
+"""Decides which worker gets which jobs of one queue. It does no I/O.
 
-    want(), held(), give_back(), extend()   <- members     dispatch() -> jobs for members
-    appended(), settled(), changed()        <- the log     overdue()  -> records to be settled as failed
+Jobs in flight are tracked only in the leader's memory. After a failover, the new leader dispatches nothing
+until all workers have reported the jobs that they hold, or until HELLO_S has passed. So a failover redelivers
+a job only if its worker has failed or reconnects too late.
 
-In-flight jobs are tracked in the leader's memory and are not replicated. A new leader dispatches nothing
-until all members have reported their jobs, or for at most HELLO_S. So a record is redelivered only if its
-member failed or reconnected later than that.
-
-The cost follows the work: only active partitions are examined. A partition is active while it has records in
-flight, waiting for a retry or delayed, and from an append or a settle until the next dispatch().
+To keep idle partitions free of cost, only *active* ones are examined: those with jobs that are in flight,
+delayed or waiting for a retry, and those with an append or acknowledgement since the last dispatch.
 """
 
 from __future__ import annotations
@@ -40,7 +37,7 @@ _ASK_S: Final = 5.0  # a proposal is repeated if it is not applied by then
 
 
 class Backlog:
-    """Tracks which partitions of a queue have ready records, and which is served next.
+    """Counts the jobs that are ready in each partition of a queue, and chooses the partition to serve next.
 
     Topics take turns by weight. The partitions of a topic are served round-robin.
     """
@@ -54,7 +51,7 @@ class Backlog:
         self._turns: dict[frozenset[int], list[tuple[float, int]]] = {}
 
     def count(self, place: PartitionKey, records: int) -> None:
-        """Set how many records of a partition are ready."""
+        """Set the number of jobs that are ready for delivery in a partition."""
         topic_id, partition = place
         counts = self._ready.setdefault(topic_id, {})
         self.total += records - counts.get(partition, 0)
@@ -65,14 +62,14 @@ class Backlog:
             del self._ready[topic_id]
 
     def begin_round(self) -> None:
-        """Prepare for in_turn(). A topic that was idle gets no extra share to catch up."""
+        """Rebase the topics' fair-share counters before dispatching, so idle topics build up no credit."""
         served = {topic_id: self._served.get(topic_id, 0.0) for topic_id in self._ready}
         least = min(served.values(), default=0.0)
         self._served = {topic_id: records - least for topic_id, records in served.items()}
         self._turns.clear()
 
     def serve(self, place: PartitionKey, share: float) -> None:
-        """Record a partition's turn. `share` is the number of records divided by the topic's weight."""
+        """Move a served partition to the back, and charge its topic `share`: jobs divided by weight."""
         topic_id, partition = place
         counts = self._ready.get(topic_id, {})
         if partition in counts:
@@ -80,7 +77,7 @@ class Backlog:
         self._served[topic_id] += share
 
     def in_turn(self, topic_ids: frozenset[int]) -> Generator[PartitionKey, None, None]:
-        """Yield these topics' partitions with ready records, in order. The caller must close the iterator."""
+        """Yield the partitions with ready jobs, least served topic first. Close the iterator after use."""
         heap = self._turns.get(topic_ids)
         if heap is None:
             heap = sorted((served, each) for each, served in self._served.items() if each in topic_ids)
@@ -113,11 +110,11 @@ class CircuitBreaker:
         self._asked_s = float("-inf")
 
     def is_trying(self, settings: entry_pb2.GroupSettings) -> bool:
-        """Return whether the queue is still marked as paused by the breaker. Only a trial job runs then."""
+        """Return whether the circuit breaker is open or half-open, so at most one trial job may run."""
         return settings.pause_reason == REASON
 
     def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
-        """Track the outcomes of jobs."""
+        """Count job successes, failures and dead letters, to decide whether to pause or resume the queue."""
         if settle.given_up == entry_pb2.DEAD:
             self._dead.append(now_s)
             while self._dead[0] < now_s - WINDOW_S:
@@ -132,7 +129,7 @@ class CircuitBreaker:
     def desired_settings(
         self, settings: entry_pb2.GroupSettings, now_s: float
     ) -> entry_pb2.GroupSettings | None:
-        """Return the settings to be proposed now, or None."""
+        """Return new queue settings if the circuit breaker wants to pause or resume the queue, or None."""
         wants, self._wants = self._wants, None
         is_paused = self.is_trying(settings)
         should = wants if is_paused else wants and len(self._dead) > DEAD_MAX
@@ -149,7 +146,7 @@ class CircuitBreaker:
 
 
 class Job(NamedTuple):
-    """A range of records that is dispatched to a member, or revoked from it."""
+    """Consecutive jobs of one partition that are delivered to a worker, or revoked from it."""
 
     member_id: int
     place: PartitionKey
@@ -184,15 +181,15 @@ class Dispatcher:
     # Members.
 
     def want(self, member_id: int, records: int) -> None:
-        """Set how many records a member may have in flight in total."""
+        """Set the maximum number of jobs that a worker may have in flight."""
         self._wants[member_id] = min(records, WANT_MAX)
 
     def disconnected(self, member_id: int) -> None:
-        """Dispatch nothing to a member until it reports its limit again."""
+        """Stop dispatching jobs to a worker until it reconnects and requests jobs again."""
         self._wants.pop(member_id, None)
 
     def held(self, member_id: int, jobs: Iterable[Job], now_s: float) -> Iterator[Job]:
-        """Record the jobs that a member kept from its last stream. Yield those that were reassigned."""
+        """Register the jobs that a reconnected worker still holds. Yield those that it may not keep."""
         self._silent.discard(member_id)
         brought: dict[PartitionKey, set[int]] = {}
         for job in jobs:
@@ -218,13 +215,13 @@ class Dispatcher:
             partition.give_back(member_id, held)
 
     def give_back(self, job: Job) -> None:
-        """Take back records that a member returns unprocessed."""
+        """Requeue jobs that a worker returns unprocessed, without counting a failed attempt."""
         partition = self._partitions.get(job.place)
         if partition is not None and partition.granted_at == job.granted_at:
             partition.give_back(job.member_id, _offsets(job))
 
     def extend(self, job: Job, now_s: float) -> None:
-        """Give a member more time for these records."""
+        """Restart the processing timeout of jobs that a worker holds."""
         partition = self._partitions.get(job.place)
         if partition is not None and partition.granted_at == job.granted_at:
             partition.extend(job.member_id, _offsets(job), self._until_s(now_s))
@@ -238,7 +235,7 @@ class Dispatcher:
     # The log.
 
     def changed(self, now_s: float) -> Iterable[Job]:
-        """Apply changes to the group's members, settings and offsets. Return the jobs that a seek revoked."""
+        """Adopt changes to the queue's workers, settings and offsets. Return jobs revoked by a reset."""
         group, lost = self.group, list[Job]()
         self._silent &= group.members.keys()
         self._wants = {member: count for member, count in self._wants.items() if member in group.members}
@@ -263,7 +260,7 @@ class Dispatcher:
             self._active[place] = self._partitions[place]
 
     def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
-        """Apply acknowledgements and failures."""
+        """Update the delivery state after job acknowledgements or failures were committed."""
         place = settle.topic_id, settle.partition
         partition = self._partitions.get(place)
         if partition is not None and partition.granted_at == settle.granted_at:
@@ -272,7 +269,7 @@ class Dispatcher:
             self.breaker.settled(settle, now_s)
 
     def _follow_topic(self, topic_id: int, ownership: Ownership, now_s: float) -> Iterator[Job]:
-        """Apply a topic's new partitions, seeks and retention. Yield the jobs that a seek revoked."""
+        """Adopt a topic's new partitions, offset resets and trims. Yield the jobs that a reset revoked."""
         for number in range(len(ownership)):
             place, offset = (topic_id, number), ownership.offset(number)
             known = self._partitions.get(place)
@@ -351,17 +348,17 @@ class Dispatcher:
                 yield self.take_over(place, Range(offset, 1, attempt), now_s)
 
     def take_over(self, place: PartitionKey, records: Range, now_s: float) -> Job:
-        """Reserve jobs for the leader while it records their outcome. If it fails, they become overdue."""
+        """Withhold jobs from workers while the leader records their failure, which is retried on timeout."""
         partition = self._active[place] = self._partitions[place]
         partition.take(0, records, now_s + _SETTLE_S)
         return Job(0, place, partition.granted_at, records)
 
     def awaits_reports(self, now_s: float) -> bool:
-        """Return whether members have yet to report their in-flight jobs."""
+        """Return whether this new leader still waits for workers to report the jobs that they hold."""
         return bool(self._silent) and now_s < self._begins_s
 
     def next_s(self, now_s: float) -> float:
-        """Return when jobs may become ready without any further event."""
+        """Return when to dispatch next because a pause, rate limit or retry delay ends."""
         begins_s = self._begins_s if self.awaits_reports(now_s) else 0.0
         blocked_s = max(begins_s, self._paused_until_s, self._budget.next_s)
         if blocked_s > now_s:
@@ -370,7 +367,7 @@ class Dispatcher:
 
     @property
     def is_idle(self) -> bool:
-        """Return whether nothing can happen before the next event from a member or the log."""
+        """Whether the queue needs no periodic check, because it has no jobs to deliver and no timers."""
         if self._active or (self._wants and self._backlog.total):
             return False
         settings = self.group.settings
@@ -381,23 +378,23 @@ class Dispatcher:
             partition.credit_waits(since_ms, now_s)
 
     def is_pause_over(self, now_s: float) -> bool:
-        """Return whether a timed pause has expired but is still set. Circuit breaker pauses do not count."""
+        """Return whether a user's timed pause of the queue has run out, and must now be cleared."""
         settings = self.group.settings
         is_over = settings.paused_for_ms != 0 and self._paused_until_s <= now_s
         return is_over and not self.breaker.is_trying(settings)
 
     @property
     def partitions(self) -> dict[PartitionKey, QueuePartition]:
-        """Return the partitions, for inspection."""
+        """The delivery state of each partition of the queue, by (topic id, partition)."""
         return self._partitions
 
     def is_source(self, place: PartitionKey) -> bool:
-        """Return whether jobs are dispatched from this partition, unlike those where delayed jobs wait."""
+        """Return False for an internal partition whose delayed jobs are not due yet; True for any other."""
         topic = self._topics.with_id(place[0])
         return topic is not None and (place[1] == READY or not topic.name.startswith(PREFIX))
 
     def has_open_records(self, place: PartitionKey) -> bool:
-        """Whether a partition has records that are not done."""
+        """Return whether a partition has jobs that are not completed yet."""
         return (self.group.topics[place[0]].offset(place[1]) or 0) < self._end(place)
 
     def _end(self, place: PartitionKey) -> int:
@@ -405,7 +402,7 @@ class Dispatcher:
         return topic.partitions[place[1]].next_offset if topic is not None else 0
 
     def _next(self, member_id: int, most: int, now_s: float) -> Job | None:
-        """Return the next records for a member, from the topic that is furthest below its share."""
+        """Take up to `most` jobs for a worker, from the topic that was served least for its weight."""
         with closing(self._backlog.in_turn(self._read.get(member_id, frozenset()))) as places:
             for place in places:
                 partition = self._active[place] = self._partitions[place]
@@ -423,7 +420,7 @@ class Dispatcher:
         return None
 
     def _count_ready(self, now_s: float) -> None:
-        """Update the backlog from the active partitions, and find those that are no longer active."""
+        """Recount the ready jobs of recently active partitions, and stop scanning those that went idle."""
         for place, partition in list(self._active.items()):
             if self.is_source(place):
                 self._backlog.count(place, partition.ready(self._end(place), now_s))
@@ -434,7 +431,7 @@ class Dispatcher:
                 del self._active[place]
 
     def _follow_pause(self, now_s: float) -> None:
-        """Time a pause from when this leader learns of it, so that a wrong clock cannot prolong it."""
+        """Start a queue's pause timer when this leader learns of it, so a wrong clock cannot prolong it."""
         settings = self.group.settings
         pause = settings.paused_for_ms, settings.pause_reason
         if pause != self._pause:
@@ -467,7 +464,7 @@ class _Budget:
         return most
 
     def spend(self, records: int) -> None:
-        """Count dispatched records."""
+        """Count dispatched jobs against the queue's rate limit."""
         self._spent += records
 
 

@@ -29,7 +29,7 @@ class Gaps:
         self._deltas: dict[tuple[int, ...], Sequence[int]] = {}  # by place, base offset and checksum
 
     def are_possible(self, place: TopicPartition, first: int, end: int) -> bool:
-        """Return whether find() is needed for these offsets, without reading anything."""
+        """Return whether compaction or redaction may have removed records in this range, without I/O."""
         hidden = self._machine.redactions.hidden(*place.key)
         return (
             bisect_left(hidden, first) < bisect_left(hidden, end)
@@ -40,9 +40,9 @@ class Gaps:
         )
 
     async def find(self, place: TopicPartition, first: int, end: int) -> Settled:
-        """Return the gaps among these offsets. The last one may reach beyond `end`.
+        """Return the offset ranges from `first` to `end` that have no record. The last may exceed `end`.
 
-        Raises what Reader does, and BatchError.
+        Raises the errors of Reader, and BatchError.
         """
         gaps, offset = Settled(), first
         while offset < end:

@@ -30,7 +30,7 @@ pb = service_pb2
 
 
 class QueueTotals(NamedTuple):
-    """The records of a queue that are not done, by state."""
+    """The numbers of ready, delayed and in-flight jobs of a queue."""
 
     ready: int
     delayed: int
@@ -38,7 +38,7 @@ class QueueTotals(NamedTuple):
 
 
 class QueueInspection:
-    """Describes queues. `failures` counts by group id the failed attempts seen while this node led."""
+    """Reports the jobs of queues. `failures` counts each queue's failed attempts under this leader."""
 
     def __init__(self, raft_group: RaftGroup, manager: QueueManager, router: WriteRouter) -> None:
         self._machine = raft_group.machine
@@ -48,7 +48,7 @@ class QueueInspection:
 
     @handles(Method.INSPECT_QUEUE)
     async def inspect(self, raw: bytes, call: Call) -> bytes:
-        """Describe a queue as its dispatcher sees it."""
+        """List a queue's ready, delayed and in-flight jobs by partition. The leader answers the request."""
         request = parse(pb.InspectQueueRequest, raw)
         call.caller.require_group(request.group)
 
@@ -97,7 +97,7 @@ class QueueInspection:
         for topic in sorted(topics, key=lambda topic: topic.name):
             for number in range(len(topic.partitions)) if sees_topic(caller, topic.name) else ():
                 if self._manager.dispatcher(group.group_id) is None:
-                    raise Refusal(Reason.NO_LEADER, "the leader or the queue has changed; retry")
+                    raise Refusal(Reason.NO_LEADER, "the leader changed or the queue was deleted; retry")
                 partition = dispatcher.partitions.get((topic.topic_id, number))
                 if partition is not None:
                     described = _partition_of(dispatcher, topic, number, partition, now_s, most)

@@ -1,8 +1,8 @@
-"""Forwards delayed jobs when they are due. A *lane* is a partition in which they wait: proto/delays.py.
+"""Makes delayed jobs available to workers when they are due.
 
-One command writes the copy and marks the original as done, so a job is always in exactly one place.
-
-A wait is elapsed time, whatever the wall clocks do: see raft_group/stopwatch.py.
+Delayed jobs wait in the partitions (*lanes*) of an internal topic; proto/delays.py chooses the lane by the
+remaining delay. A job is moved by one atomic command that appends a copy and acknowledges the original, so it
+is never lost or duplicated. Delays are measured in elapsed time, and are not affected by clock jumps.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Lanes:
         ack_batcher: AckBatcher,
         spawn: Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]],
     ) -> None:
-        """`spawn` starts background work that may fail."""
+        """Create the mover of delayed jobs. `spawn` runs a background task and logs its errors."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._ack_batcher = ack_batcher
@@ -51,7 +51,7 @@ class Lanes:
         self._moving: dict[AckTarget, asyncio.Task[None]] = {}
 
     def forward_due(self, dispatcher: Dispatcher) -> None:
-        """Start moving the jobs of a queue that are due."""
+        """Start moving a queue's delayed jobs out of the partitions in which they have waited long enough."""
         topic = self._machine.topics.named(topic_of(dispatcher.group.group_id))
         if topic is None:
             return
@@ -78,7 +78,7 @@ class Lanes:
             task.add_done_callback(lambda _: self._moving.pop(where))
 
     def _left_ms(self, where: AckTarget, row: BatchRow) -> int | None:
-        """Return the delay that a waiting job has left, or None if it must stay in its partition for now."""
+        """Return a delayed job's remaining delay, or None if it is too early to move the job on."""
         waited_ms = self._raft_group.stopwatch.since_entry_ms(row.raft_index, row.append_time_ms)
         wait_ms = row.last_timestamp_ms - row.first_timestamp_ms
         if waited_ms < stay_ms(where.place[1], wait_ms):
@@ -86,7 +86,10 @@ class Lanes:
         return max(0, wait_ms - waited_ms)
 
     async def _move(self, where: AckTarget, topic: Topic, offset: int) -> None:
-        """Move the due jobs at the head of a delay partition. Raises Refusal, Corrupt, raft.errors."""
+        """Move delayed jobs that have waited long enough to the partition for their remaining delay.
+
+        Raises Refusal, Corrupt, raft.errors.
+        """
         reader = self._raft_group.reader
         selected = await reader.select(TopicPartition(topic, where.place[1]), offset, DEFAULT_BYTES)
         message = await reader.message(selected)

@@ -1,4 +1,4 @@
-"""QueueManager: runs a dispatcher for each queue while this node leads."""
+"""Delivers the jobs of all queues to their workers, while this node is the leader."""
 
 from __future__ import annotations
 
@@ -47,23 +47,23 @@ _POLL_S: Final = 0.5  # the lease clock advances by at most a second per reading
 
 
 class QueueMember(Protocol):
-    """A worker's stream, as the manager sees it."""
+    """The interface through which the leader sends jobs to a connected worker, and revokes them."""
 
     group_id: int
     member_id: int
 
     def report_in_flight(self, dispatcher: Dispatcher, now_s: float) -> None:
-        """Report the member's in-flight jobs and its limit to a new leader's dispatcher."""
+        """Tell the queue's dispatcher which jobs this worker still holds, and how many it accepts."""
 
     def give(self, jobs: Iterable[Job]) -> None:
-        """Send the member jobs."""
+        """Deliver these jobs to the worker."""
 
     def lose(self, jobs: Iterable[Job]) -> None:
         """Tell the member that these jobs were reassigned."""
 
 
 class QueueManager:
-    """Connects dispatchers to the log and to workers, and records expired or abandoned jobs."""
+    """Delivers the jobs of all queues to workers, and replicates job timeouts, failures and expiry."""
 
     def __init__(self, raft_group: RaftGroup, subscribers: Subscribers) -> None:
         self.ack_batcher = AckBatcher(raft_group)
@@ -98,7 +98,7 @@ class QueueManager:
             self.wake(member.group_id)
 
     def detach(self, member: QueueMember) -> None:
-        """Stop dispatching to a member until it reconnects. It keeps its jobs while it is a member."""
+        """Stop dispatching to a disconnected worker. It keeps its jobs until it leaves or times out."""
         if self._members.get(member.member_id) is member:
             del self._members[member.member_id]
             dispatcher = self._dispatchers.get(member.group_id)
@@ -110,7 +110,7 @@ class QueueManager:
         return self._members.get(member.member_id) is member
 
     def dispatcher(self, group_id: int) -> tuple[Dispatcher, float] | None:
-        """Return a queue's dispatcher and the current lease time, or None unless this node is the leader."""
+        """Return a queue's dispatcher and the time on its clock, or None unless this node is the leader."""
         dispatcher = self._dispatchers.get(group_id)
         return None if dispatcher is None or self._clock is None else (dispatcher, self._clock())
 
@@ -127,12 +127,12 @@ class QueueManager:
             raise Refusal(Reason.NO_LEADER, "the new leader is not ready yet; retry")
         is_complete = self._dispatch(*found)
         if not is_complete or member.member_id in self._checking.values():
-            raise Refusal(Reason.BUSY, "jobs are still being delivered; retry")
+            raise Refusal(Reason.BUSY, "the leader has not finished dispatching the ready jobs; retry")
 
     # The log.
 
     def applied(self, changed: Iterable[int]) -> None:
-        """Handle applied entries. `changed`: ids of the groups in which more than offsets changed."""
+        """Pass newly committed acknowledgements, and changes of the `changed` groups, to the dispatchers."""
         if self._clock is None:
             return
         now_s = self._clock()
@@ -209,7 +209,7 @@ class QueueManager:
                 task.cancel()
 
     async def _serve_due(self, clock: LeaseClock, lanes: Lanes) -> None:
-        """Serve the queues that are due, and periodically all that are not idle."""
+        """Dispatch jobs in the queues that were woken, and periodically check for timeouts and expiry."""
         now_s, budget = clock(), YieldBudget()
         expires, settles = now_s >= self._expires_s, now_s >= self._overdue_s
         self._expires_s = now_s + _EXPIRE_S if expires else self._expires_s
@@ -245,7 +245,7 @@ class QueueManager:
             self._spawn(self.fail(where, job.records, held))
 
     def _dispatch(self, dispatcher: Dispatcher, now_s: float) -> bool:
-        """Give jobs to members; return False if more are left for the next turn of the event loop."""
+        """Send a bounded number of ready jobs to workers. Return False if more may be left to send."""
         given: dict[int, list[Job]] = {}
         pause = dispatcher.breaker.desired_settings(dispatcher.group.settings, now_s)
         if pause is None and dispatcher.is_pause_over(now_s) and now_s >= self._resumes_s:
@@ -277,13 +277,15 @@ class QueueManager:
     async def _give_without_gaps(
         self, dispatcher: Dispatcher, member: QueueMember, job: Job, place: TopicPartition
     ) -> None:
-        """Give a member the records of a range. Mark offsets whose record was removed as done."""
+        """Deliver a range of jobs, but auto-acknowledge the offsets that compaction or redaction removed."""
         offsets = range(job.records.first, job.records.first + job.records.count)
         try:
             gaps = await self._gaps.find(place, offsets.start, offsets.stop)
         except Exception:  # the member reads from any replica, and reports what it cannot read
             logger.debug(
-                "queue %s: failed to check for removed records", dispatcher.group.name, exc_info=True
+                "queue %s: cannot detect compacted or redacted jobs, so none is skipped",
+                dispatcher.group.name,
+                exc_info=True,
             )
             gaps = Settled()
         partition = dispatcher.partitions.get(job.place)
@@ -347,7 +349,7 @@ class QueueManager:
             await self.ack_batcher.settle(where, (), [(offset, failure)])
 
     async def _expire(self, dispatcher: Dispatcher, now_s: float) -> None:
-        """Discard jobs beyond the queue's maximum age, and credit retry delays served under past leaders."""
+        """Discard jobs beyond the queue's maximum age. Also correct retry timers after a failover."""
         group, now_ms = dispatcher.group, self._raft_group.consensus.retention_time_ms
         if now_ms:
             dispatcher.credit_waits(self._raft_group.stopwatch.since_time_ms, now_s)
@@ -380,12 +382,12 @@ class QueueManager:
         return task
 
     async def _ignoring_errors(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run work and ignore its failure, because the next check retries it."""
+        """Await a queue's background write and only log its errors, because a periodic check retries it."""
         try:
             await work
         except (Refusal, RaftError, NotReplicated) as error:
             logger.debug("queue: %s", error)
         except KeyMissing as error:
-            logger.warning("cannot record the outcome of a job yet: %s", error)
+            logger.warning("cannot move a delayed or failed job without its encryption key: %s", error)
         except Exception:
-            logger.exception("failed to record the outcome of a job")
+            logger.exception("unexpected error while replicating a queue job's outcome; will retry")

@@ -34,7 +34,7 @@ pb = service_pb2
 
 
 class MemberJobs:
-    """Implements MemberWork for a worker's session, and QueueMember for the manager."""
+    """Serves one queue worker's stream: sends it jobs, and replicates its acknowledgements."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class MemberJobs:
         caller: Caller,
         wake: Callable[[], None],
     ) -> None:
-        """`wake` is called when there are updates to send."""
+        """Register a worker with its queue. `wake` is called when there are messages to send to it."""
         self.group_id = group.group_id
         self.member_id = member_id
         self._machine = raft_group.machine
@@ -132,7 +132,7 @@ class MemberJobs:
         return ()
 
     def end(self) -> None:
-        """Handle the end of the stream. Acknowledgements in flight continue: nothing would retry them."""
+        """Stop dispatching to the disconnected worker. Its pending acknowledgements are still replicated."""
         self._manager.detach(self)
 
     # Internal.
@@ -203,7 +203,7 @@ class MemberJobs:
             )
 
     def _jobs(self, ranges: Iterable[service_pb2.JobRange]) -> list[Job]:
-        """Return the jobs that a message lists, up to a member's limit."""
+        """Convert a worker's offset ranges to jobs. Return none if they exceed _RECORDS_MAX records."""
         jobs = [self._job(each) for each in ranges]
         return jobs if sum(job.records.count for job in jobs) <= _RECORDS_MAX else []
 

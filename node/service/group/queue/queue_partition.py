@@ -20,7 +20,7 @@ _NOTHING: Final = Settled()
 
 @dataclass(frozen=True, slots=True)
 class Range:
-    """Consecutive records that a member gets."""
+    """Jobs at consecutive offsets, with the same attempt number, that are delivered together."""
 
     first: int
     count: int
@@ -29,7 +29,7 @@ class Range:
 
 
 class InFlight(NamedTuple):
-    """The holder of an in-flight record, and its deadline."""
+    """The worker that holds a delivered job, the attempt number, and the processing deadline."""
 
     member_id: int  # 0: the leader itself, which settles it
     attempt: int
@@ -38,27 +38,26 @@ class InFlight(NamedTuple):
 
 
 class QueuePartition:
-    """Tracks the delivery state of each record. Times come from a LeaseClock.
+    """Tracks the delivery state of each job in one partition of a queue, in the leader's memory.
 
-    A record from the queue's offset on is in one of these states:
+    Each job from the queue's committed offset on is in one of these states:
 
-        done       settled in the log
-        in flight  held by a member
-        waiting    failed, with its next attempt scheduled
-        ready      due for that attempt, or returned by a member
-        new        not yet seen by this leader: from `next_offset` on, except those in `_apart`
+        done       its acknowledgement is committed
+        in flight  a worker holds it
+        waiting    it has failed, and a retry is scheduled
+        ready      its retry is due, or a worker has returned it
+        new        this leader has not seen it yet (from `next_offset` on, except those in `_apart`)
 
-    When a member is lost, one of its records may have killed it; most were only prefetched. So a loss counts
-    as a failed attempt only once it points to one record:
+    When a worker dies, one of its jobs may have crashed it, but most were only prefetched. So a crash counts
+    as a failed attempt only after it has been narrowed down to one job:
 
-        the record was       when it is lost it becomes
-        ordinary             a suspect: given out as before, but members announce when they begin with it
-        a suspect, begun     isolated: a member has one such record at a time, beside others
-        isolated, begun      failed
+    1. The dead worker's jobs become *suspects*. Workers must announce when they start a suspect.
+    2. If a worker dies after starting a suspect, that job is *isolated*: no worker holds two such jobs.
+    3. If a worker dies after starting an isolated job, the attempt counts as failed.
     """
 
     def __init__(self, ownership: Ownership, partition: int, loads: Counter[int], now_s: float) -> None:
-        """`loads` counts the records that each member has in flight, across all partitions."""
+        """Start from the replicated state. All partitions share `loads`, the jobs in flight by worker."""
         self.granted_at = ownership.granted_at[partition]
         self.next_offset = ownership.offset(partition) or 0
         self.in_flight: dict[int, InFlight] = {}  # changed by _hold() and _release() alone
@@ -91,7 +90,7 @@ class QueuePartition:
 
     @property
     def is_full(self) -> bool:
-        """Return whether too many out-of-order outcomes are stored. Only redeliveries are dispatched then."""
+        """Whether so many jobs are failed or acknowledged out of order that new jobs must be held back."""
         return len(self._settled) >= MAX_SETTLED
 
     @property
@@ -116,12 +115,12 @@ class QueuePartition:
 
     @property
     def isolating(self) -> set[int]:
-        """The members that hold an isolated job: one that is suspected of crashing its worker."""
+        """The ids of the workers that hold a job which was running when an earlier worker died."""
         return {self.in_flight[offset].member_id for offset in self._isolated if offset in self.in_flight}
 
     @property
     def has_isolated(self) -> bool:
-        """Return whether any job is isolated, because it is suspected of crashing its worker."""
+        """Whether any job is suspected of crashing workers, because it was running when its worker died."""
         return bool(self._isolated)
 
     def ready(self, end: int, now_s: float) -> int:
@@ -134,7 +133,7 @@ class QueuePartition:
         return len(self._ready) + (0 if self.is_full else max(0, end - self.first_new))
 
     def first_ready(self, end: int, most: int) -> list[int]:
-        """Return the first records that can be dispatched. `end` is the partition's end. See ready()."""
+        """Return the first `most` offsets before `end` whose jobs are ready for delivery."""
         found = {offset for offset in self._ready if self._is_open(offset)}
         offset = self._settled.done_until(self.first_new)
         while offset < end and len(found) < most:
@@ -146,9 +145,9 @@ class QueuePartition:
     # Dispatching and returning.
 
     def give(self, member_id: int, most: int, end: int, until_s: float, *, isolated: bool) -> Range | None:
-        """Dispatch a limited number of records below `end` to a member, or return None if there are none.
+        """Assign up to `most` consecutive jobs before offset `end` to a worker. Return them, or None.
 
-        With `isolated`, the result may be a job that is suspected of crashing its worker.
+        A job that is suspected of crashing workers is assigned only if `isolated` is true.
         """
         most = min(most, MAX_IN_HAND - len(self.in_flight))
         if most <= 0:
@@ -161,15 +160,15 @@ class QueuePartition:
         return found
 
     def take(self, member_id: int, records: Range, until_s: float) -> None:
-        """Mark these records as in flight at a member."""
+        """Mark these jobs as held by a worker, with the processing deadline `until_s`."""
         held = InFlight(member_id, records.attempt, until_s)
         for offset in range(records.first, records.first + records.count):
             self._hold(offset, held)
 
     def held(self, member_id: int, records: Range, end: int, until_s: float) -> Iterator[Range]:
-        """Record the jobs that a member kept from its last stream. Yield those now reassigned or done.
+        """Register the jobs that a reconnected worker claims to hold, and yield those that it may not keep.
 
-        `end` is the partition's end. A member's claims are not trusted.
+        A claim fails if the job was reassigned, is completed, or is not before the partition's end `end`.
         """
         for offset in range(records.first, records.first + records.count):
             known = self.in_flight.get(offset)
@@ -184,7 +183,7 @@ class QueuePartition:
                 yield one
 
     def give_back(self, member_id: int, offsets: Iterable[int]) -> None:
-        """Take back records that a member returns unprocessed."""
+        """Requeue jobs that a worker returns unprocessed, without counting a failed attempt."""
         for offset in offsets:
             held = self.in_flight.get(offset)
             if held is not None and held.member_id == member_id:
@@ -192,7 +191,7 @@ class QueuePartition:
                 heapq.heappush(self._ready, offset)
 
     def extend(self, member_id: int, offsets: Iterable[int], until_s: float) -> None:
-        """Give a member more time for these records."""
+        """Move the processing deadline of a worker's jobs to `until_s`."""
         for offset in offsets:
             held = self.in_flight.get(offset)
             if held is not None and held.member_id == member_id:
@@ -205,7 +204,7 @@ class QueuePartition:
                 self.in_flight[offset] = self.in_flight[offset]._replace(is_begun=True)
 
     def overdue(self, members: Collection[int], connected: Collection[int], now_s: float) -> list[int]:
-        """Return the records that failed by a timeout or a lost member. Requeue the other lost records."""
+        """Return the jobs that timed out or crashed their worker. Requeue the other jobs of dead workers."""
         late = []
         for offset, held in list(self.in_flight.items()):
             if held.until_s > now_s and (held.member_id == 0 or held.member_id in members):
@@ -222,7 +221,7 @@ class QueuePartition:
         return late
 
     def drop_deleted(self) -> None:
-        """Release in-flight records that retention or a trim has deleted, since they may never be settled."""
+        """Forget in-flight jobs that retention or a trim has deleted, as they may never be acknowledged."""
         if not self.in_flight and not self._suspects:
             return
         start = self._offset
@@ -231,7 +230,7 @@ class QueuePartition:
         self._clear(0, start)
 
     def withdraw(self, end: int) -> list[Run]:
-        """Stop dispatching below `end`. Return the runs below it that are neither done nor in flight."""
+        """Expire the jobs before offset `end`: return their ranges, except completed and in-flight jobs."""
         self.next_offset = max(self.next_offset, end)
         taken = Settled(self._settled.runs)
         for offset in self.in_flight:
@@ -244,7 +243,7 @@ class QueuePartition:
         return runs
 
     def settled(self, settle: entry_pb2.Settle, now_s: float) -> None:
-        """Apply outcomes from the log."""
+        """Apply committed job outcomes: forget acknowledged jobs, and schedule retries of failed ones."""
         for first, end in runs_of(settle.first, settle.runs):
             for offset in _among(first, end, self.in_flight):
                 self._release(offset)
@@ -260,7 +259,10 @@ class QueuePartition:
                     heapq.heappush(self._apart, each.offset)
 
     def credit_waits(self, since_ms: Callable[[int], int], now_s: float) -> None:
-        """Shorten retry delays by the time waited under earlier leaders. `since_ms` gives a time's age."""
+        """After a failover, shorten each failed job's retry delay by the time that it has already waited.
+
+        `since_ms` returns the milliseconds that have elapsed since a given timestamp.
+        """
         inherited, self._inherited = self._inherited, []
         for offset in inherited:
             failure = self._settled.failed.get(offset)
@@ -269,7 +271,7 @@ class QueuePartition:
                 self._wait(offset, min(self._due[offset], now_s + (failure.delay_ms - passed_ms) / 1000))
 
     def close(self) -> None:
-        """Release all records, because the partition's position was moved or it was deleted."""
+        """Forget all jobs in flight, because the queue's offset was reset or the topic was deleted."""
         for offset in list(self.in_flight):
             self._release(offset)
 
@@ -301,7 +303,10 @@ class QueuePartition:
         return offset >= self._offset and not self._settled.is_done(offset)
 
     def _take_ready(self, most: int, *, isolated: bool) -> Range | None:
-        """Take jobs for redelivery. With `isolated`, one suspected of crashing its worker is allowed."""
+        """Remove and return up to `most` consecutive jobs that await redelivery, or None if there are none.
+
+        Jobs that were running when their worker died are skipped unless `isolated` is true.
+        """
         found, passed = None, []
         while self._ready and found is None:
             first = heapq.heappop(self._ready)
@@ -320,7 +325,7 @@ class QueuePartition:
         return found
 
     def _extends_range(self, offset: int, first: int) -> bool:
-        """Return whether a ready record can join the range that begins with `first`."""
+        """Return whether the job at `offset` can be redelivered in one batch with the job at `first`."""
         is_free = offset not in self.in_flight and self._is_open(offset)
         is_alike = (offset in self._suspects) == (first in self._suspects)
         is_shared = self._isolated.isdisjoint((first, offset))
