@@ -42,7 +42,7 @@ logger = logging.getLogger("quorumlog.node")
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command; return its exit code."""
+    """Parse the arguments of `quorumlog serve`, run the node, and return the exit code."""
     parser = argparse.ArgumentParser(
         prog="quorumlog serve",
         usage="quorumlog serve [options]",
@@ -108,7 +108,7 @@ def run(config: Config) -> int:
         logger.critical("cannot start: %s", error)
         return EXIT_DAMAGED
     except SyncFailed as error:
-        logger.critical("cannot start, the state of the disk is unknown: %s", error)
+        logger.critical("cannot start: fsync failed, so the state of the disk is unknown: %s", error)
         return EXIT_SYNC_FAILED
     except (ConfigError, DirectoryRefused, UnknownEntry, StorageError, OSError) as error:
         logger.critical("cannot start: %s", error)

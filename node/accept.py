@@ -33,7 +33,7 @@ Delete the original directory: if both run, two nodes vote under one name."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command; return its exit code."""
+    """Run `quorumlog accept-directory`, and return its exit code."""
     parser = argparse.ArgumentParser(prog="quorumlog accept-directory", allow_abbrev=False)
     parser.add_argument("directory", type=Path)
     parser.add_argument("--because", required=True)
@@ -51,7 +51,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def accept(path: Path, because: str) -> NodeDirectory | None:
-    """Accept a copied directory; return None if it is not a copy.
+    """Allow a node to start from a copy of its data directory. Return None if `path` is not a copy.
 
     Raises DirectoryRefused, StorageError, RaftError, OSError.
     """

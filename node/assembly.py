@@ -51,9 +51,8 @@ async def assemble(
 ) -> Node:
     """Open the data directory and build a node. Its client port is bound, but does not serve yet.
 
-    `make` replaces the default consensus. `provider` replaces the network listeners.
-
-    Raises DirectoryRefused, StorageError, CorruptHardState, ConfigError, OSError.
+    `make` is a factory to use instead of make_consensus. `provider` creates listeners to use instead of the
+    network ones. Raises DirectoryRefused, StorageError, CorruptHardState, ConfigError, OSError.
     """
     keyring = await _load_keys(config)
     provider = provider or Network(config)
@@ -107,7 +106,9 @@ def make_consensus(
     """
     hard_state = directory.open_hard_state(log, refuse_copies=fatal is None)
     if fatal is None and (unnoticed := why_copies_go_unnoticed(directory.path)):
-        logger.warning("replacing %s with an old copy would go undetected: %s", directory.path, unnoticed)
+        logger.warning(
+            "replacing data directory %s with an old copy would go undetected: %s", directory.path, unnoticed
+        )
     raft_config = RaftConfig(
         node_id=config.node_id,
         members={node_id: str(address) for node_id, address in config.members.items()},

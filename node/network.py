@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 
 
 class Network:
-    """The ListenerProvider of a server node.
+    """Creates the network listeners of a server node: gRPC, fast wire, Kafka and HTTP.
 
-    It binds the client port before the data directory is opened, because consensus advertises that port.
+    It binds the client port before the data directory is opened, because Raft tells the peers that port.
     """
 
     def __init__(self, config: Config) -> None:

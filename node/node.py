@@ -145,7 +145,7 @@ class Node:
             return
 
     def watch_loop(self) -> None:
-        """Start measuring event loop lag and staleness. An embedded log does not call this."""
+        """Start monitoring event loop lag, and whether this node is too stale to serve reads."""
         self._parts.raft_group.readiness.start()
         self._consensus.loop_watch.start()
 

@@ -31,7 +31,7 @@ class ServiceManager:
         self._watchdog_s = int(environment.get("WATCHDOG_USEC", "0")) / 1e6 if is_watched else 0.0
 
     def notify(self, *states: str) -> None:
-        """Send states such as READY=1."""
+        """Send states such as READY=1 to systemd, if it supervises this process."""
         if not self._address:
             return
         # A leading @ denotes a socket in the abstract namespace.
@@ -68,7 +68,7 @@ def fit_descriptor_limit(config: Config) -> Config:
 
 
 def _raise_limit(wanted: int) -> int:
-    """Raise the soft limit to the hard limit, or to `wanted` if that fails as on macOS. Return the result."""
+    """Raise the soft limit on open files to the hard limit, or else (macOS) to `wanted`. Return it."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != resource.RLIM_INFINITY:
         for limit in (hard, max(soft, wanted)):

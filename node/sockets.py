@@ -46,7 +46,7 @@ class TcpListener(Generic[_C]):
     def __init__(
         self, section: str, config: Config, grants: Grants, certificates: Certificates | None
     ) -> None:
-        """`section` is the listener's section of the configuration, for messages."""
+        """Create the listener. Messages name it by `section`, its configuration section, such as `kafka`."""
         self.logins: Logins | None = None  # None: password authentication is off
         self._section = section
         self._limits = config.limits
@@ -71,7 +71,7 @@ class TcpListener(Generic[_C]):
         self._is_open = True
 
     def drain(self) -> None:
-        """Do nothing: clients learn of the new leader from the responses."""
+        """Do nothing before shutdown: clients learn of the new leader from ordinary responses."""
 
     def disconnect(self, peer: str) -> bool:
         """Close a peer's connection; return False if it has none here. Thread-safe."""
@@ -100,7 +100,7 @@ class TcpListener(Generic[_C]):
         self._unauthenticated.pop(connection, None)
 
     def end_call(self) -> None:
-        """Release a call's slot."""
+        """Stop counting a finished call against `limits.concurrent_calls`."""
         self._calls_in_flight -= 1
 
     @property

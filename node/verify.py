@@ -61,7 +61,7 @@ FAILED = 1
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One corrupt location."""
+    """One corruption found in a data directory: its file, byte position, log entry and reason."""
 
     file: str
     position: int
@@ -96,7 +96,7 @@ class CannotVerify(Exception):
 
 
 class _NoOffsetIndexes:
-    """An empty source of offset indexes, because a replay reads none."""
+    """A stub without offset index files, for the state machine that replays the log during verification."""
 
     bases = ()
     archive = no_archive()
@@ -115,7 +115,7 @@ class Verifier:
         self._directory = SegmentDirectory(self._files, path / "group-0" / "log")
 
     def run(self) -> Report:
-        """Check everything. Raises CannotVerify."""
+        """Verify all files of the data directory, and return the report. Raises CannotVerify."""
         report = self.report
         try:
             found = identity_of(self._path)
@@ -204,7 +204,7 @@ class Verifier:
             self.report.term = saved.term if saved is not None else 0
             if saved is not None and saved.forgotten:
                 raise CorruptHardState(
-                    "the directory has lost entries or votes that it confirmed to its peers"
+                    "the node has lost log entries or votes that it acknowledged to its peers"
                 )
         except CorruptHardState as error:
             self.report.add_finding(Corrupt("term", 0, None, str(error)))
@@ -221,7 +221,7 @@ class Verifier:
     def _neighbours(
         self, base: int, after: int, headers: dict[int, SegmentHeader | None], manifest: Manifest
     ) -> Neighbours | None:
-        """Return what the adjacent segments record about a segment, or None if it cannot be checked."""
+        """Return the terms and checksums that a segment must link to, or None if it cannot be checked."""
         own, following = headers[base], headers[after]
         if following is not None and following.previous_base != base:
             missing = following.previous_base
@@ -316,7 +316,7 @@ class _Replay:
             self._report.notes.append(f"stopped comparing offset indexes and snapshots: {error}")
 
     def archived(self) -> set[int]:
-        """Return the archive files that the final state refers to; none if the replay did not reach it."""
+        """Return the archive files that must exist after replaying the whole log; none if replay failed."""
         machine, last = self._machine, self._bases[-1]
         if len(self._bases) == 1:
             machine = self._begin(last)
@@ -371,7 +371,7 @@ class _Replay:
                 (at for at, pair in enumerate(zip(found, expected, strict=False)) if pair[0] != pair[1]),
                 min(len(found), len(expected)),
             )
-            self._report.add_finding(Corrupt(name, position, None, "differs from a replay of the log"))
+            self._report.add_finding(Corrupt(name, position, None, "the file differs from a log replay"))
 
     def _read(self, base: int, suffix: str) -> bytes | None:
         return read_file(self._directory.files, self._directory.file(base, suffix))
@@ -391,8 +391,8 @@ class _Replay:
 def _from_first_release(file: bytes, base: int, expected: bytes) -> bytes | None:
     """Return the snapshot in a file if it equals `expected`, ignoring fields that the first release lacks.
 
-    A node that started from a snapshot of that release lacks the cluster's unique id, and its other new
-    fields cover only the entries since that snapshot.
+    Those fields, such as the cluster id, legitimately differ from a full replay on a node that was upgraded
+    from a snapshot of quorumlog's first release. Return None if anything else differs.
     """
     try:
         state = decode_snapshot(file, base, file_name(base, "state"))
@@ -428,7 +428,7 @@ def text_of(report: Report) -> str:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command; return its exit code."""
+    """Run `quorumlog verify` on a data directory, and return the exit code."""
     parser = argparse.ArgumentParser(
         prog="quorumlog verify", description=(__doc__ or "").split("\n", 1)[1], allow_abbrev=False
     )

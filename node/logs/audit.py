@@ -42,7 +42,7 @@ def add_handler(handler: logging.Handler) -> None:
 
 
 def fields_of(record: logging.LogRecord) -> dict[str, object]:
-    """Return an event's fields, as written to the file and the topic."""
+    """Return an audit event's fields, as they are written to the audit file and the audit topic."""
     fields = getattr(record, "audit", {"event": record.getMessage()})
     return {"time": event_time(record), **fields, **getattr(record, "ids", {})}
 

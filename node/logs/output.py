@@ -75,7 +75,7 @@ class _Text(logging.Formatter):
         super().__init__(f"%(asctime)s %(levelname)s {node_id} %(name)s: %(message)s")
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        """Format the first line. A traceback may follow it."""
+        """Format a log line, and append its request id and trace id."""
         ids = "".join(f" {name}={value}" for name, value in getattr(record, "ids", {}).items())
         return super().formatMessage(record) + ids
 

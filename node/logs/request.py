@@ -1,6 +1,4 @@
-"""The ids that tie log lines to a call.
-
-Listeners begin a Request for each call; services do not see it.
+"""Adds a request id and a trace id to the log lines that are written while a client's call is handled.
 
 The request id is the caller's `x-request-id`, or a new one, and is sent to the leader with a forwarded call.
 The trace id comes from `traceparent` in the metadata, or from the first traced batch of the latest message.
@@ -47,13 +45,13 @@ class Request:
 
     @property
     def request_id(self) -> str:
-        """The caller's id if it is well-formed, else this node's."""
+        """The client's `x-request-id` if it is well-formed, or else an id that this node generated."""
         given = self._given(REQUEST_ID)
         return given if _ID.fullmatch(given) else f"{_PROCESS}-{self._number}"
 
     @property
     def parent(self) -> re.Match[str] | None:
-        """The matched traceparent. Its regex group is the trace id."""
+        """The regex match of the call's W3C `traceparent`, or None. Group 1 is the trace id."""
         return _PARENT.search(self._head.decode("latin-1")) or _PARENT.fullmatch(self._given(_TRACEPARENT))
 
     @property

@@ -52,7 +52,7 @@ class Report:
 
 
 class Checks:
-    """The checks of one node."""
+    """The liveness and readiness checks of one node, for /livez and /readyz."""
 
     def __init__(self, consensus: Consensus, readiness: ReadReadiness) -> None:
         self._consensus = consensus
@@ -69,7 +69,7 @@ class Checks:
 
     @property
     def lacks_snapshot(self) -> bool:
-        """Whether this node has lost its state, and so knows no topics."""
+        """Whether this node has lost its snapshot, and so does not know which topics exist."""
         return self._consensus.lacks_snapshot
 
     def live(self, excluded: Collection[str] = ()) -> Report:

@@ -15,7 +15,7 @@ Labels = Mapping[str, str]
 
 
 def gauge(name: str, help_: str, samples: Iterable[tuple[Labels, float]]) -> Metric:
-    """Return a gauge. `name` excludes the prefix."""
+    """Return a Prometheus gauge named `quorumlog_<name>`."""
     metric = GaugeMetricFamily(PREFIX + name, help_)
     for labels, value in samples:
         metric.add_sample(metric.name, dict(labels), value)
@@ -23,7 +23,7 @@ def gauge(name: str, help_: str, samples: Iterable[tuple[Labels, float]]) -> Met
 
 
 def counter(name: str, help_: str, samples: Iterable[tuple[Labels, float]]) -> Metric:
-    """Return a counter. `name` excludes the prefix and `_total`."""
+    """Return a Prometheus counter named `quorumlog_<name>_total`."""
     metric = CounterMetricFamily(PREFIX + name, help_)
     for labels, value in samples:
         metric.add_sample(metric.name + "_total", dict(labels), value)
@@ -31,7 +31,7 @@ def counter(name: str, help_: str, samples: Iterable[tuple[Labels, float]]) -> M
 
 
 def histogram(name: str, help_: str, samples: Iterable[tuple[Labels, Histogram]]) -> Metric:
-    """Return a histogram of durations. `name` excludes the prefix."""
+    """Return a Prometheus histogram of durations, named `quorumlog_<name>`."""
     metric = HistogramMetricFamily(PREFIX + name, help_)
     for labels, durations in samples:
         buckets = durations.cumulative()

@@ -23,7 +23,7 @@ class Host:
     """Reports the host's clock, its free disk space and the process's open files."""
 
     def __init__(self, data: str | os.PathLike[str], certificates: Certificates | None) -> None:
-        """`data` is a path on the log's disk."""
+        """Prepare to report on this host, and on the disk that holds the directory `data`."""
         self._data = data
         self._certificates = certificates
         self._copies_unnoticed = why_copies_go_unnoticed(data)

@@ -60,7 +60,7 @@ class Metrics:
         data: str,
         services: Services,
     ) -> None:
-        """`data` is a path on the log's disk."""
+        """Set up the node's metrics. Disk metrics describe the file system of the directory `data`."""
         self._work = WorkMetrics(raft_group.machine, services)
         self._readiness = raft_group.readiness
         self._consensus = raft_group.consensus
@@ -76,7 +76,7 @@ class Metrics:
         raft_group.consensus.on_role.append(self._note_leader)
 
     async def text(self, caller: Caller) -> bytes:
-        """Render the metrics that the caller may see, yielding to the event loop between pieces."""
+        """Render the metrics that the caller may see as Prometheus text, without blocking the event loop."""
         pieces = []
         for metric in chain(self._collect(caller), await self._work.collect(caller)):
             for first in range(0, max(1, len(metric.samples)), _SAMPLES_PER_PIECE):
@@ -203,7 +203,7 @@ class Metrics:
         yield counter("scrubs", "Completed scrubs of all sealed segments.", [({}, scrub.walks)])
         yield counter("scrub_damaged_files", "Corrupt files found by scrubbing.", [({}, scrub.found)])
         yield gauge(
-            "scrub_overdue_seconds", "Time by which the current scrub is overdue.", [({}, scrub.overdue_s)]
+            "scrub_overdue_seconds", "Time by which the checksum scrub is overdue.", [({}, scrub.overdue_s)]
         )
 
     def _about_calls(self) -> Iterator[Metric]:
@@ -218,7 +218,7 @@ class Metrics:
         )
         yield counter(
             "streams_ended",
-            "Streams that have ended.",
+            "Streaming calls that have ended, by method and status code.",
             [({"method": method, "code": code}, n) for (method, code), n in calls.ended_streams.items()],
         )
 
@@ -231,7 +231,7 @@ class Metrics:
         shown = _bounded(seen)
         yield gauge(
             "metrics_omitted_topics",
-            "Topics omitted from the per-topic metrics.",
+            "Topics left out of the per-topic metrics to limit cardinality.",
             [({}, len(seen) - len(shown))],
         )
         labelled = [({"topic": topic.name}, topic) for topic in shown]
@@ -272,7 +272,7 @@ class Metrics:
 
 
 def _exposed(metric: Metric, first: int) -> bytes:
-    """Render one piece of a metric's samples. Only the first piece has the HELP and TYPE lines."""
+    """Render a chunk of a metric's samples from index `first`. Only the first chunk has HELP and TYPE."""
     piece = Metric(metric.name, metric.documentation, metric.type)
     piece.samples = metric.samples[first : first + _SAMPLES_PER_PIECE]
     text = generate_latest(_One(piece))

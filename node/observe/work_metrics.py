@@ -52,7 +52,7 @@ class WorkMetrics:
             await yield_now()
         return [
             *self._about_groups(shown, len(seen)),
-            gauge("group_lag_records", "Records that the group has not committed.", lags),
+            gauge("group_lag_records", "Consumer lag: records after the group's committed offsets.", lags),
             gauge("queue_records", "Unfinished jobs of a queue; only the leader reports it.", states),
             *self._about_queues([group for group in shown if group.kind == entry_pb2.GROUP_QUEUE]),
             *self._about_the_cleaner(),
@@ -64,12 +64,12 @@ class WorkMetrics:
         rows = [({"table": each.name}, each) for each in tables(self._machine)]
         yield gauge(
             "state_table_used",
-            "Current size of a table of the replicated state.",
+            "Usage of a limited cluster resource, such as partitions or groups.",
             [(at, each.used) for at, each in rows],
         )
         yield gauge(
             "state_table_limit",
-            "Maximum size of a table of the replicated state.",
+            "Limit of a cluster resource, such as partitions or groups.",
             [(at, each.limit) for at, each in rows],
         )
 
@@ -118,7 +118,7 @@ class WorkMetrics:
 
     def _about_the_cleaner(self) -> Iterator[Metric]:
         stats = self._cleaner
-        yield counter("cleaner_passes", "Cleaner passes over all topics.", [({}, stats.passes)])
+        yield counter("cleaner_passes", "Completed retention and compaction passes.", [({}, stats.passes)])
         yield counter(
             "cleaner_failures", "Cleaner passes that failed or skipped a topic.", [({}, stats.failures)]
         )

@@ -69,14 +69,15 @@ class ChannelLease:
 
 
 class Channels:
-    """One channel per address for unary calls. Beyond a limit, the least recently used is closed.
+    """A pool of gRPC channels to other nodes.
 
-    Streams are long-lived, and a connection carries only a limited number. They use separate channels, each
-    lent to a bounded number of streams, so that neither streams nor calls ever queue after them.
+    Unary calls share one channel per address; beyond a limit, the least recently used is closed. Long-lived
+    streams use separate channels, at most STREAMS_MAX on each. That way no call has to wait because a
+    connection has reached HTTP/2's limit on concurrent streams.
     """
 
     def __init__(self, credentials: Credentials | None = None) -> None:
-        """Without credentials, channels use plaintext."""
+        """Create an empty pool of gRPC channels, which use TLS if `credentials` is given."""
         self._credentials = credentials
         self._generation = 0
         self._shown: grpc.ChannelCredentials | None = None
@@ -98,12 +99,12 @@ class Channels:
         return channel
 
     async def ready(self, address: str, timeout_s: float) -> grpc.aio.Channel | None:
-        """Return the channel once it is connected, or None on timeout; nothing was sent then."""
+        """Return the channel to `address` once it is connected, or None on timeout."""
         channel = self.to(address)
         return channel if await self._is_ready(channel, timeout_s) else None
 
     async def lend(self, address: str, timeout_s: float) -> ChannelLease | None:
-        """Return a connected channel for a stream, or None on timeout; nothing was sent then."""
+        """Lease a connected channel to `address` for one stream, or return None on timeout."""
         lease = ChannelLease(self._with_capacity(address), self._lent)
         try:
             is_ready = await self._is_ready(lease.channel, timeout_s)

@@ -34,16 +34,16 @@ def forwarded(call: Call) -> Metadata:
 
 
 def encode_caller(identity: Identity) -> bytes:
-    """Encode the CALLER header: the client's name, then its certificate's roles or its account's version."""
+    """Encode a client's name, and its certificate's roles or password version, for a forwarded request."""
     if identity.user_version:
         return f"{identity.name}\n{identity.user_version}".encode()
     return "\n".join((identity.name, *sorted(identity.roles))).encode()
 
 
 def decode_caller(claimed: object) -> Identity:
-    """Decode the CALLER header. The forwarding member has already authenticated the client."""
+    """Decode the client identity in a forwarded request. The forwarding node has authenticated it."""
     if not isinstance(claimed, bytes) or not 0 < len(claimed) <= _CALLER_BYTES_MAX:
-        raise Refusal(Reason.BAD_REQUEST, f"{CALLER}: expected a name and roles")
+        raise Refusal(Reason.BAD_REQUEST, f"{CALLER}: expected the forwarded client's name and roles")
     try:
         name, *roles = claimed.decode().split("\n")
     except UnicodeDecodeError as error:
@@ -66,7 +66,7 @@ def leader_refusal(error: grpc.aio.AioRpcError) -> Refusal | None:
 
 
 def no_response_refusal(error: grpc.aio.AioRpcError, address: str) -> Refusal:
-    """Return the refusal for a missing response: the leader may have executed the request."""
+    """Map a forwarded call's gRPC failure to a client error: OUTCOME_UNKNOWN if it may have been applied."""
     if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
         # gRPC's own refusal (too many calls): the request did not reach the services.
         return Refusal(Reason.BUSY, f"the leader at {address}: {error.details()}")

@@ -60,9 +60,9 @@ class MemberRelay:
             return None
         peer = self._consensus.peers.get(node_id)
         if peer is None or not call.may_forward:
-            raise Refusal(Reason.BAD_REQUEST, f"node_id: {self._node_id} cannot forward to {node_id!r}")
+            raise Refusal(Reason.BAD_REQUEST, f"{self._node_id} cannot forward the request to {node_id!r}")
         if peer.client_address is None:
-            raise Refusal(Reason.BUSY, f"{node_id} has not connected to {self._node_id} yet")
+            raise Refusal(Reason.BUSY, f"cannot forward: {node_id} has not connected to {self._node_id} yet")
         return peer.client_address
 
 
@@ -73,7 +73,7 @@ def _timeout_s(call: Call) -> float | None:
 
 @contextmanager
 def _translated(address: str) -> Iterator[None]:
-    """Raise the member's refusal, or BUSY if it does not respond: these requests are safe to retry."""
+    """Convert a forwarded call's gRPC error to the target node's Refusal, or to BUSY if it sent none."""
     try:
         yield
     except grpc.aio.AioRpcError as error:

@@ -27,7 +27,7 @@ StreamCallable: TypeAlias = "grpc.aio.StreamStreamMultiCallable[bytes, bytes]"
 
 
 class Relays:
-    """All streams that this node is relaying."""
+    """The client streams that this follower proxies to the leader."""
 
     def __init__(self, consensus: Consensus, tracer: NodeTracer | None) -> None:
         self._consensus = consensus
@@ -36,7 +36,7 @@ class Relays:
         consensus.on_role.append(self._on_role)
 
     async def run(self, method: str, channel: grpc.aio.Channel, call: StreamCall) -> None:
-        """Relay one stream to its end."""
+        """Proxy a client's stream to the leader over `channel`, until the stream ends."""
         spans = None if self._tracer is None else self._tracer.stream(method)
         relay = _Relay(method, channel, call, self._consensus, spans)
         self._relays[relay] = None
@@ -46,7 +46,7 @@ class Relays:
             self._relays.pop(relay, None)
 
     def stop(self) -> None:
-        """Stop reading. Each call ends with SHUTTING_DOWN after the leader's pending responses."""
+        """End all proxied streams with SHUTTING_DOWN, once the leader has answered their pending requests."""
         for relay in self._relays:
             relay.finish()
 
@@ -68,7 +68,7 @@ class _Relay:
         consensus: Consensus,
         spans: ForwardSpans | None,
     ) -> None:
-        """If `spans` is None, no spans are created."""
+        """Open a stream to the leader on behalf of a client. `spans` traces its requests, if given."""
         self.leader_id = consensus.leader_id
         self._consensus = consensus
         self._is_stopped = False
@@ -84,10 +84,10 @@ class _Relay:
         self._failure: Exception | None = None  # the error from reading the caller's requests
 
     async def run(self) -> None:
-        """Pass messages until either side ends.
+        """Proxy messages between the client and the leader until either ends the stream.
 
-        Raises the leader's refusal, or a refusal if it does not respond. An error on the caller's side is
-        raised after the responses to all forwarded requests.
+        Raises Refusal if the leader returns an error or does not respond. If reading from the client fails,
+        that error is raised only after the leader has answered all requests that were forwarded.
         """
         self._sender = asyncio.create_task(self._send())
         try:
@@ -120,7 +120,7 @@ class _Relay:
             raise shutting_down()
 
     def finish(self) -> None:
-        """Stop reading. The call ends after the leader has responded to the requests already sent."""
+        """Stop reading from the client. The stream ends once the leader has answered the pending requests."""
         self._is_finishing = True
         if self._sender is not None:
             self._sender.cancel()
@@ -156,11 +156,9 @@ class _Relay:
             return None
 
     def _translate_error(self, refusal: Refusal) -> Exception:
-        """Translate a stream error. If every request was answered, do not report an unknown outcome."""
+        """Replace OUTCOME_UNKNOWN with a retriable error if the leader answered every forwarded request."""
         if refusal.refused.reason is not Reason.OUTCOME_UNKNOWN or self._sent != self._responded:
             return refusal
         if self._is_stopped:
             return not_leader(self._consensus)
-        return Refusal(
-            Reason.NO_LEADER, "the connection to the leader closed; no request was left unanswered"
-        )
+        return Refusal(Reason.NO_LEADER, "the connection to the leader closed with no request pending; retry")

@@ -63,7 +63,7 @@ class Router:
         raft_group.consensus.on_leader_ready.append(self._changed.fire)
 
     def stop(self) -> None:
-        """End the relayed streams, each after the leader's responses to the requests passed on."""
+        """End the streams that are proxied to the leader, once it has answered their pending requests."""
         self._relays.stop()
 
     async def submit(
@@ -129,7 +129,7 @@ class Router:
             await self._changed.wait(seen, min(_PAUSE_S, deadline - loop.time()))
 
     async def _execute(self, apply: Apply, left_s: float) -> bytes:
-        """Execute the write here. Before refusing because something is missing, confirm the leadership."""
+        """Run a write as leader. Confirm leadership before raising an error that stale state could cause."""
         leadership = Leadership(self._consensus)
         try:
             return await apply(left_s)

@@ -35,7 +35,7 @@ class StatusCollector:
         client_address: str,
         describe_host: Callable[[service_pb2.NodeStatus], None] | None = None,
     ) -> None:
-        """`describe_host` is Host.describe, or None to omit the host's statistics."""
+        """Create the collector. `describe_host`, if given, adds disk and clock statistics to a status."""
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._encryption = raft_group.encryption
@@ -57,7 +57,7 @@ class StatusCollector:
         return entry_pb2.SyncPolicy.Name(self._machine.sync_policy).removeprefix("SYNC_").lower()
 
     async def gather(self, timeout_s: float | None) -> service_pb2.StatusResponse:
-        """Describe this node and every peer that responds within the timeout; with None, only this node."""
+        """Return the status of all nodes, or only of this node if `timeout_s` is None."""
         nodes, levels = [self.own()], [self._machine.feature_level]
         if timeout_s is not None:
             asking = (self._ask(peer, timeout_s) for peer in self._consensus.peers.values())
@@ -98,7 +98,7 @@ class StatusCollector:
         ]
 
     def own(self) -> service_pb2.NodeStatus:
-        """Describe this node."""
+        """Return this node's status: its role, log positions, alarms and addresses."""
         status = self._consensus.status()
         by_id = sorted(status.peers.values(), key=lambda peer: peer.node_id)
         syncs = self._consensus.counters().syncs
@@ -142,7 +142,7 @@ class StatusCollector:
         return message
 
     async def figures_of_peers(self) -> dict[str, service_pb2.Figures]:
-        """Return the counters of every connected peer that responds in time, by node id."""
+        """Return the read traffic and queue counts of each peer that responds in time, by node id."""
         request = service_pb2.StatusRequest(local=True, with_figures=True)
         return {node_id: status.figures for node_id, status in (await self._ask_connected(request)).items()}
 

@@ -1,7 +1,7 @@
 """Authorizes a request's caller by its certificate and its grants.
 
-The caller is the client that the connection's certificate names, or the client that a member names when it
-forwards a request. The leader then authorizes that client by its own table.
+The caller is the client named in the connection's certificate. For a forwarded request it is the client that
+the forwarding node names, and the leader checks that client's grants again.
 
 A denied request has no effect. The audit log gets one line for each denial, and for each call that changes
 the cluster.
@@ -82,7 +82,7 @@ class Access:
         self.identity = forwarded or principal.identity
 
     def admit(self) -> None:
-        """Authorize the call by its method alone, and audit it. Raises Refusal."""
+        """Check that the caller may call this RPC method, and audit the call. Raises Refusal."""
         self.check_method()
         if self._permission is not None and self._permission.is_audited:
             self._log("called")
@@ -118,7 +118,7 @@ class Access:
     def require_group(self, group: str) -> None:
         self.check_fresh()
         if not self.sees_group(group):
-            self.deny("the grant's `groups` do not include it", group=group)
+            self.deny("none of the client's grants lists this group in `groups`", group=group)
         self._log_object(group)
 
     def sees_group(self, group: str) -> bool:
@@ -134,7 +134,7 @@ class Access:
         roles = self._permission.roles
         grants = [grant for grant in self._grants.of(self.identity) if grant.roles & roles]
         if not any(grant.covers_producer(name) for grant in grants):
-            self.deny("the grant's `producers` do not include it", producer=name)
+            self.deny("none of the client's grants lists this name in `producers`", producer=name)
         return any(grant.producers is not None and grant.covers_producer(name) for grant in grants)
 
     def grants_of(self, client: str) -> Sequence[Grant]:
@@ -181,7 +181,7 @@ class Access:
         raise Refusal(Reason.PERMISSION_DENIED, problem, client=self.identity.name)
 
     def _log_object(self, name: str) -> None:
-        """Audit the topic or group of a call, which is not yet parsed when `admit` runs."""
+        """Write the topic or group that a request names to the audit log, if its method is audited."""
         if self._permission is not None and self._permission.is_audited:
             self._log("requested", name=name)
 

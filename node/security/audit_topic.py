@@ -1,8 +1,8 @@
 """Copies this node's audit events to the topic `_audit`, in the background.
 
-No call waits for it. Events are buffered in memory until the cluster accepts them, so a crash loses the last
-ones, and a retried write may store some twice. Denials have their own limit, so a flood of them cannot
-displace the record of a change. A `dropped` event counts those that did not fit.
+Requests never wait for these writes. Events are buffered in memory, so a crash loses the last ones, and a
+retry may store some twice. Denied calls have a separate buffer limit, so that a flood of them cannot displace
+the events of administrative changes. An event named `dropped` reports how many events did not fit.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _BATCH_EVENTS: Final = 50  # about 300 bytes each, far below any sensible limits
 
 
 class AuditorCall:
-    """The Call in which a node writes to the audit topic. A follower forwards it like any other."""
+    """The request context with which a node produces to the audit topic, as if it were a client."""
 
     caller = Access(Method.PRODUCE, Principal(AUDITOR, math.inf), "", Grants(None), None)
     owner = AUDITOR.name
@@ -55,7 +55,7 @@ class AuditorCall:
         return MIB
 
     async def reserve(self, size: int) -> None:
-        """Do nothing, because the response is not sent anywhere."""
+        """Reserve no buffer space, because the response to an audit write is not sent to any client."""
 
 
 class AuditTopic(logging.Handler):
@@ -80,15 +80,15 @@ class AuditTopic(logging.Handler):
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Start collecting events."""
+        """Start buffering this node's audit events."""
         audit.add_handler(self)
 
     async def serve(self) -> None:
-        """Start writing events."""
+        """Start the background task that writes buffered audit events to the audit topic."""
         self._task = asyncio.create_task(self._run())
 
     def drain(self) -> None:
-        """Do nothing, because calls still arrive."""
+        """Keep auditing while the node prepares to shut down, because it still serves requests."""
 
     async def stop(self, grace_s: float) -> None:
         """Write the remaining events, if the cluster accepts them immediately."""

@@ -1,14 +1,13 @@
 """Each client's permissions: from the node's grants file and the log, or from the roles in its certificate.
 
-If the node has such a file (its *table*), or the log has a grant, anything they do not grant is denied, and
-roles in certificates are ignored. Otherwise a certificate has the roles that it names, or all permissions if
-it names none. A user with a password always has only its grants.
+If the node has a grants file, or the replicated log has any grant, then only those grants count, and roles in
+certificates are ignored. Otherwise a certificate has the roles that it names, or all permissions if it names
+none. A user with a password always needs a grant.
 
-A node knows the log's grants only once it has applied what was committed before its start. Until then the
-grants in its table apply, and other clients must use another node.
+After a restart, a node does not know the replicated grants until it has caught up with the log. Until then it
+serves the clients in its grants file, and other clients must use another node.
 
-A changed table takes effect a moment later, also for open streams. An unreadable one leaves the old one in
-force.
+Changes to the file apply within a second, also to open streams. If it is unreadable, the old grants remain.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ class Grants:
     """Looks up the grants of clients. Called from the event loop, once for every call."""
 
     def __init__(self, file: Path | None) -> None:
-        """Raises ConfigError if the file is not a valid table."""
+        """Load the grants file, if there is one. Raises ConfigError if it is unreadable or invalid."""
         self._file = file
         self._table: GrantTable | None = None
         self._stamp: tuple[int, int, int] | None = None
@@ -85,7 +84,7 @@ class Grants:
         return self._raft_group.machine.access.users.get(name)
 
     def users_secret(self) -> bytes:
-        """Return a secret that all nodes share and that rarely changes: a SCRAM key of the oldest user."""
+        """Return a stable secret that all nodes share, to derive fake SCRAM salts for unknown users."""
         users = self._raft_group.machine.access.users.values() if self._raft_group is not None else ()
         oldest = min(users, key=lambda user: user.version, default=None)
         return oldest.verifiers[0].server_key if oldest is not None else b""

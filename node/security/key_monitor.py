@@ -23,7 +23,7 @@ ROTATE_AT: Final = 1 << 30
 
 
 class KeyMonitor:
-    """Watches the key source and the cluster's current key, even on a node that has no keys."""
+    """Reloads the encryption keys, and raises alarms if the current key is missing or due for rotation."""
 
     def __init__(self, raft_group: RaftGroup, statuses: StatusSource, source: KeySource | None) -> None:
         self._raft_group = raft_group
@@ -76,7 +76,7 @@ class KeyMonitor:
             await self._transfer_leadership(key_id)
 
     async def _transfer_leadership(self, key_id: str) -> None:
-        """Transfer leadership to a node that has the key, because this one must refuse every record."""
+        """Transfer leadership to a voter that has the current encryption key, which this node lacks."""
         for node in (await self._statuses.gather(_TIMEOUT_S)).nodes:
             member = self._consensus.members.get(node.node_id)
             if key_id in node.key_ids and member is not None and not member.learner:

@@ -1,10 +1,9 @@
-"""Checks passwords and tokens against the verifiers in the log.
+"""Checks passwords and tokens against the SCRAM verifiers in the replicated state.
 
-- One thread derives keys, so that work uses at most one core and never the event loop.
-- An unknown user costs the same work, counts against the same limits and gets the same refusal as a wrong
-  password.
-- gRPC sends the password with every call. The node caches one success per connection, and drops it when
-  another password arrives there. A cache by user would reveal the outcome of rate-limited guesses.
+- Passwords are hashed in a single thread, so logins use at most one core and never block the event loop.
+- An unknown user gets the same delay, rate limits and error as a wrong password.
+- gRPC sends the password with every call, so a successful login is cached per connection. A cache per user
+  would let an attacker test guesses against it without the rate limit.
 """
 
 from __future__ import annotations
@@ -48,7 +47,7 @@ REMEMBERED_MAX: Final = 20_000
 
 
 class Limit(NamedTuple):
-    """Allows a burst of failures, then one after each pause."""
+    """A rate limit for failed logins: `burst` failures at once, and then one every `pause_s` seconds."""
 
     burst: int
     pause_s: float
@@ -164,7 +163,7 @@ class Logins:
         )
 
     def close(self) -> None:
-        """Drop the pending checks, and end the thread."""
+        """Cancel the pending password checks, and stop the hashing thread."""
         for check in self._waiting:
             check.cancel()
         self._thread.shutdown(cancel_futures=True)
@@ -179,7 +178,7 @@ class Logins:
         return user is not None and user.version == principal.identity.user_version
 
     def _begin(self, authorization: str, peer: str) -> asyncio.Task[Principal | None]:
-        """Count an attempt. Rate-limited ones are not audited, so clients cannot flood the audit log."""
+        """Start checking a password. Rate-limited attempts raise BUSY, and are kept out of the audit log."""
         credentials = credentials_in(authorization)
         if credentials is None:
             if self._attempts.begin(peer, "", self._clock()):

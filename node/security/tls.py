@@ -63,7 +63,7 @@ class Certificates:
     """Loads and reloads a node's certificate files. Called from the event loop and from gRPC's threads."""
 
     def __init__(self, files: TlsConfig, cluster: str, node_id: str) -> None:
-        """Raises ConfigError if the files cannot be used."""
+        """Load the node's certificate, private key and CA. Raises ConfigError if they are not usable."""
         self._files = files
         self._cluster = cluster
         self._node_id = node_id
@@ -79,7 +79,7 @@ class Certificates:
             ) from error
 
     def current(self) -> TlsContexts:
-        """Return the contexts for new connections."""
+        """Return the SSL contexts for new connections, reloading the certificate files if they changed."""
         with self._lock:
             now_s = time.monotonic()
             if now_s - self._checked_s >= _RECHECK_S:
@@ -153,7 +153,7 @@ class Certificates:
         serving = self._context(ssl.PROTOCOL_TLS_SERVER)
         serving.verify_mode = ssl.CERT_OPTIONAL
         if _stamp(self._files) != stamp:
-            raise InvalidCertificate("the files are still being replaced")
+            raise InvalidCertificate("the TLS files changed while they were being read")
         if problem := why_unusable(key):
             raise InvalidCertificate(problem)
         expires_s = self._check(certificate)
@@ -169,9 +169,9 @@ class Certificates:
         return context
 
     def _check(self, pem: bytes) -> float:
-        """Return when the certificate expires, in seconds since 1970.
+        """Validate this node's own certificate, and return its expiry in Unix seconds.
 
-        Raises InvalidCertificate if others would reject it, to fail now instead of at each connection.
+        Raises InvalidCertificate if it names another identity, or is expired or not yet valid.
         """
         certificate = _parsed(pem)
         try:

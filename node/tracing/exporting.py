@@ -29,14 +29,14 @@ class SpanExport:
         self._provider = provider
 
     def stop(self) -> None:
-        """Flush the last spans, and drop those that the receiver does not accept soon."""
+        """Flush the remaining spans, and drop them if the collector does not accept them soon."""
         ending = threading.Thread(target=self._provider.shutdown, name="last-spans", daemon=True)
         ending.start()
         ending.join(_LAST_S)
 
 
 def export_spans(node_id: str, environment: Mapping[str, str]) -> SpanExport | None:
-    """Start exporting spans, if the environment names a receiver. Log why if that fails."""
+    """Start exporting spans if the environment sets an OTLP endpoint. If that fails, log the reason."""
     endpoint = next((name for name in _ENDPOINTS if environment.get(name)), None)
     is_off = environment.get("OTEL_SDK_DISABLED", "").lower() == "true"
     if endpoint is None or is_off or environment.get("OTEL_TRACES_EXPORTER") == "none":

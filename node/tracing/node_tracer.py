@@ -39,7 +39,7 @@ _STATE_MAX: Final = 512  # the same for tracestate; the W3C requires propagating
 
 
 class NodeTracer:
-    """Creates a node's spans. `provider` decides which are sampled: by default those of sampled traces."""
+    """Creates a node's OpenTelemetry spans for the writes that clients trace."""
 
     def __init__(self, provider: TracerProvider, node_id: str) -> None:
         self._tracer = provider.get_tracer(
@@ -48,7 +48,7 @@ class NodeTracer:
         self._node_id = node_id
 
     def produce(self, request: ProduceRequest) -> AppendSpans | None:
-        """Return the span recorder for a request on its leader, or None if no batch is traced."""
+        """Return the span recorder for a produce request on the leader, or None if it is not traced."""
         if not request.traces:
             return None
         batches = request.batches
@@ -56,7 +56,7 @@ class NodeTracer:
         return AppendSpans(self._tracer, self._node_id, parents, {at: batches[at].topic for at in parents})
 
     def transact(self, request: TransactRequest) -> AppendSpans | None:
-        """Like `produce`, for a transaction, which counts as one batch."""
+        """Return the span recorder for a transaction on the leader, or None if it is not traced."""
         if not request.traces:
             return None
         topics = {batch.topic for batch in request.batches}
@@ -66,7 +66,7 @@ class NodeTracer:
     def forward(self, raw: bytes) -> tuple[bytes, list[Span]]:
         """Start a span for each traced batch of a request that is forwarded to the leader.
 
-        Return the request with these spans in place of the client's.
+        Return the request, changed so that the leader's spans become children of these, and the spans.
         """
         try:
             parents = parents_in(RequestTraces.FromString(raw).traces)
@@ -83,7 +83,7 @@ class NodeTracer:
 
     @contextmanager
     def forwarding(self, method: str, raw: bytes) -> Iterator[bytes]:
-        """Wrap the block in the span of a forwarded request, and yield the request to send."""
+        """Trace the forwarding of a write to the leader. Yield the request with the new trace context."""
         if method not in (Method.PRODUCE, Method.TRANSACT):
             yield raw
             return
@@ -99,12 +99,12 @@ class NodeTracer:
                 span.end()
 
     def stream(self, method: str) -> ForwardSpans | None:
-        """Return the span recorder for a stream relayed to the leader, or None if it appends nothing."""
+        """Return the span recorder for a produce stream proxied to the leader; None for other streams."""
         return ForwardSpans(self.forward) if method == Method.PRODUCE_STREAM else None
 
 
 def parents_in(traces: Sequence[BatchTrace]) -> dict[int, Context]:
-    """Return the context of each sampled batch, by its position in the request."""
+    """Return the trace context of each batch whose trace is sampled, by its position in the request."""
     found = {}
     for trace in traces[-_TRACES_MAX:]:
         if len(trace.traceparent) > _PARENT_MAX:
@@ -125,17 +125,14 @@ def trace_of(span: Span, batch: int) -> BatchTrace:
 
 
 class ForwardSpans:
-    """Spans of the requests relayed on one stream, whose responses are in order.
-
-    `forward` is NodeTracer.forward, which starts the spans of one request.
-    """
+    """Traces each request that a follower proxies to the leader on one stream, until its response."""
 
     def __init__(self, forward: Callable[[bytes], tuple[bytes, Sequence[Span]]]) -> None:
         self._forward = forward
         self._in_flight: deque[Sequence[Span]] = deque()  # an item for each request without a response
 
     def begin(self, request: bytes) -> bytes:
-        """Record a request, and return it as it is sent to the leader."""
+        """Start the spans of a proxied request, and return the request with their trace context."""
         spans: Sequence[Span] = ()
         if request.startswith(TRACES_TAG):  # otherwise it is not traced, and need not be parsed
             request, spans = self._forward(request)
@@ -143,12 +140,12 @@ class ForwardSpans:
         return request
 
     def answered(self) -> None:
-        """Record the response to the oldest request."""
+        """End the spans of the oldest pending request, because the leader has responded to it."""
         for span in self._in_flight.popleft():
             span.end()
 
     def end(self) -> None:
-        """Record that no more responses will arrive."""
+        """End the spans of all unanswered requests with an error, because the stream has closed."""
         for spans in self._in_flight:
             for span in spans:
                 span.set_status(Status(StatusCode.ERROR, "the stream ended before the response"))
@@ -171,7 +168,7 @@ class AppendSpans:
     def __init__(
         self, tracer: Tracer, node_id: str, parents: Mapping[int, Context], topics: Mapping[int, str]
     ) -> None:
-        """`parents` and `topics` are indexed by batch position. A topic is empty if a batch spans several."""
+        """Start timing a request. `parents` and `topics` give each batch's trace context and topic name."""
         self._tracer = tracer
         self._node_id = node_id
         self._parents = parents

@@ -510,7 +510,7 @@ async def test_grants_end_at_their_producers(
         for name in ("shop-1", "shop-2"):
             async with shop.outbox(name):
                 pass
-        with pytest.raises(PermissionDenied, match="'relay': the grant's `producers` do not include it"):
+        with pytest.raises(PermissionDenied, match=r"'relay': none of the client's grants .* `producers`"):
             async with shop.outbox("relay"):
                 pass
         with pytest.raises(PermissionDenied, match="belongs to another identity"):
