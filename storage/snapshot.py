@@ -68,7 +68,7 @@ class SnapshotFile:
         header = SnapshotHeader.decode(file.pread(SNAPSHOT_HEADER_BYTES, 0), base, name)
         self.size, self.crc = header.size, header.crc
         if file.size() != SNAPSHOT_HEADER_BYTES + self.size:
-            reason = f"size: expected {file.size() - SNAPSHOT_HEADER_BYTES}, got {self.size}"
+            reason = f"size: expected {self.size}, got {file.size() - SNAPSHOT_HEADER_BYTES}"
             raise Corrupt(name, 0, None, reason)
         self._file = file
         self._name = name

@@ -207,7 +207,7 @@ async def undo_clean(options: Options) -> int:
         undone = [await client.undo_compaction(name) for name in names]
     if not print_structured(undone, options.output):
         if not undone:
-            print_info("no topic was compacted in the last hour")
+            print_info("no compaction is recent enough to undo; see log.clean_undo")
         for topic in undone:
             print_result(f"{topic.name}: compaction undone and disabled")
     return 0
