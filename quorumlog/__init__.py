@@ -1,35 +1,35 @@
-"""quorumlog: a replicated commit log for people who work in Python.
+"""quorumlog: a replicated commit log for Python.
 
-    quorumlog.client            Client and AsyncClient: a cluster, seen from a program
-    quorumlog.open(path)        a log within this program, without a server; open_async() for asyncio
+    quorumlog.client            Client and AsyncClient, which connect to a cluster
+    quorumlog.open(path)        an embedded log, which needs no server; open_async() for asyncio
 
-This package is the import root. It has all public names of quorumlog.client, too, and loads each when it is
-used. The layers, from the ground up:
+This package re-exports all public names of quorumlog.client, and imports each on first use. The subpackages,
+lowest layer first:
 
-    quorumlog.proto     the vocabulary on wire and disk: protobuf messages, record batches, entry payloads
-    quorumlog.storage   one segmented, memory-mapped log on one disk; knows no Raft, gRPC or asyncio
-    quorumlog.raft      replicates that log; the only package that imports pysyncobj; knows no gRPC
+    quorumlog.proto     the wire and disk formats: protobuf messages, record batches, entry payloads
+    quorumlog.storage   the segmented log on one disk; independent of Raft, gRPC and asyncio
+    quorumlog.raft      replicates that log; the only package that imports pysyncobj; independent of gRPC
     quorumlog.node      one server process: gRPC services, routing, health; node.machine is its state machine
-    quorumlog.client    the client library; imports proto alone
-    quorumlog.local     starts node processes on this machine, for the command, fixtures and benchmarks
-    quorumlog.command   the `quorumlog` command
-    quorumlog.embedded  a node and its client in one process; behind quorumlog.open
-    quorumlog.backup    backups of a running cluster, and clusters that begin with one
+    quorumlog.client    the client library; depends only on proto
+    quorumlog.local     starts node processes on this machine, for the CLI, fixtures and benchmarks
+    quorumlog.command   the `quorumlog` CLI
+    quorumlog.embedded  a node and its client in one process; implements quorumlog.open
+    quorumlog.backup    backs up a running cluster, and restores a backup as a new cluster
     quorumlog.copying   copies a topic from one running cluster to another
-    quorumlog.testing   fixtures for pytest: an embedded log, a real cluster to break
+    quorumlog.testing   pytest fixtures: an embedded log, and a real cluster with fault injection
 
-Words, each with one meaning everywhere:
+Terms used throughout the code:
 
     record      key, value, headers and timestamp, as a producer sent it
     batch       records of one partition, built by a producer, opaque to servers
-    command     one caller's request; atomic; has one result
-    entry       a list of commands under one raft index; the unit of replication
-    frame       an entry as bytes in a segment file or on the peer wire
+    command     one caller's request, which is applied atomically and has one result
+    entry       a list of commands under one Raft index; the unit of replication
+    frame       an encoded entry, as it is stored in a segment file and sent between nodes
     offset      a record's number in its partition
-    raft index  an entry's number in the log
-    position    a byte position in a file; slot: an entry's number in an index file
-    size, count bytes; items
-    node, peer, member   a process; another node as seen from one; a node that counts in majorities
+    position    a byte position in a file
+    slot        an entry's number in an index file
+    size, count a size is a number of bytes, and a count is a number of items
+    node        a server process; its peers are the other nodes, and members are the nodes of the cluster
 """
 
 from __future__ import annotations

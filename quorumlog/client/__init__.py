@@ -3,26 +3,25 @@
     from quorumlog.client import AsyncClient      # async with, await, async for
     from quorumlog.client import Client           # the same API with blocking calls
 
-The parts, from the ground up; those without I/O take clock and randomness as arguments:
+The subpackages and modules, lowest layer first:
 
     base/           errors, options, argument checks, records, retries, the event loop thread
     tracing/        OpenTelemetry spans, if the application uses OpenTelemetry
-    metrics/        buffers, latency, lag and retries, for Prometheus or OpenTelemetry
-    connection/     chooses a node, follows the leader, retries; link.py is the interface to a node
-    producer/       AsyncProducer; core.py decides without I/O, and sender.py sends
-    consumer/       AsyncConsumer; core.py decides without I/O, and fetching/ fetches
-    grpc/, wire/    the links over gRPC and over the fast wire
+    metrics/        buffer, latency, lag and retry metrics, for Prometheus or OpenTelemetry
+    connection/     node selection, leader tracking and retries
+    producer/       AsyncProducer
+    consumer/       AsyncConsumer and consumer groups
+    grpc/, wire/    the two transports: gRPC and the fast wire
     queue/          AsyncQueue and its jobs
     transaction/    AsyncTransaction, AsyncProcessor, AsyncOutbox
     table/          AsyncTable
     admin/          the methods that administer topics, groups and the cluster
-    serializers.py  JSON and strings; models.py: dataclasses, pydantic models and msgspec structs
+    serializers.py  serializers for JSON and strings; models.py has those for typed models
     aio.py          AsyncClient
     sync.py         Client and the other blocking classes, generated from the asynchronous ones
 
-Nothing here prints or configures logging; the logger is `quorumlog.client`.
-Importing the package loads nothing: names are loaded when first used, so that `quorumlog health`, which
-container engines run every few seconds, starts fast. The command is quorumlog.command.
+The library logs to `quorumlog.client` and does not configure logging. Names are imported on first use, so
+that `quorumlog health`, which container engines run every few seconds, starts fast.
 """
 
 from __future__ import annotations

@@ -161,14 +161,14 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         await self._end(None)
 
     def _conclude_consumers(self) -> None:
-        """Tell the consumers that close() was called. Call this in the application's thread or task."""
+        """Let each consumer decide if its last records count as processed. Call in close()'s own thread."""
         ending = Ending.of_close()
         for part in list(self._connection.consumers):
             if isinstance(part, AsyncConsumer):
                 part._core.handover.conclude(ending)
 
     async def _end(self, error: BaseException | None) -> None:
-        """Close all producers and consumers, even if some fail. After an `error` they wait only briefly."""
+        """Close all producers and consumers, then disconnect. After an `error`, flush only briefly."""
         connection = self._connection
         if connection.is_beyond_closing:
             await connection.close()
@@ -349,7 +349,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         key_serializer: Callable[[Any], bytes] | None = None,
         value_serializer: Callable[[Any], bytes] | None = None,
     ) -> AsyncProcessor[K, V]:
-        """Create a new AsyncProcessor. Other arguments are those of consumer() and producer().
+        """Create an exactly-once consume-transform-produce loop. See also consumer() and producer().
 
         `idle_ms`: stop when no record has arrived for this long, except during an outage. None never stops.
         `max_records`: the maximum number of records in one batch.
@@ -423,7 +423,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
     ) -> AsyncQueue[K, V]:
-        """Create a new AsyncQueue. Other arguments are those of consumer().
+        """Create a work queue, whose workers share the records of `topics` as jobs. See also consumer().
 
         `concurrency`: the number of jobs that this worker processes at once.
         `max_attempts`, `dead_letters`: a job that has failed this often (5 by default) moves to this
@@ -496,7 +496,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
     ) -> AsyncTable[K, V]:
-        """Create a new AsyncTable. For the serializers and deserializers, see producer() and consumer().
+        """Create a table: a local, continuously updated copy of each key's newest value in a topic.
 
         `store`: a file that persists the table across restarts. None keeps the table in memory.
         """
@@ -540,9 +540,9 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         key_serializer: Callable[[K], bytes] | None = None,
         value_serializer: Callable[[V], bytes] | None = None,
     ) -> AsyncOutbox[K, V]:
-        """Create a new AsyncOutbox. Other arguments are those of producer().
+        """Create an AsyncOutbox, which writes the rows of an external source to topics exactly once.
 
-        `name`: identifies the outbox across restarts, in 1 to 249 bytes. The cluster stores its position.
+        `name` (1 to 249 bytes) identifies the outbox across restarts. For the rest, see producer().
         """
         options = TransactionOptions(compression_type, partitioner, key_serializer, value_serializer)
         options = self._with_locks(options)
@@ -558,5 +558,5 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
 
 
 def connection_of(client: AsyncClient) -> Connection:
-    """Return a client's connection, for backups and copies, which send requests that the API lacks."""
+    """Return a client's Connection, so that the backup and copy tools can send non-public requests."""
     return client._connection

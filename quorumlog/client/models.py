@@ -22,12 +22,12 @@ class ModelSerializer(Generic[_Model]):
     """Encodes instances of a dataclass, a pydantic model or a msgspec struct as JSON."""
 
     def __init__(self, model: type[_Model]) -> None:
-        """Raises WrongType for any other class, and MissingExtra for a dataclass if msgspec is missing."""
+        """Raises WrongType for an unsupported `model`, and MissingExtra for a dataclass without msgspec."""
         self._model = model
         self._encode, _ = _codec(model)
 
     def __call__(self, value: _Model) -> bytes:
-        """Return the JSON. Raises WrongType for an instance of another class, and what the library raises."""
+        """Encode a model instance as JSON. Raises WrongType for an instance of another class."""
         if not isinstance(value, self._model):
             raise WrongType(f"expected an instance of {self._model.__name__}, got {shown(value)}")
         return self._encode(value)
@@ -37,11 +37,11 @@ class ModelDeserializer(Generic[_Model]):
     """Decodes JSON into instances of a dataclass, a pydantic model or a msgspec struct."""
 
     def __init__(self, model: type[_Model]) -> None:
-        """Raises WrongType for any other class, and MissingExtra for a dataclass if msgspec is missing."""
+        """Raises WrongType for an unsupported `model`, and MissingExtra for a dataclass without msgspec."""
         _, self._decode = _codec(model)
 
     def __call__(self, content: bytes) -> _Model:
-        """Return the instance. Raises ValueError (also the errors of pydantic and msgspec are such)."""
+        """Decode JSON into a model instance. Raises ValueError if the JSON does not fit the model."""
         instance: _Model = self._decode(content)
         return instance
 

@@ -1,17 +1,15 @@
-"""Offset stores: a group's offsets in the database that holds its results, for exactly-once processing.
+"""Stores a group's offsets in the application's own database, for exactly-once processing.
 
-Each row has a fence: the number of its partition's assignment. A consumer that is assigned a partition first
-writes its fence, in a separate transaction. The row lock makes it wait for a commit in progress under the old
-fence, and every later `save` by the old owner fails. The database therefore stops a zombie consumer whenever
-it wakes up.
+The table has one row per group and partition, with the next offset and the fence (the generation number of
+the partition's assignment). A new owner first writes its fence, in a separate transaction. The row lock makes
+it wait for any commit in progress, and every later `save` by the old owner fails, which stops zombies.
 
-Only a seek of the group overrides a row. Its number lies between the fences before it and after it, so
-the first claim after it finds a lower fence, and no later claim does. A restore from a backup works the same
-way: the first claim after it lowers the row to where the restored partition ended, since the offsets from
-there on have new records.
+Two events override a stored offset: a seek of the group replaces it, and a restore from a backup caps it at
+the end of the restored partition. Each is applied once, by the first owner that finds a fence in the row that
+is older than the event.
 
-The column `mark` holds the saved offset with the times of its record. While it matches `next_offset`, the
-consumer checks it against the log: see consumer/history.py. A table without that column is not checked.
+The optional column `mark` holds the saved offset and the timestamps of the last processed record. The
+consumer compares them with the log to detect a rollback; see consumer/history.py.
 """
 
 from __future__ import annotations
@@ -81,12 +79,12 @@ class _Offsets:
         return sought_at, claim.offset, claim.fence, *self._row(place), claim.source, claim.fence
 
     def _rewinding(self, place: TopicPartition, claim: Claim) -> list[tuple[object, ...]]:
-        """Return the SQL parameters that lower the offset to the end of each restored backup."""
+        """Return SQL parameters that cap a stored offset at the partition's end after a backup restore."""
         restored_ends = claim.restored_ends if isinstance(claim, DetailedClaim) else ()
         return [(end, end, *self._row(place), fence) for fence, end in restored_ends]
 
     def _resumed(self, place: TopicPartition, row: Mapping[str, Any]) -> int:
-        """Return the offset in a claimed row, and remember its record's times, to detect a diverged log."""
+        """Return a database row's offset, and keep its timestamps for the check against a log rollback."""
         offset = int(row["next_offset"])
         if (row.get("mark") or "").startswith(f"{offset}/"):
             self._history_marks[place] = Mark(*map(int, row["mark"].split("/")))
@@ -102,7 +100,7 @@ class _Offsets:
     def _refused(self, place: TopicPartition) -> GroupFenced:
         """Handle a save that was rejected because another consumer owns the partition; return the error.
 
-        All partitions are blocked: the rollback affects them too, so a later save would skip their records.
+        Saves to all partitions fail until the consumer rewinds, since the SQL rollback undoes their work too.
         """
         self._fences.clear()
         self._on_fenced()
@@ -215,7 +213,7 @@ class SqlOffsets(_Offsets):
 
 
 def _columns(cursor: Any) -> list[str]:
-    """Return the names of a result's columns. SQLAlchemy's result has no description."""
+    """Return the lowercase column names of a DB-API cursor or an SQLAlchemy result."""
     names = [each[0] for each in cursor.description] if hasattr(cursor, "description") else cursor.keys()
     return [name.lower() for name in names]
 

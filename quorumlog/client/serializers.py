@@ -21,7 +21,7 @@ class JsonSerializer:
         self._encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), default=default).encode
 
     def __call__(self, value: Any) -> bytes:
-        """Return the JSON. Raises TypeError, ValueError."""
+        """Encode a value as JSON bytes. Raises TypeError or ValueError if it cannot be encoded."""
         return self._encode(value).encode()
 
 
@@ -40,7 +40,7 @@ class StringSerializer:
         self._encoding = encoding
 
     def __call__(self, value: str) -> bytes:
-        """Return the bytes. Raises UnicodeEncodeError."""
+        """Encode a string as bytes. Raises UnicodeEncodeError."""
         return value.encode(self._encoding)
 
 
@@ -51,5 +51,5 @@ class StringDeserializer:
         self._encoding = encoding
 
     def __call__(self, content: bytes) -> str:
-        """Return the text. Raises UnicodeDecodeError."""
+        """Decode bytes as a string. Raises UnicodeDecodeError."""
         return content.decode(self._encoding)

@@ -293,7 +293,7 @@ def _before_submit(producer: Producer[Any, Any]) -> None:
 def _then_callbacks(
     threads: Iterable[CallbackThread], error: BaseException | None = None, within_s: float | None = None
 ) -> Iterator[None]:
-    """Wait for on_delivery after the block: briefly after the caller's `error`, and not after Ctrl-C."""
+    """After the block, wait for pending on_delivery callbacks: briefly after `error`, never after Ctrl-C."""
     within_s = within_s if error is None else ABORT_FLUSH_S
     began_s = time.monotonic()
     try:
@@ -381,10 +381,10 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         self._thread.run(self._consumer.subscribe(topics))
 
     def close(self) -> None:
-        """Stop reading. In a group, commit the records that are known to be processed.
+        """Close the consumer. In a group, first commit the records that are known to be processed.
 
-        The last record of an abandoned loop is redelivered, and so is a batch that was not iterated to its
-        end. Prefer a `with` block, which can tell whether the loop ended with an exception.
+        If you broke out of a loop, its last record is redelivered, as is a batch that you did not iterate to
+        its end. Prefer a `with` block, which also commits that last record unless an exception occurred.
         """
         self._handover.conclude(Ending.of_close())
         self._thread.end(self._consumer.close())
@@ -464,10 +464,9 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         return self._consumer.finished
 
     def seek(self, topic: str, partition: int, offset: Start) -> None:
-        """Move to an offset, or to any form of `start`, such as "latest", -100, "-1h" or a datetime.
+        """Move to an offset, "earliest", "latest", -N (the last N records), a datetime or an age ("-1h").
 
-        A reverse consumer reads a given offset next. With the other forms, it reads the records before that
-        position.
+        A consumer with `reverse=True` starts at an explicit offset, but just before any other position.
         """
         self._thread.run(self._consumer.seek(topic, partition, offset))
 
@@ -615,7 +614,7 @@ class Transaction(Surface, Generic[K, V]):
         """Return whether the transaction was committed. Use this to resolve an OutcomeUnknown.
 
         False is final: the transaction cannot commit later. Raises Unavailable while no leader responds, and
-        OutcomeUnknown if the cluster has forgotten the transaction because 10,000 other producers followed.
+        OutcomeUnknown if the cluster, which remembers only the last 10,000 producers, no longer knows.
         """
         return self._thread.run(self._transaction.outcome())
 
@@ -681,18 +680,18 @@ class Processor(Surface, Generic[K, V]):
 
 
 class Outbox(Surface, Generic[K, V]):
-    """Relays the rows of an outbox table in order, exactly once. Create it with Client.outbox().
+    """Copies rows from your database to topics, in order and exactly once (the outbox pattern).
 
         with client.outbox("orders-relay") as outbox:
             for row in rows_after(outbox.mark):
                 outbox.send("orders", row.value, key=row.key, mark=row.number)
 
-    Each row has a mark: an increasing number that the cluster stores atomically with the row, under the
-    outbox's name. A relay that crashes at any point resumes after `mark` without duplicates. Opening the same
-    name again fences the earlier process, which then raises ProducerFenced.
+    Send each row with a `mark`: its increasing position in your table. The cluster stores the last mark
+    atomically with the records, so after a crash you resume after `outbox.mark` without duplicates. If
+    another process opens the same outbox name, this one raises ProducerFenced.
 
-    Marks must increase in the order in which rows become visible. A database sequence does not guarantee
-    that.
+    Marks must follow the database's commit order. Auto-increment ids may not: a row with a lower id can
+    commit later, and would then be skipped.
     """
 
     def __init__(self, thread: LoopThread, outbox: AsyncOutbox[K, V]) -> None:
@@ -713,7 +712,7 @@ class Outbox(Surface, Generic[K, V]):
 
     @property
     def mark(self) -> int:
-        """The highest committed row number (mark), or 0 if there is none. Resume with the row after it."""
+        """The `mark` (source position) of the last committed row, or 0. Resume with the row after it."""
         return self._outbox.mark
 
     def send(
@@ -727,10 +726,10 @@ class Outbox(Surface, Generic[K, V]):
         *,
         mark: int,
     ) -> RecordMetadata:
-        """Send a row and return its metadata once it is committed. Other arguments are as in a producer.
+        """Write a database row as a record and wait for the commit. `mark` is the row's source position.
 
         Raises AlreadyDone if `mark` is not higher than all earlier marks, and ProducerFenced if another
-        process has opened the name. After any other delivery error, no later row is sent: reopen the outbox.
+        process has opened this outbox. After any other delivery error, reopen the outbox to continue.
         """
         self._thread.check_process()
         row, mark = self._outbox._checked(topic, value, key, headers, partition, timestamp_ms, mark)
@@ -747,9 +746,9 @@ class Outbox(Surface, Generic[K, V]):
         *,
         mark: int,
     ) -> None:
-        """Buffer a row without waiting for its commit, which flush() does. Raises as send() does.
+        """Like send(), but only buffer the record. Call flush() to wait until it is committed.
 
-        Up to 4,096 rows are committed together. This call waits while the buffer is full.
+        Up to 4,096 records are committed together. This call waits while the buffer is full.
         """
         self._thread.check_process()
         row, mark = self._outbox._checked(topic, value, key, headers, partition, timestamp_ms, mark)
@@ -757,7 +756,7 @@ class Outbox(Surface, Generic[K, V]):
             self._thread.call(self._outbox._accept, row, mark)
 
     def flush(self) -> None:
-        """Wait until all buffered rows are committed. If one fails, raise its error and send no later row."""
+        """Wait until all buffered records are committed. If one fails, raise its error and send no more."""
         self._thread.run(self._outbox.flush())
 
 
@@ -789,7 +788,7 @@ class Job(Surface, Generic[K, V]):
 
     @property
     def topic(self) -> str:
-        """The topic that the job was sent to. A delayed job's partition and offset refer to another topic."""
+        """The topic that the job was sent to, even if the job was delayed in an internal topic."""
         return self._job.topic
 
     @property
@@ -1298,7 +1297,7 @@ class Client(Surface):
         key_serializer: Callable[[Any], bytes] | None = None,
         value_serializer: Callable[[Any], bytes] | None = None,
     ) -> Processor[K, V]:
-        """Create a new Processor. Other arguments are those of consumer() and producer().
+        """Create an exactly-once consume-transform-produce loop. See also consumer() and producer().
 
         `idle_ms`: stop when no record has arrived for this long, except during an outage. None never stops.
         `max_records`: the maximum number of records in one batch.
@@ -1374,7 +1373,7 @@ class Client(Surface):
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
     ) -> Queue[K, V]:
-        """Create a new Queue. Other arguments are those of consumer().
+        """Create a work queue, whose workers share the records of `topics` as jobs. See also consumer().
 
         `concurrency`: the number of jobs that this worker processes at once.
         `max_attempts`, `dead_letters`: a job that has failed this often (5 by default) moves to this
@@ -1416,7 +1415,7 @@ class Client(Surface):
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
     ) -> Table[K, V]:
-        """Create a new Table. For the serializers and deserializers, see producer() and consumer().
+        """Create a table: a local, continuously updated copy of each key's newest value in a topic.
 
         `store`: a file that persists the table across restarts. None keeps the table in memory.
         """
@@ -1466,9 +1465,9 @@ class Client(Surface):
         key_serializer: Callable[[K], bytes] | None = None,
         value_serializer: Callable[[V], bytes] | None = None,
     ) -> Outbox[K, V]:
-        """Create a new Outbox. Other arguments are those of producer().
+        """Create an Outbox, which writes the rows of an external source to topics exactly once.
 
-        `name`: identifies the outbox across restarts, in 1 to 249 bytes. The cluster stores its position.
+        `name` (1 to 249 bytes) identifies the outbox across restarts. For the rest, see producer().
         """
         return Outbox(
             self._thread,
@@ -1780,7 +1779,7 @@ class Client(Surface):
 
     @property
     def session_token(self) -> Token:
-        """A token for this client's writes and reads. A client that passes it as `after=` sees them."""
+        """A token covering this client's writes and reads. Pass it as `after=` to see them elsewhere."""
         return self._client.session_token
 
     def status(self, *, local: bool = False, node: str = "", timeout_ms: int = 0) -> ClusterStatus:
@@ -1803,8 +1802,8 @@ class Client(Surface):
         """Change a cluster-wide setting, such as "log.retention_age" to "7d". Raises InvalidRequest.
 
         Only settings that settings() reports as `replicated` can be changed. `value` is written as in a
-        configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration.
-        Setting "log.time" to "now" sets the append time back, as `quorumlog cluster rewind-time` does.
+        configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration. If
+        a wrong clock has pushed append times into the future, set "log.time" to "now" to reset them.
         """
         self._thread.run(self._client.set_setting(key, value))
 
@@ -1813,7 +1812,7 @@ class Client(Surface):
         self._thread.run(self._client.set_sync_policy(policy))
 
     def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
-        """Return the grants (ACL entries) in the log, sorted by id. Those in nodes' files also apply."""
+        """Return the grants (ACL entries) by id, except those defined in nodes' configuration files."""
         return self._thread.run(self._client.list_grants(consistency=consistency))
 
     def list_roles(self, *, consistency: Consistency = "session") -> dict[str, Rights]:
@@ -1842,10 +1841,10 @@ class Client(Surface):
         )
 
     def revoke(self, grant_id: int, *, last: bool = False) -> None:
-        """Remove a grant. Raises InvalidRequest.
+        """Remove a grant (an ACL entry). Raises InvalidRequest.
 
-        Removing the last grant requires `last=True`, because it gives full access to every certificate that
-        carries no roles.
+        Removing the last grant requires `last=True`: once no grants exist, every client whose certificate
+        does not restrict its roles has full access.
         """
         self._thread.run(self._client.revoke(grant_id, last=last))
 
@@ -1888,7 +1887,7 @@ class Client(Surface):
         return self._thread.run(self._client.issue_token(name, expires_after=expires_after))
 
     def delete_user(self, name: str) -> None:
-        """Delete a user but not its grants. Its streams end at their next message. Raises InvalidRequest."""
+        """Delete a user, but keep its grants. Its open streams fail on next use. Raises InvalidRequest."""
         self._thread.run(self._client.delete_user(name))
 
     def check_access(
@@ -2025,9 +2024,9 @@ class Client(Surface):
         return self._thread.run(self._client.list_quotas(consistency=consistency))
 
     def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
-        """Return the named producers (outboxes), sorted by name, each with its mark (last row number)."""
+        """Return the named producers (outboxes) by name, each with its last committed source position."""
         return self._thread.run(self._client.list_producers(consistency=consistency))
 
     def forget_producer(self, name: str) -> None:
-        """Delete an outbox's name and mark (last row number); it restarts at 0. Raises UnknownProducer."""
+        """Delete a named producer (an outbox) and its stored source position. Raises UnknownProducer."""
         self._thread.run(self._client.forget_producer(name))

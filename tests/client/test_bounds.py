@@ -80,7 +80,7 @@ async def test_input_past_a_limit_is_refused_at_once(log):
         log.consumer("one", partitions=itertools.count())
     with pytest.raises(InvalidRequest, match="exceeds the request limit"):
         await log.describe_group("x" * 21_000_000)
-    with pytest.raises(InvalidRequest, match="request: at most"):
+    with pytest.raises(InvalidRequest, match="request too large: at most"):
         await log.describe_group("\N{SNOWMAN}" * 8_000_000)
 
 

@@ -316,7 +316,7 @@ async def test_a_reader_that_ends_by_a_bug_raises(
         monkeypatch.setattr(Reader, "_follow", None)
         await consumer.seek("one", 0, 0)
         async with asyncio.timeout(30 * UNIT_S):
-            with pytest.raises(errors.QuorumlogError, match="the reader failed") as told:
+            with pytest.raises(errors.QuorumlogError, match="fetching failed") as told:
                 await consumer.getone()
         assert isinstance(told.value.__cause__, TypeError)
         await consumer.close()

@@ -132,7 +132,7 @@ async def test_an_error_that_ends_a_reader_is_raised_and_it_reads_on(
             async with asyncio.timeout(20 * UNIT_S):
                 for _ in range(2):
                     with pytest.raises(
-                        errors.QuorumlogError, match=r"one/0: the reader failed: .*a bug"
+                        errors.QuorumlogError, match=r"one/0: fetching failed: .*a bug"
                     ) as told:
                         await consumer.getone()
                     assert isinstance(told.value.__cause__, ValueError)

@@ -162,7 +162,7 @@ async def test_the_users_partitioner_decides_unless_a_partition_is_given(both: B
         assert (await producer.send("t", b"1", b"k", partition=0)).partition == 0
         assert [batch.partition for batch in await producer.send_many("t", [b"1"])] == [2]
         assert asked == [(b"k", 3), (None, 3)]
-        with pytest.raises(errors.UnknownPartition, match="partitioner: expected 0 to 2, got 3"):
+        with pytest.raises(errors.UnknownPartition, match="expected a result of 0 to 2, got 3"):
             await producer.send("t", b"1", b"wrong")
 
 

@@ -403,7 +403,7 @@ async def test_a_program_that_blocks_the_event_loop_keeps_its_partitions(log, ca
                 for record in await consumer.getmany(max_records=2):
                     await handle(record, None)
     assert (calls, await committed(log)) == (list(range(30)), 30)
-    assert "another consumer takes over" not in caplog.text
+    assert "the assignment was lost" not in caplog.text
 
 
 @pytest.mark.integration

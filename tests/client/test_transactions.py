@@ -265,7 +265,7 @@ async def test_what_does_not_fit_is_refused_at_once(log: AsyncEmbeddedLog) -> No
         for _ in range(11):
             tx.send("bills", bytes(MIB - 100))
     assert [record.offset for record in tx.result.records] == list(range(11))
-    with pytest.raises(InvalidRequest, match="no record"):
+    with pytest.raises(InvalidRequest, match="at least one record"):
         async with log.transaction() as tx:
             tx.expect_end("bills", 0, 11)
     async with log.transaction() as tx:

@@ -314,7 +314,7 @@ async def test_verbose_logs_to_stderr(cluster: FakeCluster) -> None:
     done = await run(cluster, "topic", "ls", "-v", "-o", "json")
     assert len(done.json) == 1
     assert "quorumlog.client: " in done.err
-    assert "responded with ListTopics" in done.err
+    assert "responded to ListTopics" in done.err
 
 
 @pytest.mark.integration

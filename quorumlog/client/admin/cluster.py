@@ -48,7 +48,7 @@ class AsyncClusterAdmin(Surface):
 
     @property
     def session_token(self) -> Token:
-        """A token for this client's writes and reads. A client that passes it as `after=` sees them."""
+        """A token covering this client's writes and reads. Pass it as `after=` to see them elsewhere."""
         return self._connection.session
 
     async def status(self, *, local: bool = False, node: str = "", timeout_ms: int = 0) -> ClusterStatus:
@@ -77,8 +77,8 @@ class AsyncClusterAdmin(Surface):
         """Change a cluster-wide setting, such as "log.retention_age" to "7d". Raises InvalidRequest.
 
         Only settings that settings() reports as `replicated` can be changed. `value` is written as in a
-        configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration.
-        Setting "log.time" to "now" sets the append time back, as `quorumlog cluster rewind-time` does.
+        configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration. If
+        a wrong clock has pushed append times into the future, set "log.time" to "now" to reset them.
         """
         request = arguments.request(service_pb2.SetSettingRequest, key=key, value=value)
         await self._connection.write(request)
@@ -96,7 +96,7 @@ class AsyncClusterAdmin(Surface):
             self._connection.observe_token(Token.of_index(answer.raft_index))
 
     async def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
-        """Return the grants (ACL entries) in the log, sorted by id. Those in nodes' files also apply."""
+        """Return the grants (ACL entries) by id, except those defined in nodes' configuration files."""
         return grants_of(await self._describe_access(consistency))
 
     async def list_roles(self, *, consistency: Consistency = "session") -> dict[str, Rights]:
@@ -132,10 +132,10 @@ class AsyncClusterAdmin(Surface):
         return await self._change_access(service_pb2.ChangeAccessRequest(add_grant=grant))
 
     async def revoke(self, grant_id: int, *, last: bool = False) -> None:
-        """Remove a grant. Raises InvalidRequest.
+        """Remove a grant (an ACL entry). Raises InvalidRequest.
 
-        Removing the last grant requires `last=True`, because it gives full access to every certificate that
-        carries no roles.
+        Removing the last grant requires `last=True`: once no grants exist, every client whose certificate
+        does not restrict its roles has full access.
         """
         removal = arguments.request(entry_pb2.RemoveGrant, grant_id=grant_id)
         request = service_pb2.ChangeAccessRequest(remove_grant=removal, may_open=bool(last))
@@ -207,7 +207,7 @@ class AsyncClusterAdmin(Surface):
         return token
 
     async def delete_user(self, name: str) -> None:
-        """Delete a user but not its grants. Its streams end at their next message. Raises InvalidRequest."""
+        """Delete a user, but keep its grants. Its open streams fail on next use. Raises InvalidRequest."""
         check_user(name)
         await self._change_access(service_pb2.ChangeAccessRequest(set_user=entry_pb2.User(name=name)))
 
@@ -426,7 +426,7 @@ class AsyncClusterAdmin(Surface):
     # Outboxes.
 
     async def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
-        """Return the named producers (outboxes), sorted by name, each with its mark (last row number)."""
+        """Return the named producers (outboxes) by name, each with its last committed source position."""
         answer = await self._connection.call(
             service_pb2.ListProducersRequest(**freshness(self._connection, consistency))
         )
@@ -436,6 +436,6 @@ class AsyncClusterAdmin(Surface):
         ]
 
     async def forget_producer(self, name: str) -> None:
-        """Delete an outbox's name and mark (last row number); it restarts at 0. Raises UnknownProducer."""
+        """Delete a named producer (an outbox) and its stored source position. Raises UnknownProducer."""
         request = arguments.request(service_pb2.ForgetProducerRequest, name=name)
         await self._connection.write(request)

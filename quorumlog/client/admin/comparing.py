@@ -23,13 +23,13 @@ class SegmentSum:
 
     @property
     def content(self) -> tuple[int, int, int, int]:
-        """The values that are equal on all intact replicas."""
+        """The segment's last index, size and checksums, which must be equal on all intact replicas."""
         return self.last_index, self.bytes, self.crc32c, self.chain
 
 
 @dataclass(frozen=True, slots=True)
 class SegmentComparison:
-    """One segment's verdict on each node. "-" means that the node has deleted it or not yet sealed it."""
+    """The result of comparing one segment, by node. "-" means deleted or not yet sealed on that node."""
 
     base: int
     last_index: int
@@ -87,9 +87,10 @@ def comparison(
 
 
 def compare(sums: Mapping[str, Sequence[SegmentSum]]) -> list[SegmentComparison]:
-    """Compare the nodes' segments, taking the most frequent content as correct.
+    """Compare each segment across the nodes, taking the most common checksum as correct.
 
-    In a tie, all of them count as different. A segment is missing if a node has one before and one after it.
+    In a tie, every copy is reported as different. A segment that a node lacks is reported as missing only if
+    the node has both an earlier and a later segment.
     """
     by_node = {node: {each.base: each for each in found} for node, found in sums.items()}
     bases = sorted({base for found in by_node.values() for base in found})

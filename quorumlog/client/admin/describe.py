@@ -33,7 +33,7 @@ class Partition:
 
 @dataclass(frozen=True, slots=True)
 class Archived:
-    """The older records of a topic that were moved from the log to archive files, as of the last rewrite."""
+    """The size of a topic's archive files, which hold its older records, and when they were written."""
 
     records: int  #: The number of records, for a compacted topic.
     bytes: int
@@ -119,7 +119,7 @@ class Quota:
 
 @dataclass(frozen=True, slots=True)
 class NamedProducer:
-    """The cluster's state of a producer with a persistent name, which an outbox uses to relay rows."""
+    """What the cluster stores about a named producer: its id, epoch and last committed source position."""
 
     name: str
     mark: int  #: The mark of the last row; 0 if there is none.
@@ -142,7 +142,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class StopCheck:
-    """Whether a node can be stopped safely now. `reason` explains why not, or what would happen."""
+    """Whether the cluster would stay available if this node stopped now, with an explanation."""
 
     node_id: str
     safe: bool

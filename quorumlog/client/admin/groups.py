@@ -164,7 +164,7 @@ class AsyncGroupAdmin(Surface):
         await self._configure(name, settings)
 
     async def _current(self, name: str) -> Any:
-        """Read a group's latest settings. Writing back stale ones would undo another change."""
+        """Describe a group with a linearizable read, so that an update does not write back old settings."""
         fresh = freshness(self._connection, "linearizable")
         return await self._connection.call(
             arguments.request(service_pb2.DescribeGroupRequest, group=name, **fresh)

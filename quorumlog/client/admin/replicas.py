@@ -39,7 +39,7 @@ def _segments(responses: list[service_pb2.SegmentSum]) -> list[SegmentSum]:
 async def _check_node(
     connection: Connection, node: str, bytes_per_second: int, through_index: int, *, with_archive: bool
 ) -> list[service_pb2.SegmentSum]:
-    """Collect a node's responses, restarting a broken stream within the request timeout."""
+    """Fetch a node's checksums, retrying a broken stream until the request timeout."""
     retry = Retry(connection.deadline().at_s, connection.random)
     while True:
         route = await connection.route_to(node)
@@ -73,7 +73,7 @@ async def _read_sums(
 
 
 async def compare_nodes(connection: Connection, bytes_per_second: int = 0) -> Comparison:
-    """Compare the nodes, one after the other: see AsyncClient.compare_replicas()."""
+    """Fetch the segment checksums of each node in turn, and compare them to find corrupt replicas."""
     nodes = await _members(connection)
     through_index = max(node.applied_index for node in nodes)
     deadline = Deadline.after(_CATCH_UP_S)

@@ -41,7 +41,7 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class AccessCheck:
-    """The result of check_access()."""
+    """The result of check_access(): whether a client has a permission, and why."""
 
     client: str  #: The client's name; empty without TLS, where nodes cannot identify clients.
     allowed: bool
@@ -55,10 +55,7 @@ def wire_rights(
     groups: Iterable[str] | None,
     producers: Iterable[str] | None,
 ) -> entry_pb2.Rights:
-    """Build the protobuf Rights.
-
-    Raises WrongType, or InvalidRequest for an empty list, which would mean all.
-    """
+    """Build a protobuf Rights message. Rejects an empty list, which the cluster would read as "all"."""
     given = {"roles": roles, "topics": topics, "groups": groups, "producers": producers}
     checked = {name: texts(name, value) for name, value in given.items() if value is not None}
     for name, value in checked.items():

@@ -116,10 +116,7 @@ def texts(name: str, value: Iterable[str]) -> list[str]:
 
 
 def request(kind: type[_Message], **given: Any) -> _Message:
-    """Build a protobuf request from arguments that are named after its fields.
-
-    Raises WrongType, InvalidRequest.
-    """
+    """Validate keyword arguments and build a protobuf request. Raises WrongType, InvalidRequest."""
     checked = dict(given)
     for name, value in given.items():
         field = kind.DESCRIPTOR.fields_by_name[name]
@@ -156,12 +153,12 @@ def header_pairs(headers: object) -> Headers:
         raise WrongType(f"headers: expected a mapping or (name, bytes) pairs, got {shown(headers)}")
     pairs = tuple(islice(given, HEADERS_MAX + 1))
     if len(pairs) > HEADERS_MAX:
-        raise RecordTooLarge(f"record: at most {HEADERS_MAX} headers")
+        raise RecordTooLarge(f"a record can have at most {HEADERS_MAX} headers")
     return tuple(map(_header, pairs))
 
 
 def list_of(name: str, value: list[_Item] | None) -> list[_Item]:
-    """Return an iterable as a list, without copying a list. Raises WrongType."""
+    """Return a list argument unchanged, or an empty list for None. Raises WrongType for anything else."""
     if value is None:
         return []
     if not isinstance(value, list):
@@ -225,7 +222,7 @@ def shown(value: object) -> str:
 
 
 def parse_duration(text: str) -> dt.timedelta:
-    """Return the duration that `text` means. Raises ValueError."""
+    """Parse a duration such as "1h30m". Raises ValueError."""
     return dt.timedelta(microseconds=duration_us(text))
 
 

@@ -1,8 +1,8 @@
 """Locks that let a blocking client use serializers and other callbacks that are not thread-safe.
 
-Each client has a lock, and so has each function, which several clients may share. A thread takes them in that
-order, and the event loop takes neither. A callback that waits for the client releases them meanwhile, because
-the call may need them in a worker thread.
+A callback runs under two locks, always taken in this order: its client's, and its own, because clients may
+share a callback. The event loop takes neither. If a callback blocks on a client call, both locks are released
+until that call returns, because the call may need to run another callback in a worker thread.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def callback_lock() -> RLock:
 
 
 def lock_of(function: object) -> RLock:
-    """Return a function's lock. The caller must keep the function alive for as long as the lock."""
+    """Return the lock that serializes calls to `function`. The function must outlive the lock."""
     owner = getattr(function, "__self__", None)  # each access to a method creates a new object
     key = id(function) if owner is None else (id(owner), getattr(function, "__name__", ""))
     locks = _function_locks
@@ -50,14 +50,14 @@ def lock_of(function: object) -> RLock:
 
 
 def is_user_code(function: object) -> bool:
-    """Return False for None and for built-in functions that are thread-safe and never block."""
+    """Return whether a callback may be application code, which can block or be unsafe in threads."""
     if type(function).__module__ == "quorumlog.client.serializers":
         return getattr(function, "_default", None) is not None
     return function not in _STANDARD
 
 
 def exclusive(function: _Callback, client_lock: RLock | None) -> _Callback:
-    """Wrap a function in its client's lock and its own. An asynchronous client has no lock."""
+    """Wrap a callback so that one thread runs it at a time. Without `client_lock`, return it unchanged."""
     if client_lock is None or not callable(function) or not is_user_code(function):
         return function
     own_lock = lock_of(function)
@@ -71,7 +71,7 @@ def exclusive(function: _Callback, client_lock: RLock | None) -> _Callback:
 
 @contextmanager
 def callback_locks_released() -> Iterator[None]:
-    """Release the locks that this thread holds, and take them again afterwards."""
+    """Release the callback locks that this thread holds, for the duration of the `with` block."""
     held = []
     try:
         for reference in (*_client_locks.copy(), *_function_locks.copy().values()):

@@ -1,4 +1,4 @@
-"""Threads that run the application's code for the shared event loop, which must never block on it."""
+"""Runs application callbacks in background threads, so that they cannot block the shared event loop."""
 
 from __future__ import annotations
 
@@ -60,10 +60,7 @@ class CallbackThread:
             asyncio.get_running_loop().call_soon_threadsafe(self._start)
 
     def wait(self, timeout_s: float | None = None) -> bool:
-        """Wait for the functions queued so far, unless they could be waiting for the calling thread.
-
-        Returns False after a timeout.
-        """
+        """Wait for all queued functions, unless waiting could deadlock. Return False on timeout."""
         if not self.backlog or self._is_abandoned or not _may_wait():
             return True
         until_s = time.monotonic() + (float("inf") if timeout_s is None else timeout_s)
@@ -77,7 +74,7 @@ class CallbackThread:
         return True
 
     def abandon(self) -> None:
-        """Report unfinished work at exit, and do not wait for it again."""
+        """Warn on stderr that the process is exiting with unfinished callbacks; stop waiting for them."""
         self._is_abandoned = True
         with suppress(OSError, ValueError):
             sys.stderr.write(

@@ -1,4 +1,4 @@
-"""Short descriptions of connection failures. All transports use these, and retries depend on them."""
+"""Short descriptions of connection failures, shared by all transports. The retry logic matches on them."""
 
 from __future__ import annotations
 

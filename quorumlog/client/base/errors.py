@@ -100,7 +100,7 @@ class QuorumlogError(Exception):
         return self.__cause__ or self._hidden_cause
 
     def hide_cause(self) -> None:
-        """Omit the cause from the traceback, unless it tells the caller more than the message."""
+        """Hide the chained exception from tracebacks, unless it may point to application code or a bug."""
         if not (self.shows_cause or type(self) is QuorumlogError):  # a plain QuorumlogError indicates a bug
             self._hidden_cause, self.__cause__ = self.cause, None
         self.__suppress_context__ = self.__cause__ is not None
@@ -184,7 +184,7 @@ class ShuttingDown(Unavailable):
 
 
 class NotCaughtUp(Unavailable):
-    """A session read timed out on a replica that has not yet applied the session's writes."""
+    """The replica lags too far behind to serve the read, for example to show this client's own writes."""
 
     code = "NOT_CAUGHT_UP"
 
@@ -365,7 +365,7 @@ class UnknownNode(InvalidRequest):
 
 
 class WrongCluster(InvalidRequest):
-    """A node rejected the request because it is not in the configured or first-contacted cluster."""
+    """A node or a stored offset belongs to a different cluster than the one this client expects."""
 
     code = "WRONG_CLUSTER"
     default_hint = (
@@ -398,7 +398,7 @@ class GuardFailed(QuorumlogError):
 
     @property
     def expected(self) -> int:
-        """The offset in the condition, or -1 if it is unknown."""
+        """The end offset that the conditional write expected, or -1 if it is unknown."""
         return int(self.metadata.get("expected", -1))
 
     @property
@@ -414,7 +414,7 @@ class AlreadyDone(QuorumlogError):
 
     @property
     def mark(self) -> int:
-        """The highest row number (mark) that the outbox has committed."""
+        """The position of the last source row that the outbox has committed."""
         return int(self.metadata.get("mark", 0))
 
 
@@ -450,7 +450,7 @@ class PermissionDenied(QuorumlogError):
     """No grant allows this client to make the request, so it was not executed."""
 
     code = "PERMISSION_DENIED"
-    default_hint = "ask the cluster's administrator for a grant to the name in your certificate"
+    default_hint = "ask the cluster's administrator to grant access to your user or certificate name"
 
 
 class Unauthenticated(QuorumlogError):
@@ -461,7 +461,7 @@ class Unauthenticated(QuorumlogError):
 
 
 class OffsetOutOfRange(QuorumlogError):
-    """The offset is before `earliest` or after `latest`."""
+    """The requested offset is outside the partition's readable range, `earliest` to `latest`."""
 
     code = "OFFSET_OUT_OF_RANGE"
 
@@ -477,7 +477,7 @@ class OffsetOutOfRange(QuorumlogError):
 
     @property
     def token(self) -> Token:
-        """The log position of the replica that responded. A replica behind it may not have `earliest` yet."""
+        """The responding replica's session token. Pass it as `after=` when you retry from `earliest`."""
         from quorumlog.proto.token import Token
 
         return Token.parse(self.metadata.get("token", ""))

@@ -1,15 +1,13 @@
-"""Fork detection. A child cannot use objects created before the fork, nor gRPC if the parent used it.
+"""Fork detection: raises ForkedClient where a forked child process would otherwise hang.
 
-A fork copies one thread. The event loop thread and gRPC's own threads stay behind in the parent, so a client
-of the parent would wait for ever in the child. gRPC cannot start again in a child of a process that has used
-it; not reliably even when every channel was closed before the fork. Each case raises ForkedClient at once.
+A child inherits neither the event loop thread nor gRPC's threads, so it cannot use its parent's clients. If
+the parent has used gRPC, the child cannot use gRPC at all, even if every channel was closed before the fork.
 
-gRPC has fork handlers of its own. They crash the child when a thread is inside gRPC, as grpc.aio's always is:
-2 to 6 of 30 children died by SIGSEGV with them, none without. So they are turned off before gRPC starts,
-unless the environment says otherwise.
+gRPC's own fork handlers are disabled, unless the environment enables them. They can crash the child if a
+thread is inside gRPC during the fork, which is always the case with grpc.aio.
 
-The child also finalizes inherited objects, at the latest when it exits. Destroying the parent's channel or
-call needs threads that the child lacks, and killed one child in a hundred. So the child leaks them.
+The child deliberately leaks inherited gRPC channels and calls. Destroying them needs threads that the child
+lacks, and can crash it.
 """
 
 from __future__ import annotations

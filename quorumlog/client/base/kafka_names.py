@@ -1,7 +1,6 @@
-"""Names that users of Kafka's clients look for, and their equivalents here. No I/O.
+"""Error hints that map method and option names of Kafka clients to their quorumlog equivalents.
 
-One table for methods ("Consumer.poll") and arguments ("group_id"). Remove a hint when its feature is
-implemented; a test enforces this.
+Keys are methods ("Consumer.poll") or options ("retries"). Remove a hint once its feature is implemented.
 """
 
 from __future__ import annotations
@@ -116,10 +115,9 @@ KAFKA_TOPIC_PREFIXES: Final = (
 
 
 class MissingMethod:
-    """A placeholder for a method that other clients have. It names the equivalent, and hasattr() is False.
+    """Stands in for a Kafka client method: access raises an AttributeError that names the equivalent.
 
-    __getattr__ could do the same, but it slows every attribute lookup on the class: submit() took a third
-    longer.
+    This is a descriptor because defining __getattr__ would slow every attribute lookup on the class.
     """
 
     def __init__(self, name: str, instead: str) -> None:
@@ -136,7 +134,7 @@ class MissingMethod:
 
 
 def missing_methods(kind: str) -> dict[str, MissingMethod]:
-    """Return stand-ins for the methods that a "Client", "Producer" or "Consumer" does not have, by name."""
+    """Return a placeholder for each Kafka method that our "Client", "Producer" or "Consumer" lacks."""
     found = {}
     for entry, instead in INSTEAD.items():
         owner, _, name = entry.rpartition(".")

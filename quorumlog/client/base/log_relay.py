@@ -1,7 +1,7 @@
 """Passes log records from the shared event loop to a thread that runs the application's handlers.
 
-A handler may block, or wait for the loop while it holds its lock, so the loop takes no lock of the logging
-module. Records from all other threads are handled as usual.
+A logging handler may block, or call a client while holding a logging lock. Running handlers or taking such
+locks on the loop could therefore deadlock. Records from other threads are handled as usual.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _cause: ContextVar[logging.LogRecord | None] = ContextVar("quorumlog_log_cause",
 
 
 class LogRelay:
-    """A filter for every logger that is used on the shared loop."""
+    """A logging filter that diverts records logged on the shared event loop to a background thread."""
 
     def __init__(self) -> None:
         self._thread = CallbackThread("quorumlog-logging")
@@ -31,7 +31,7 @@ class LogRelay:
         self._dropped = 0
 
     def install(self) -> None:
-        """Cover the loggers that exist now. Call this again after importing more code for the loop."""
+        """Add this filter to the loggers used on the event loop. Repeat after imports that add loggers."""
         for name, logger in logging.root.manager.loggerDict.copy().items():
             is_used = name.partition(".")[0] in _PACKAGES
             if is_used and isinstance(logger, logging.Logger) and self not in logger.filters:
@@ -43,7 +43,7 @@ class LogRelay:
         self._thread.wait(_FLUSH_S)
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Return whether the calling thread may handle the record; queue it otherwise."""
+        """Queue a record logged on the shared event loop and return False; let other records pass."""
         if not this_thread.is_shared_loop:
             return True
         if (cause := _cause.get()) is not None and cause is self._handling:
@@ -68,7 +68,7 @@ class LogRelay:
 
 
 def _is_enabled(logger: logging.Logger, original: Callable[[int], bool], level: int) -> bool:
-    """Bypass the level cache on the loop: dictConfig() holds its lock while it opens and closes handlers."""
+    """Replace Logger.isEnabledFor(), so that the shared event loop never waits for the logging lock."""
     if not this_thread.is_shared_loop:
         return original(level)
     return level >= logger.getEffectiveLevel() and level > logger.manager.disable and not logger.disabled

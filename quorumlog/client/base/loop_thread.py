@@ -65,7 +65,7 @@ class Waker:
             self._event.write(_ONE)
 
     def close(self) -> None:
-        """Release the descriptor."""
+        """Close the eventfd that wakes the event loop."""
         if self._event is not None:
             self._event.close()
 
@@ -84,10 +84,10 @@ def _acquired(ended: threading.Lock) -> bool:
 
 
 class _Call(Generic[_Result]):
-    """A coroutine that a thread waits for.
+    """Runs a coroutine on the event loop while the calling thread blocks for its result.
 
-    A signal handler may raise in that thread between any two calls, also inside `threading`: an interrupted
-    Condition can stay locked, and with it the loop that all clients share. So this is a plain lock.
+    The thread waits on a plain Lock. KeyboardInterrupt can leave a Condition locked, which would block the
+    event loop that all clients share.
     """
 
     def __init__(
@@ -95,10 +95,7 @@ class _Call(Generic[_Result]):
         make: Callable[[], Coroutine[Any, Any, _Result]],
         drop: Callable[[], None] | None = None,
     ) -> None:
-        """`make` creates the coroutine on the loop.
-
-        `drop` is called instead if the thread was interrupted.
-        """
+        """`make` creates the coroutine. If the caller is interrupted first, `drop` is called instead."""
         self._make = make
         self._drop = drop
         self._task: asyncio.Future[_Result] | None = None
@@ -113,7 +110,7 @@ class _Call(Generic[_Result]):
         task = self._task
         assert task is not None
         if task.cancelled():
-            raise ClientClosed("closed by another thread")
+            raise ClientClosed("the client was closed by another thread")
         return task.result()
 
     # On the loop.
@@ -184,7 +181,7 @@ class LoopThread:
         return self._generation != forking.generation()
 
     def check_process(self) -> None:
-        """Raise ForkedClient in a forked child, where a callback lock may be held forever."""
+        """Raise ForkedClient in a forked child. Call this before taking a lock that may be inherited."""
         forking.check_made_here(self._generation, "client")
 
     @property
@@ -194,9 +191,9 @@ class LoopThread:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the calling thread may take a fast path, doing a call's work itself instead of on the loop.
+        """Whether the calling thread may use a fast path that bypasses the event loop.
 
-        False if call() would raise, or if the work could overtake an interrupted call that is still running.
+        False if the loop is unusable, or if an interrupted call is still running and could be overtaken.
         """
         return not (  # `may_block`, inlined because this runs for every record
             self._interrupted
@@ -224,8 +221,7 @@ class LoopThread:
     def run(self, coroutine: Coroutine[Any, Any, _Result]) -> _Result:
         """Run a coroutine on the loop and return its result. Ctrl-C cancels it and is re-raised here.
 
-        A result that has already arrived is then lost, so a coroutine that takes records must keep them
-        itself.
+        Ctrl-C can discard a finished result, so a coroutine that dequeues records must also store them.
         """
         try:
             self._check_usable()
@@ -235,10 +231,9 @@ class LoopThread:
         return self._result_of(_Call(lambda: coroutine, coroutine.close))
 
     def run_to_end(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        """Like `run`, for a coroutine that calls application code and cleans up within a bounded time.
+        """Run a coroutine that calls application code. After Ctrl-C, cancel it and wait for its cleanup.
 
-        After Ctrl-C, this waits for the cleanup. SystemExit is re-raised in the calling thread, because it
-        would stop the shared loop.
+        SystemExit from the coroutine is re-raised in the calling thread, so it cannot stop the shared loop.
         """
         tasks: list[asyncio.Task[Any]] = []
 
@@ -282,7 +277,7 @@ class LoopThread:
             raise RuntimeError("the synchronous client was called from its own event loop: use AsyncClient")
 
     def call(self, function: Callable[..., Coroutine[Any, Any, _Result]], *arguments: Any) -> _Result:
-        """Like `run`, but safe to interrupt at any point, because the coroutine is created on the loop."""
+        """Run an async function on the event loop and return its result. Safe to interrupt with Ctrl-C."""
         try:
             self._check_usable()
             return self._result_of(_Call(lambda: function(*arguments)))
@@ -319,7 +314,7 @@ class LoopThread:
         cls._shared = {}
 
     def stop(self) -> None:
-        """Stop the thread. Never call this on the shared one."""
+        """Stop the event loop and join its thread. Never call this on the instance from shared()."""
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
 

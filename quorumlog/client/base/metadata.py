@@ -1,4 +1,4 @@
-"""The positions of acknowledged records."""
+"""RecordMetadata and BatchMetadata: where acknowledged records were written."""
 
 from __future__ import annotations
 

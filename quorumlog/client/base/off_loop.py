@@ -19,7 +19,7 @@ _idle: list[HandlerThread] = []
 
 
 async def off_loop(function: Callable[..., _Result], *arguments: object) -> _Result:
-    """Call a function in a worker thread if this is the shared loop, and directly on any other loop."""
+    """Call a function: in a worker thread if on the blocking clients' shared event loop, else directly."""
     if not this_thread.is_shared_loop:
         return function(*arguments)
     try:

@@ -67,9 +67,9 @@ def with_overrides(
 
 
 def bind_arguments(known: Collection[str], named: Mapping[str, Any]) -> dict[str, Any]:
-    """Return keyword arguments that fit a method with the `known` parameters. Raises UnknownOption.
+    """Move keyword arguments that are not in `known` into `config`, since they may be Kafka options.
 
-    If the method takes a `config`, unknown names go there, because they may be Kafka's.
+    Raises UnknownOption if `known`, the called method's parameter names, does not include `config`.
     """
     unknown = {name: value for name, value in named.items() if name not in known}
     if "config" not in known:

@@ -125,9 +125,9 @@ class RecordBatch:
 
 
 def original_batch(merged: RecordBatch, first: int) -> RecordBatch:
-    """Return the records of a merged batch from position `first` to the end of their produced batch.
+    """Extract one producer batch, from position `first` on, out of a batch that was merged from several.
 
-    Programs never get a merged batch, because they rely on one append time and base offset per batch.
+    Merged batches are split because applications rely on one append time and base offset per batch.
     """
     columns, parts = merged.columns, merged.columns.parts
     assert parts is not None

@@ -17,7 +17,7 @@ MAX_ATTEMPTS_KEPT = 16  # listed in an error: enough for every endpoint and the 
 class Backoff:
     """Exponential backoff with jitter, between half of the full delay and all of it.
 
-    An election takes 0.4 to 0.8 s, so delays above 100 ms would dominate a failover.
+    The default cap is 100 ms, so that backoff adds little to a leader election of 0.4 to 0.8 s.
     """
 
     first_s: float = 0.01
@@ -32,11 +32,9 @@ class Backoff:
 
 @dataclass(slots=True)
 class Retry:
-    """The retry state of one request.
+    """The retry state of one request. Retries stop at `deadline_s`, or at a non-retriable error.
 
-    - It always ends at `deadline_s`.
-    - A non-retriable error ends it immediately.
-    - `ambiguous` is set once any attempt may have been applied without a response.
+    `ambiguous` is set once any attempt may have been applied without a response.
     """
 
     deadline_s: float
@@ -48,7 +46,7 @@ class Retry:
     foreign_servers: set[str] = field(default_factory=set)
 
     def after(self, error: QuorumlogError, now_s: float) -> float | None:
-        """Return the seconds to wait before the next attempt, or None to give up and raise `verdict`."""
+        """Record a failed attempt. Return the seconds to wait before retrying, or None to give up."""
         self.failures += 1
         self.attempts.extend(error.attempts)
         del self.attempts[:-MAX_ATTEMPTS_KEPT]
@@ -61,7 +59,7 @@ class Retry:
         return pause_s if now_s + pause_s + ATTEMPT_S_MIN < self.deadline_s else None
 
     def _is_new_foreign_server(self, error: QuorumlogError) -> bool:
-        """Return whether the error came from a server that is not a node, at an address not seen before."""
+        """Return whether the error shows, for the first time, that an address is not a quorumlog node."""
         if not isinstance(error, errors.Unsupported) or error.answered:
             return False
         addresses = {attempt.address for attempt in error.attempts}
@@ -101,15 +99,12 @@ def may_be_applied(error: QuorumlogError) -> bool:
 
 
 def was_silent(error: QuorumlogError) -> bool:
-    """Return whether the attempt timed out, so that retrying the same node may be as slow.
-
-    A refused, reset or closed connection fails immediately, and the node may respond after a restart.
-    """
+    """Return whether an attempt failed by timing out, as opposed to a refused or closed connection."""
     if isinstance(error, errors.ConnectionFailed):
         return not all(attempt.cause.startswith(causes.SEEN_AT_ONCE) for attempt in error.attempts)
     return isinstance(error, errors.OutcomeUnknown | errors.Timeout)
 
 
 def unique(attempts: list[Attempt]) -> tuple[Attempt, ...]:
-    """Return the most recent attempts, oldest first, without repeating an endpoint and cause."""
+    """Deduplicate failed attempts by address and cause, keeping the latest of each, in order."""
     return tuple(reversed(dict.fromkeys(reversed(attempts))))

@@ -49,9 +49,9 @@ class Surface:
     """
 
     def __init_subclass__(cls, *, written_out: Collection[str] = (), **others: Any) -> None:
-        """Wrap the public methods, except those in `written_out`, which call shorten() themselves if needed.
+        """Wrap the subclass's public methods to shorten tracebacks and accept Kafka's option names.
 
-        Those are the methods that run for each record, and those whose result must survive an interruption.
+        `written_out` names methods to leave unwrapped, for speed or so that Ctrl-C cannot lose their result.
         """
         super().__init_subclass__(**others)
         for name, member in list(vars(cls).items()):
@@ -63,12 +63,12 @@ class Surface:
                 setattr(cls, name, elsewhere)
 
     def __dir__(self) -> list[str]:
-        """List the attributes, without the placeholders for missing methods."""
+        """List the attributes, except the placeholders that give hints for Kafka's method names."""
         return [name for name in super().__dir__() if hasattr(type(self), name) or name in vars(self)]
 
 
 def shorten(error: Exception) -> None:
-    """Remove the library's frames from an error. Follow this with a bare `raise`, which adds none."""
+    """Remove the library's frames from an error's traceback. Re-raise the error with a bare `raise`."""
     if isinstance(error, QuorumlogError):
         error.hide_cause()
         error.__context__ = _handled_by_caller(error)
@@ -85,10 +85,7 @@ def shorten(error: Exception) -> None:
 
 
 def _theirs(traceback: TracebackType | None) -> TracebackType | None:
-    """Return the part of a traceback that is in application code, such as a serializer.
-
-    If there is none, the error is a bug in the library, and every frame matters.
-    """
+    """Return the application's part of a traceback, or all of it if the error is a bug in the library."""
     below, last = traceback, ""
     while below is not None and _is_own(below.tb_frame):
         last = str(below.tb_frame.f_globals.get("__name__")).rpartition(".")[2]

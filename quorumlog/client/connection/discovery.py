@@ -16,19 +16,18 @@ from quorumlog.proto import service_pb2
 class Discovery:
     """Learns which nodes exist, and at which address this client reaches each.
 
-    A node may have an external address beside its advertised one. The address alone does not tell whether it
-    works here: `localhost:9660` means another socket inside a container. So the client uses it only after
-    that node has responded there.
+    A node may advertise a second, external address for clients outside the cluster's network. The client
+    switches to that address only after the node has responded there, because an address such as
+    `localhost:9660` may lead somewhere else from inside a container.
     """
 
     def __init__(self, endpoints: Endpoints, fetch_status: FetchStatus) -> None:
-        """`fetch_status` requests a node's own status, and passes it to learn()."""
         self._endpoints = endpoints
         self._fetch_status = fetch_status
         self._externals: dict[str, str] = {}  # by node id
 
     def learn(self, status: service_pb2.StatusResponse, address: str = "") -> None:
-        """Update the endpoints from a status. For a local status, `address` is where the node responded."""
+        """Update the known nodes from a status response. `address` is the responder's, if it is known."""
         endpoints, is_trusted = self._endpoints, is_current(status)
         nodes = list(status.addresses) or [  # of a release before 0.3.0
             service_pb2.NodeAddresses(node_id=each.node_id, client=each.client_address)
@@ -49,7 +48,7 @@ class Discovery:
             endpoints.retain(self._externals.keys(), self._externals.values())
 
     async def try_external(self, timeout_s: float) -> None:
-        """Try the external addresses that are not in use yet."""
+        """Probe the addresses that nodes advertise for external clients, and adopt those that respond."""
         await first_status(self._fetch_status, self._untried(), timeout_s, lambda address, status: False)
 
     async def find_current(self, timeout_s: float) -> tuple[str, service_pb2.StatusResponse] | None:
@@ -93,10 +92,7 @@ async def first_status(
 
 @dataclass(frozen=True, slots=True)
 class NodeRoute:
-    """The address to send a request to.
-
-    `node_id` names the target if it may not be the node at that address.
-    """
+    """How to reach a node: the address to send to, and the target's id if another node may answer there."""
 
     address: str
     node_id: str = ""

@@ -64,10 +64,7 @@ class Endpoint:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The node that a request goes to.
-
-    With `no_forward`, it redirects to the leader instead of forwarding.
-    """
+    """The node to send a request to. With `no_forward`, a follower redirects instead of forwarding."""
 
     address: str
     no_forward: bool = False
@@ -80,9 +77,9 @@ class Endpoints:
 
     - There is always at least one endpoint. Bootstrap addresses are never dropped.
     - An endpoint that failed comes last until its backoff ends.
-    - An unresponsive leader is not retried while other nodes may not have noticed its failure yet.
-    - If the leader advertises an unreachable address, any reachable node forwards to it. If no node is
-      reachable, the leader is retried in its turn.
+    - For a few seconds after the leader times out, redirects to it are ignored as probably outdated.
+    - If the leader's advertised address is unreachable, writes are forwarded through another node. If the
+      other nodes fail too, the leader is tried again.
     """
 
     addresses: list[str]
@@ -115,7 +112,7 @@ class Endpoints:
             known.node_id = node_id
 
     def resolve(self, advertised: str) -> str:
-        """Return the address that this client uses for a node that advertises this one."""
+        """Map a node's advertised address to the address at which this client can reach the node."""
         return self._external.get(advertised, advertised)
 
     def use_external(self, node_id: str, advertised: str, external: str) -> None:
@@ -128,7 +125,7 @@ class Endpoints:
             self.set_leader(external)
 
     def retain(self, node_ids: Collection[str], externals: Collection[str]) -> None:
-        """Drop discovered addresses whose node is not in `node_ids`, and external ones not in `externals`."""
+        """Forget the addresses of nodes that left the cluster, and external ones no longer advertised."""
         self._external = {key: each for key, each in self._external.items() if each in externals}
         self._table = {
             address: each
@@ -173,14 +170,14 @@ class Endpoints:
         self._turn += 1
 
     def was_silent(self, address: str, now_s: float) -> None:
-        """Record that this node was slow, and a hedged request went elsewhere. The leader is unchanged."""
+        """Record that a node was slow to respond, so that reads prefer other nodes for a while."""
         endpoint = self._table.get(address)
         if endpoint is not None:
             endpoint.silences += 1
             endpoint.quiet_until_s = now_s + _QUIET.pause_s(endpoint.silences, self.random)
 
     def for_write(self, now_s: float, route: Route) -> Target:
-        """Return the node for a write."""
+        """Choose the node to send the next write to: normally the leader, if it is known and reachable."""
         if route == "any":
             return Target(self._in_order(now_s, self._turn).address)
         leader = self._table.get(self.leader or "")

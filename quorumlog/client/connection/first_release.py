@@ -33,13 +33,13 @@ _INDEX_FIELDS: Final[dict[type, str]] = {
 
 
 def add_min_raft_index(request: Any) -> None:
-    """Copy a read's highest session token to `min_raft_index`, in case a first-release node receives it."""
+    """Copy a read's session token to `min_raft_index`, the field that the first release's nodes use."""
     if type(request) in _READS and (request.after or request.min_raft_index):
         request.min_raft_index = max((int(Token(each)) for each in request.after), default=0)
 
 
 def add_token(response: Any) -> bool:
-    """Derive a response's session token from its Raft index, if it has none. Return True in that case."""
+    """Fill in a missing session token from the response's Raft index. Return whether one was added."""
     field = _INDEX_FIELDS.get(type(response))
     if field is None or response.token or not (raft_index := getattr(response, field)):
         return False

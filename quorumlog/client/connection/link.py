@@ -49,21 +49,15 @@ class ResponseStream(Protocol):
         """End the stream, and make a waiting read() raise. It is idempotent."""
 
     def offer_to(self, take: Callable[[Any], bool]) -> None:
-        """While read() waits, offer each response to `take`, which returns True to consume it. Optional."""
+        """Set an optional fast path: responses for which the callback `take` returns True bypass read()."""
         return
 
 
 class ProduceStream(ResponseStream, Protocol):
-    """A bidirectional stream of produce requests and their responses, in the same order.
-
-    The default implementations suit a transport that passes messages through its own tasks.
-    """
+    """A bidirectional stream of produce requests and their responses, in the same order."""
 
     async def write(self, request: bytes) -> bool:
-        """Send an encoded ProduceRequest.
-
-        If this returns False, the stream has ended and read() raises why.
-        """
+        """Send an encoded ProduceRequest. Return False if the stream has ended; read() raises the cause."""
 
     @property
     def is_free(self) -> bool:
@@ -72,7 +66,7 @@ class ProduceStream(ResponseStream, Protocol):
 
     def put(self, request: bytes) -> None:
         """Send an encoded ProduceRequest without waiting. Requires `is_free`."""
-        assert self.is_free, "there is no room for a request"
+        assert self.is_free, "put() was called on a full or closed stream"
 
     async def feed(self, take: Callable[[Any], None]) -> None:
         """Call `take` with each response when it comes. Raises what read() or `take` raises."""
@@ -93,7 +87,7 @@ class Link(Protocol):
         """Send a request and return its response. Raises QuorumlogError."""
 
     def open_consume(self, target: Target, request: Message) -> ResponseStream:
-        """Open a stream of responses, such as ConsumeRequest and SumSegmentsRequest have."""
+        """Start a server-streaming call, such as Consume or SumSegments."""
 
     def open_produce(self, target: Target) -> ProduceStream:
         """Open a produce stream."""
@@ -125,7 +119,7 @@ def lost(address: str, cause: str) -> errors.Unavailable:
 
 
 def being_cancelled() -> bool:
-    """Return whether a CancelledError is meant for the current task, not for the call that it awaits."""
+    """Return whether the current task is itself being cancelled, as opposed to a call that it awaits."""
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
 
@@ -133,7 +127,7 @@ def being_cancelled() -> bool:
 def transfer_s(size: int) -> float:
     """Return the seconds to allow for transferring `size` bytes, which are added to a request's timeout.
 
-    This delays no failover: both transports detect unresponsive nodes, and a producer asks the other nodes.
+    The longer timeout does not delay failover, because unresponsive nodes are detected separately.
     """
     return size / _SLOWEST_BYTES_PER_S if size > SMALL_BYTES else 0.0
 

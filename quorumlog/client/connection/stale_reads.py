@@ -1,8 +1,8 @@
-"""StaleReads: decides whether a read may be served by a stale node.
+"""Decides whether reads may be served by a stale node: one that lags or has lost contact with the leader.
 
-Reads set `require_current`, so a stale node refuses them and the client tries another one. A refusal also
-starts a watch on all nodes. While the watch finds no current node, typically for lack of a majority, reads
-omit the field and the client logs a warning.
+Read requests normally set `require_current`, so a stale node refuses them and the client tries another node.
+After a refusal, the client polls all nodes. While none is up to date, typically because quorum is lost, the
+client allows stale reads and logs a warning.
 """
 
 from __future__ import annotations
@@ -45,15 +45,12 @@ def is_current(status: service_pb2.StatusResponse) -> bool:
 
 
 class StaleReads:
-    """The policy of one client. It sends no request until a node refuses a read."""
+    """Allows a client to read from stale nodes, but only while no up-to-date node is reachable."""
 
     def __init__(
         self, has_current_node: Callable[[float], Awaitable[bool]], request_timeout_s: float
     ) -> None:
-        """`has_current_node` polls all nodes, and returns whether one is in touch with a leader.
-
-        Concluding that none is takes at most a quarter of the request timeout.
-        """
+        """Size the polling so that falling back to stale reads takes at most 25% of the request timeout."""
         self._first_poll_s = min(_POLL_S, request_timeout_s / 12)
         self._poll_timeout_s = min(_POLL_TIMEOUT_S, request_timeout_s / 6)
         self._has_current_node = has_current_node
@@ -63,7 +60,7 @@ class StaleReads:
         self._read_s = self._warned_s = -math.inf
 
     def prepare(self, request: Any, target: Target) -> None:
-        """Set `require_current` for the next attempt, if the request is a read."""
+        """Mark a read request as requiring an up-to-date node, or warn if stale reads are being allowed."""
         if type(request) not in READS:
             return
         self._read_s = time.monotonic()

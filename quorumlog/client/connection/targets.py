@@ -20,17 +20,14 @@ SILENCE_S = 0.3
 
 
 class Targets:
-    """Chooses the nodes for a hedged request, each once, in order of preference.
+    """Chooses the nodes for a hedged request, which also goes to the next node when one is slow.
 
-    A leader may only be slow: while the other nodes still name it, its response is awaited and they are asked
-    again.
-
-    With `leader_by`, the leader comes first, and the others are asked who leads (or to forward, with the
-    route "any"). `spread` rotates the order, to balance readers across the nodes.
+    If `leader_by` is set, the leader is tried first. While other nodes keep redirecting to a slow leader, its
+    response is still awaited, and they are asked again in case a new leader is elected. Without `leader_by`,
+    any node may respond, and `spread` rotates the order to balance readers across the nodes.
     """
 
     def __init__(self, endpoints: Endpoints, *, leader_by: Route | None = None, spread: int = 0) -> None:
-        """`leader_by` is the route to the leader, or None for a read that any node can serve."""
         self._endpoints = endpoints
         self._leader_by = leader_by
         self._spread = spread
@@ -38,7 +35,7 @@ class Targets:
         self._waiting_since_s: dict[str, float] = {}
 
     async def first_answer(self, attempt: Callable[[Target], Coroutine[Any, Any, _Answer]]) -> _Answer:
-        """Return the first response to `attempt`. Raises QuorumlogError if all nodes fail."""
+        """Run `attempt` on successive nodes and return the first response. Raises if all of them fail."""
 
         def begin() -> Coroutine[Any, Any, _Answer] | None:
             target = self._next()
@@ -110,11 +107,11 @@ async def first_answer(
     is_final: Callable[[QuorumlogError], bool],
     silence_s: float = SILENCE_S,
 ) -> _Answer:
-    """Run hedged attempts and return the first response.
+    """Run hedged attempts, return the first response, and cancel the remaining attempts.
 
-    The next attempt starts when the others fail or are slow. `begin` returns it, or None if no node is left;
-    it is called again after each `silence_s`. A final error is raised immediately. If all attempts fail, the
-    last error is raised, listing them all. Attempts that are still running at the end are cancelled.
+    `begin` creates the next attempt, or returns None if no node is left. It is called after each failure, and
+    after `silence_s` without a response. An error for which `is_final` is true is raised immediately. If all
+    attempts fail, the last error is raised, with a list of all failures.
     """
     running: list[asyncio.Task[_Answer]] = []  # in the order in which they began
     tried: list[Attempt] = []
@@ -125,7 +122,7 @@ async def first_answer(
             if another is not None:
                 running.append(asyncio.create_task(another))
             elif not running:
-                assert failure is not None, "there is a node to ask"
+                assert failure is not None, "no node was available for the first attempt"
                 raise failure
             await asyncio.wait(running, timeout=silence_s, return_when=asyncio.FIRST_COMPLETED)
             done = [task for task in running if task.done()]

@@ -76,10 +76,7 @@ class Topics:
                 del self._asking[topic], self._turns[topic]
 
     def known_partitions(self, topic: str) -> int | None:
-        """Return a topic's cached partition count. Any thread may call this; every send does.
-
-        Returns None if the caller must use partitions(): a refresh is due, or earlier callers wait for one.
-        """
+        """Return a topic's cached partition count, or None if partitions() must be awaited. Thread-safe."""
         if topic in self._turns:
             return None
         if (age_s := time.monotonic() - self._checked_s.get(topic, 0.0)) >= REFRESH_S:
@@ -91,7 +88,7 @@ class Topics:
         return count
 
     async def close(self) -> None:
-        """End the refreshes that are in flight."""
+        """Wait briefly for background metadata refreshes, then cancel them."""
         if tasks := [task for task, _ in self._refreshes.values()]:
             await asyncio.wait(tasks, timeout=_CLOSE_WAIT_S)
             for task in tasks:
@@ -180,13 +177,13 @@ class Topics:
         return self._ids.get(topic, 0)
 
     def counted(self, topic: str, count: int, token: Token) -> None:
-        """Record the partition count from a response. If it has grown, describe the topic again."""
+        """Invalidate a topic's cached partition count if a response reports a higher one."""
         if count > self._partitions.get(topic, count):
             del self._partitions[topic]
             self._described_at[topic] = self.described_at(topic).merged(token)
 
     def replaced(self, topic: str, created_at: Token) -> None:
-        """Record that the topic was recreated at `created_at`."""
+        """Invalidate the cached partition count of a topic that was deleted and recreated."""
         self._described_at[topic] = self.described_at(topic).merged(created_at)
         self._partitions.pop(topic, None)
 
@@ -211,7 +208,7 @@ async def _acquire(lock: asyncio.Lock | asyncio.Semaphore, topic: str, deadline:
 async def suggest(
     error: errors.UnknownTopic, list_names: Callable[[], Awaitable[Iterable[str]]], deadline: Deadline
 ) -> None:
-    """Add the most similar name to an error's message, if there is one and it is found in time."""
+    """Append "did you mean ...?" to an UnknownTopic error, if a similar topic name is found in time."""
     name = error.metadata.get("topic")
     if name is None:
         return  # it was deleted while it was used

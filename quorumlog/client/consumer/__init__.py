@@ -1,1 +1,1 @@
-"""The consumer: a core and cursors without I/O, and the asyncio code that drives them."""
+"""The consumer: its state machine, which does no I/O, and the asyncio code that drives it."""

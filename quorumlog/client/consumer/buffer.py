@@ -1,4 +1,4 @@
-"""Fetched responses that are not unpacked yet. No I/O."""
+"""A consumer's prefetch buffer: fetch responses that are not decoded yet. No I/O."""
 
 from __future__ import annotations
 
@@ -29,13 +29,9 @@ def size_of(response: service_pb2.FetchResponse) -> int:
 @checked
 @dataclass(slots=True)
 class Buffer:
-    """Responses in the order in which they arrived.
+    """A FIFO queue of undecoded fetch responses. `size` is their total bytes.
 
-    Bounded: readers add a response only while `has_capacity` is true.
-
-    Invariants:
-
-    - `size` is the sum of the responses' sizes.
+    The bound is not enforced here: callers add a response only while `has_capacity` is true.
     """
 
     limit: int
@@ -51,12 +47,12 @@ class Buffer:
 
     @property
     def cursors(self) -> list[AnyCursor]:
-        """The cursor of each response."""
+        """For each buffered response, the read cursor of the partition that it was fetched from."""
         return [cursor for cursor, _, _ in self._responses]
 
     @property
     def has_capacity(self) -> bool:
-        """Whether readers may fetch more."""
+        """Whether the buffer is below its size limit, so that more can be fetched."""
         return self.size < self.limit
 
     def put(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
@@ -76,7 +72,7 @@ class Buffer:
         return cursor, response
 
     def drop(self, *cursors: AnyCursor) -> None:
-        """Remove the responses of these cursors, in one pass."""
+        """Discard the buffered responses that were fetched for these partition cursors."""
         dropped = {cursor for cursor in cursors if self._counts.pop(cursor, 0)}
         if dropped:
             self._responses = deque(item for item in self._responses if item[0] not in dropped)

@@ -52,14 +52,14 @@ _AT_ONCE_BYTES = 64 * 1024
 
 
 class CallbackRunner:
-    """Runs user callbacks one at a time, before the next records. Cancelling a read does not cancel them."""
+    """Runs a consumer's deserializers and `on_gap` callback in order, in tasks that outlive a read."""
 
     def __init__(self) -> None:
         self.running: set[asyncio.Task[None]] = set()
         self._turn = asyncio.Lock()
 
     def deferred(self, on_gap: OnGap) -> OnGap:
-        """Return a version of the callback that does not block the shared loop."""
+        """Wrap the `on_gap` callback to run in a worker thread if it would block the shared event loop."""
         if not this_thread.is_shared_loop:
             return on_gap
         return lambda partition, first, after: self._start(partial(off_loop, on_gap, partition, first, after))
@@ -74,7 +74,7 @@ class CallbackRunner:
         self._start(run)
 
     async def wait(self) -> None:
-        """Wait for the calls that have been started."""
+        """Wait for all running callbacks to finish, and raise any exception from them."""
         done, _ = await asyncio.wait(self.running)
         for task in done:
             task.result()
@@ -232,10 +232,10 @@ class AsyncConsumer(Surface, Generic[K, V]):
                 raise
 
     async def close(self) -> None:
-        """Stop reading. In a group, commit the records that are known to be processed.
+        """Close the consumer. In a group, first commit the records that are known to be processed.
 
-        The last record of an abandoned loop is redelivered, and so is a batch that was not iterated to its
-        end. Prefer a `with` block, which can tell whether the loop ended with an exception.
+        If you broke out of a loop, its last record is redelivered, as is a batch that you did not iterate to
+        its end. Prefer a `with` block, which also commits that last record unless an exception occurred.
         """
         self._core.handover.conclude(Ending.of_close())
         await self._end()
@@ -358,10 +358,9 @@ class AsyncConsumer(Surface, Generic[K, V]):
         return self._core.finished
 
     async def seek(self, topic: str, partition: int, offset: Start) -> None:
-        """Move to an offset, or to any form of `start`, such as "latest", -100, "-1h" or a datetime.
+        """Move to an offset, "earliest", "latest", -N (the last N records), a datetime or an age ("-1h").
 
-        A reverse consumer reads a given offset next. With the other forms, it reads the records before that
-        position.
+        A consumer with `reverse=True` starts at an explicit offset, but just before any other position.
         """
         where = parse_start(offset, name="offset")
         old = await self._cursor_of(topic, partition)
@@ -424,7 +423,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
     def _group(self) -> MemberPartitions:
         if self._membership is None:
             raise errors.UnknownOption(
-                "this consumer has no group: client.consumer('orders', group='billing')"
+                "this consumer has no group; create it with client.consumer('orders', group='billing')"
             )
         return self._membership.holdings
 
@@ -452,13 +451,13 @@ class AsyncConsumer(Surface, Generic[K, V]):
 
     @property
     def _may_read_ahead(self) -> bool:
-        """Whether getmany() may prepare more records than it returns. A group or tracing would count them."""
+        """Whether getmany() may decode extra records. Groups and tracing would count them as delivered."""
         return self._options.group is None and self._tracing is None
 
     async def _hand_over(self, max_records: int | None, timeout_ms: int | None = None) -> bool:
-        """Make records, or a batch if `max_records` is None, ready for the application's thread to take.
+        """Wait for records (a batch if `max_records` is None) and queue them for the application thread.
 
-        Returns False at the end or after the timeout.
+        Returns False on timeout, or once the consumer has reached its end offsets.
         """
         hand_over = self._core.hand_over_batch
         if max_records is not None:
@@ -467,10 +466,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         return await self._taken(hand_over, deadline)
 
     async def _taken(self, take: Callable[[], _Taken], deadline: Deadline | None = None) -> _Taken:
-        """Wait until `take` has a result and return it.
-
-        The result is empty at the end or after the deadline.
-        """
+        """Call `take` until it returns records. Return its empty result on timeout or at the end offsets."""
         if not self._started:
             await self.start()
         self._core.handover.given = None  # the user asks for more, so the last delivery is processed
@@ -509,7 +505,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
             self._tracing.received(given, began_ns, self._options.group)
 
     async def _wait_for_more(self, deadline: Deadline | None) -> bool:
-        """Wait for a change and return True, or return False at the end or after the deadline."""
+        """Wait for new data or a fetch error. Return False on timeout or at the consumer's end offsets."""
         if not self._core.cursors and self._membership is None:
             raise errors.UnknownOption("consumer: nothing to read; pass a topic, or assign() partitions")
         failure = self._core.take_failure()

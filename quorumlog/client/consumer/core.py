@@ -1,14 +1,13 @@
-"""The consumer's logic, without I/O.
+"""The consumer's state machine, without I/O.
 
-    assign(), seek(), pause(), resume()   <- the user          effects()            -> readers begin and end
-    arrived(), ended()                    <- the readers       take(), take_batch() -> records, in order
+The application calls assign(), seek(), pause() and resume(), and gets records from take() or take_batch().
+Each partition has a fetch task (a reader), which reports to arrived() and ended(). effects() tells the I/O
+layer, reading.py, which readers to start and stop.
 
 - A partition's records are delivered in order and without duplicates, even if its readers fail or restart.
 - A position is the offset of the next record to deliver to the user, not to fetch. Revoking a partition
   discards everything after it, so that another consumer can resume there.
 - An error is delivered in order, after the records that precede it. The next read continues past it.
-
-consumer.py does the I/O: it runs the readers and looks up start offsets.
 """
 
 from __future__ import annotations
@@ -41,9 +40,9 @@ from quorumlog.proto.protocol import BATCH_BYTES_MAX
 
 
 class Failures:
-    """Errors by partition, oldest first.
+    """Fetch errors that are waiting to be raised to the application, oldest first.
 
-    A deleted topic ends the readers of all its partitions. The user sees one error, not one for each.
+    A deleted topic fails all its partitions, but is reported only once.
     """
 
     def __init__(self) -> None:
@@ -58,7 +57,7 @@ class Failures:
         return {partition for partition, _ in self._errors}
 
     def add(self, partition: TopicPartition, error: QuorumlogError) -> None:
-        """Keep an error until it is taken."""
+        """Queue a partition's fetch error for the application's next read."""
         self._errors.append((partition, error))
 
     def take(self) -> tuple[list[TopicPartition], QuorumlogError]:
@@ -73,12 +72,12 @@ class Failures:
         return [partition, *same], error
 
     def drop(self, partition: TopicPartition) -> None:
-        """Forget why the reader of a partition has ended."""
+        """Discard a partition's pending fetch errors."""
         self._errors = deque(each for each in self._errors if each[0] != partition)
 
 
 class StartReader(NamedTuple):
-    """An instruction to the I/O layer: fetch from a cursor, until ended() or StopReader."""
+    """An instruction to the I/O layer: start fetching a partition at the cursor's offset."""
 
     cursor: AnyCursor
 
@@ -111,15 +110,12 @@ class OpenBatch(Generic[K, V]):
 
     @property
     def next_offset(self) -> int:
-        """Offset of the first record that is left."""
+        """The offset of the batch's next undelivered record."""
         batch = self._batch
         return batch.base_offset + batch.columns.offset_deltas[batch.last - self.left]
 
     def take_into(self, taken: list[Record[K, V]], count: int) -> None:
-        """Append up to `count` records to `taken`.
-
-        After DeserializationFailed, the next call skips that record.
-        """
+        """Append up to `count` records to `taken`. A record that fails to deserialize raises only once."""
         if self._records is None:
             records = self.rest().records()
             if self._deserializers is None:
@@ -136,7 +132,7 @@ class OpenBatch(Generic[K, V]):
             self.left -= len(taken) - before
 
     def take_batch(self) -> RecordBatch:
-        """Take the remaining records; of a merged batch, only those that were produced together."""
+        """Remove and return the undelivered records, up to the end of their original producer batch."""
         whole = self._batch
         batch = self.rest() if whole.columns.parts is None else original_batch(whole, whole.last - self.left)
         self.left -= len(batch)
@@ -144,7 +140,7 @@ class OpenBatch(Generic[K, V]):
         return batch
 
     def rest(self, offset: int | None = None) -> RecordBatch:
-        """Return the batch without the records that were taken, or from `offset` on."""
+        """Return the batch's undelivered records or, if `offset` is given, its records from there on."""
         taken = len(self._batch) - self.left if offset is None else self._batch.offsets.index(offset)
         return replace(self._batch, first=self._batch.first + taken) if taken else self._batch
 
@@ -201,7 +197,7 @@ class ConsumerCore(Generic[K, V]):
             assert self._open.partition in active
 
     def defer_deserialization(self) -> None:
-        """Leave deserialization to the caller: take() returns nothing while `staging` has pending records."""
+        """Make take() hold raw records in `staging` until the caller has deserialized them in a thread."""
         self._is_deferred, self._deserializers = True, None
 
     def effects(self) -> list[Effect]:
@@ -272,10 +268,7 @@ class ConsumerCore(Generic[K, V]):
             self._start(partition)
 
     def not_replaced(self, topic: str, error: QuorumlogError) -> None:
-        """Store the error from a failed switch to a recreated topic, and restart the topic's readers.
-
-        The readers then detect again whether the topic was deleted or recreated.
-        """
+        """Report that a recreated topic's offset lookup failed, and restart fetching to retry it."""
         partitions = [partition for partition in self.cursors if partition.topic == topic]
         for partition in partitions:
             self._start(partition)
@@ -286,7 +279,7 @@ class ConsumerCore(Generic[K, V]):
 
     @property
     def has_capacity(self) -> bool:
-        """Whether readers may fetch more."""
+        """Whether the prefetch buffer has space for more responses."""
         return self._buffer.has_capacity
 
     def arrived(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
@@ -295,7 +288,7 @@ class ConsumerCore(Generic[K, V]):
             self._buffer.put(cursor, response)
 
     def ended(self, cursor: AnyCursor, error: QuorumlogError | None) -> None:
-        """Record that a reader has fetched everything, or has failed with an `error` for the user."""
+        """Record that a partition's fetch task reached the end offset, or failed with `error`."""
         partition = cursor.topic_partition
         if self.cursors.get(partition) is cursor and partition in self._reading:
             self._reading.discard(partition)
@@ -303,7 +296,7 @@ class ConsumerCore(Generic[K, V]):
                 self._failures.add(partition, error)
 
     def take_failure(self) -> QuorumlogError | None:
-        """Return the oldest reader failure, if any, and restart those readers for the user's next read."""
+        """Remove and return the oldest fetch error, if any, and restart fetching its partitions."""
         if not self._failures:
             return None
         partitions, error = self._failures.take()
@@ -322,7 +315,7 @@ class ConsumerCore(Generic[K, V]):
         return self.taken(partition) if handed_over is None else handed_over
 
     def taken(self, partition: TopicPartition) -> int:
-        """Return the offset after all records that are delivered or ready for the user's thread to take."""
+        """Return the offset after the last record that was delivered to or queued for the application."""
         if self._is_deferred and (staged := self.staging.offsets.get(partition)) is not None:
             return staged
         if self._obstacle is not None and self._obstacle.partition == partition:
@@ -333,7 +326,7 @@ class ConsumerCore(Generic[K, V]):
 
     @property
     def exhausted(self) -> bool:
-        """Whether everything up to the end has been decoded. Always False without an end."""
+        """Whether every partition is decoded up to its end offset. Always False without end offsets."""
         return bool(self.cursors) and all(cursor.finished for cursor in self.cursors.values())
 
     @property
@@ -380,7 +373,7 @@ class ConsumerCore(Generic[K, V]):
         return taken
 
     def take_batch(self) -> RecordBatch | None:
-        """Return the rest of the next batch, if one is there. Raises UnreadableBatch."""
+        """Return the undelivered records of the next buffered batch, or None. Raises UnreadableBatch."""
         self._pass_obstacle()
         if self.handover.batch is not None:
             batch, self.handover.batch = self.handover.batch, None
@@ -398,7 +391,7 @@ class ConsumerCore(Generic[K, V]):
         return batch
 
     def hand_over(self, max_records: int, max_bytes: int = sys.maxsize) -> bool:
-        """Like take(), but leave the records for the user's thread. Return False if there are none."""
+        """Queue up to `max_records` records for the application thread. Return False if there are none."""
         if not self.handover.records:
             self.handover.put(self.take(max_records, max_bytes))
         return bool(self.handover.records)
@@ -417,10 +410,7 @@ class ConsumerCore(Generic[K, V]):
 
     @property
     def lags(self) -> dict[TopicPartition, int]:
-        """The consumer's lag in each partition that is read forwards.
-
-        Unlike position(), this reads each changing value once. It may miss records that are just being taken.
-        """
+        """The approximate lag of each partition that is read forwards, for metrics. Thread-safe."""
         waiting = self.handover.counts() + self.staging.counts()
         if (batch := self._open) is not None:
             waiting[batch.partition] += batch.left
@@ -472,7 +462,7 @@ class ConsumerCore(Generic[K, V]):
         self._effects.append(FindTopic(topic))
 
     def _open_next(self) -> bool:
-        """Open the next batch, or store its error for delivery. Return False if nothing is buffered."""
+        """Decode the next buffered batch, or save its decoding error. Return False if there is none."""
         self._open = None  # its columns are freed before the next ones are made
         while True:
             if self._unpacking is None:
@@ -499,7 +489,7 @@ class ConsumerCore(Generic[K, V]):
             self._meet(_Obstacle(error, batch.partition, error.record.offset))
 
     def _put_back(self) -> None:
-        """Take back the records that the user's thread has not collected, to deliver them as a batch."""
+        """Withdraw single records queued for the application, so that they can be returned as a batch."""
         first = next(iter(self.handover.records), None) or self.staging.first
         if first is None:
             return
@@ -521,7 +511,7 @@ class ConsumerCore(Generic[K, V]):
             raise self._obstacle.error from self._obstacle.error.cause
 
     def _pass_obstacle(self) -> None:
-        """Skip past an error that the user has already seen."""
+        """Skip an unreadable record or batch once its error has been raised to the application."""
         self.staging.skip_failure()
         if self._is_told:
             self._obstacle, self._is_told = None, False

@@ -58,12 +58,12 @@ class Cursor:
 
     @property
     def topic_partition(self) -> TopicPartition:
-        """The partition that it reads."""
+        """The topic and partition that this cursor reads."""
         return TopicPartition(self.topic, self.partition)
 
     @property
     def next_offset(self) -> int:
-        """Offset of the next record to unpack."""
+        """The offset of the next record to decode."""
         return self.position
 
     @property
@@ -73,13 +73,13 @@ class Cursor:
 
     @property
     def finished(self) -> bool:
-        """Whether everything up to `end` is unpacked."""
+        """Whether all records before the end offset have been decoded."""
         return self.end is not None and self.position >= self.end
 
     def at(self, next_offset: int, *, is_certain: bool | None = None) -> Cursor:
-        """Return a cursor of the same partition at `next_offset`.
+        """Return a copy of this cursor, moved to `next_offset`.
 
-        `is_certain` says whether the user asked for exactly this offset; None keeps the current setting.
+        `is_certain` makes it an error if retention has deleted that offset; None keeps the current behaviour.
         """
         may_begin_later = self.may_begin_later if is_certain is None else not is_certain
         moved = Cursor(self.topic, self.partition, next_offset, self.end, may_begin_later=may_begin_later)
@@ -117,7 +117,7 @@ class Cursor:
             )
 
     def begin_later(self, earliest: int) -> bool:
-        """Skip deleted records up to `earliest`. Return False if there are none, or that is not allowed."""
+        """Skip ahead to `earliest` after retention deleted unread records. Return False if not skipped."""
         if earliest <= self.fetched:
             return False
         if self.on_gap is not None:
@@ -169,7 +169,7 @@ class Cursor:
 def check_arrived(topic: str, partition: int, fetched: service_pb2.FetchedBatch) -> None:
     """Verify a batch's checksum, and that its codec is installed. Raises DataDamaged, MissingExtra.
 
-    A missing codec must be detected here: an error during decoding would skip the batch.
+    A missing codec is detected on arrival, because the consumer skips batches that fail later, in decoding.
     """
     try:
         check_batch(fetched.header, fetched.body)

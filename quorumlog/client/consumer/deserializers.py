@@ -14,7 +14,7 @@ Deserialized: TypeAlias = Record[Any, Any] | DeserializationFailed
 
 
 class Deserializers(Generic[K, V]):
-    """The user's functions for keys and values; either may be missing. A null stays None, without a call."""
+    """Applies the application's optional key and value deserializers. They are not called for None."""
 
     def __init__(self, key: Callable[[bytes], Any] | None, value: Callable[[bytes], Any] | None) -> None:
         self._key = key
@@ -24,7 +24,7 @@ class Deserializers(Generic[K, V]):
 
     @property
     def need_thread(self) -> bool:
-        """Whether calling them in this thread could block the shared event loop."""
+        """Whether the deserializers must run in a worker thread, to avoid blocking the shared event loop."""
         return self._lock is not None and this_thread.is_shared_loop
 
     def results(self, records: Iterable[Record]) -> list[Deserialized]:
@@ -38,16 +38,13 @@ class Deserializers(Generic[K, V]):
         return results
 
     def results_in_thread(self, records: Iterable[Record]) -> list[Deserialized]:
-        """Like results(), but in a worker thread."""
+        """Deserialize records while holding the deserializer's lock. Call this from a worker thread."""
         assert self._lock is not None
         with self._lock:
             return self.results(records)
 
     def records(self, records: Iterator[Record]) -> Iterator[Record[K, V]]:
-        """Yield deserialized records.
-
-        After DeserializationFailed, the iterator continues with the next one.
-        """
+        """Return an iterator of deserialized records that can be resumed after DeserializationFailed."""
         return map(self._record, records)  # a generator would end at the first error
 
     def _record(self, record: Record) -> Record[K, V]:

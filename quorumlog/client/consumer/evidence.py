@@ -1,13 +1,13 @@
-"""Decides whether the application has processed its last delivery, for the modes that auto-commit.
+"""Decides whether a closing auto-commit consumer may commit the last record or batch that it returned.
 
-Requesting more records always marks the last delivery as processed. Otherwise, the exit decides:
+Earlier records count as processed because the application asked for more. For the last ones:
 
-    the last delivery `with` ends normally    close()    an exception
-    a single record      processed               (*)        redelivered
-    a batch              if it was iterated to its end      redelivered
+- After an exception, they are redelivered.
+- A batch is committed if it was iterated to its end.
+- A single record is committed if the consumer's `with` block ended normally, but not on a plain close().
 
-(*) A program that takes just one record or batch and closes could never make progress. So the first delivery
-also counts if it was taken outside a loop, or if it is a batch whose every record was read by index.
+So that a program that reads once and closes still makes progress, the consumer's very first result is also
+committed if it is a record read outside a loop, or a batch whose records were all accessed by index.
 """
 
 from __future__ import annotations
@@ -42,10 +42,7 @@ class Ending(Enum):
 
     @classmethod
     def of_close(cls) -> Ending:
-        """Classify a close() call.
-
-        Call this in the application's thread or task, where its exception is visible.
-        """
+        """Return FAILURE if close() is called during exception handling or after a crash, else CLOSE."""
         has_crashed = hasattr(sys, "last_value") and not threading.main_thread().is_alive()  # in `atexit`
         return cls.FAILURE if has_crashed or sys.exc_info()[0] is not None else cls.CLOSE
 
@@ -62,7 +59,7 @@ class Traversal:
         self._items: Iterator[Any] = iter(())  # of the latest iteration
 
     def over(self, items: Iterator[_Item]) -> Iterator[_Item]:
-        """Return an iterator that records its exhaustion, without a Python call per item."""
+        """Wrap an iterator over the batch's records, to detect whether it is consumed to its end."""
         self._is_finished, self._items = False, items
         return chain(items, self._finish())
 
@@ -87,14 +84,14 @@ class Traversal:
         return self._is_finished is None and not self._indexed
 
     def is_complete(self, *, is_first: bool) -> bool:
-        """Return whether the batch counts as processed, unless the program has failed."""
+        """Return whether the batch was fully iterated or, if it is the consumer's first, fully indexed."""
         if self._is_finished is None:
             return is_first and len(self._indexed) >= self._size
         return self._is_finished
 
 
 class TraversedList(list[_Item]):
-    """The application's copy of a list of records, which tracks how it is read."""
+    """A list of records that tracks whether the application has read them all, for auto-commit."""
 
     def __init__(self, items: Iterable[_Item], traversal: Traversal) -> None:
         super().__init__(items)
@@ -122,7 +119,7 @@ class TraversedList(list[_Item]):
 
 
 class TraversedBatch(RecordBatch):
-    """A RecordBatch that tracks how its records, keys and values are read."""
+    """A RecordBatch that tracks whether the application has read all its records, for auto-commit."""
 
     _traversal: Traversal
 
@@ -151,7 +148,7 @@ class TraversedBatch(RecordBatch):
 
 
 def warn_of_no_progress(count: int) -> None:
-    """Warn that a program which always exits this way will always receive the same records."""
+    """Warn that the consumer closed without committing its first records, so they will be redelivered."""
     log.warning(
         (
             "%d record(s) will be redelivered, because they are not known to be processed. Iterate over each "

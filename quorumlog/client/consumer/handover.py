@@ -18,16 +18,13 @@ from quorumlog.client.consumer.evidence import (
 
 
 class Handover(Generic[K, V]):
-    """Holds records, or a batch, between the event loop's thread and the user's.
+    """A lock-free queue that passes records, or one batch, from the event loop to application threads.
 
-    A signal handler may raise in the user's thread after any call. So no call removes records, because its
-    result could be lost: a single assignment or `del` removes them, after everything that can fail.
+    The event loop adds records only when the queue is empty. `given` holds the records last returned to the
+    application, which a consumer group must not commit yet. The application gets a copy, which it may modify.
 
-    - `given` is the delivery in flight, which a consumer group has not counted as processed yet. It is never
-      the list that the user holds, because the user may modify that.
-    - The loop's thread adds records only when the handover is empty.
-    - Several threads may take records. There is no call between reading the first record and its `del`, so
-      Python does not switch threads there.
+    Records are removed by one assignment or `del`, never by a function call such as pop(). Python can raise
+    KeyboardInterrupt or switch threads at any call, which could lose a record or deliver it twice.
     """
 
     __slots__ = (
@@ -76,7 +73,7 @@ class Handover(Generic[K, V]):
         return []
 
     def take_batch(self) -> RecordBatch | None:
-        """Take the batch. Return None if another thread took it or its partition was dropped."""
+        """Remove and return the queued batch, or None if another thread took or discarded it."""
         if (batch := self.batch) is None:
             return None
         taken = self.view_of(batch)
@@ -87,32 +84,29 @@ class Handover(Generic[K, V]):
         return taken
 
     def copy_of(self, records: list[Record[K, V]]) -> list[Record[K, V]]:
-        """Return the list that the user gets."""
+        """Copy a list of records for the application. With auto-commit, the copy tracks what is read."""
         if not (self.is_watched and records):
             return records.copy()
         self._traversal = Traversal(len(records))
         return TraversedList(records, self._traversal)
 
     def view_of(self, batch: RecordBatch) -> RecordBatch:
-        """Return the batch that the user gets."""
+        """Return a batch for the application. With auto-commit, wrap it to track what is read."""
         if not self.is_watched:
             return batch
         self._traversal = Traversal(len(batch))
         return TraversedBatch.of(batch, self._traversal)
 
     def watch(self, traversal: Traversal) -> None:
-        """Track the application's progress through a batch that was created elsewhere."""
+        """Use `traversal` to track how much of the current batch the application has read."""
         self._traversal = traversal
 
     def progress(self) -> object:
-        """Return a value that changes as the program takes records from here, or goes through a batch."""
+        """Return a value that changes whenever the application reads a record, for stall detection."""
         return len(self.records), None if self._traversal is None else self._traversal.progress
 
     def conclude(self, ending: Ending) -> None:
-        """Mark the last delivery as processed if the application provably finished it.
-
-        Only the first call counts.
-        """
+        """On close, mark the last returned records as processed if the application provably read them."""
         given, is_concluded, self._is_concluded = self.given, self._is_concluded, True
         if is_concluded or given is None or ending is Ending.FAILURE or not self.is_watched:
             return
@@ -128,12 +122,12 @@ class Handover(Generic[K, V]):
 
     @property
     def partitions(self) -> list[TopicPartition]:
-        """The partitions that have records in the handover."""
+        """The partitions that have records queued for the application."""
         found = dict.fromkeys((each.topic, each.partition) for each in self._all())
         return [TopicPartition(*partition) for partition in found]
 
     def next_offset(self, partition: TopicPartition) -> int | None:
-        """Return the offset of a partition's next record in the handover, or None if there is none."""
+        """Return the offset of a partition's first record queued for the application, or None."""
         for each in self._all():
             if (each.topic, each.partition) == partition:
                 return each.offsets[0] if isinstance(each, RecordBatch) else each.offset

@@ -1,7 +1,7 @@
-"""Checks that stored positions belong to the history of this log.
+"""Detects externally stored offsets that became invalid because the log was rolled back or restored.
 
-A data directory that is rolled back, or a backup that is restored twice, keeps the ids of its topics and gets
-other records at the same offsets. So a position is stored with the append time of the record before it.
+Such a log keeps its topic ids, but can hold different records at the same offsets. So each offset is stored
+with the append time of the preceding record, and that time is compared with the log before resuming.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from quorumlog.proto.batch import decode_batch
 
 
 class Mark(NamedTuple):
-    """An offset, and the append time of the record before it (0 if unknown), which reveals a diverged log."""
+    """A stored offset, with the previous record's append time (0 if unknown) to detect a log rollback."""
 
     offset: int
     append_time_ms: int
@@ -31,13 +31,13 @@ class Mark(NamedTuple):
 
 
 def marks_of(records: Iterable[Record[Any, Any]]) -> dict[int, Mark]:
-    """Return a Mark (offset and append time) after each partition's last record. Pass one topic, in order."""
+    """Return each partition's resume offset and last append time, given one topic's records in order."""
     last = {record.partition: record for record in records}
     return {partition: Mark.after(each) for partition, each in last.items()}
 
 
 async def check_claim(connection: Connection, group: str, marks: Mapping[TopicPartition, Mark]) -> None:
-    """Raise WrongCluster if an offset store's positions come from a diverged log. Raises QuorumlogError."""
+    """Raise WrongCluster if an offset store's offsets refer to records lost in a rollback or restore."""
     for topic in dict.fromkeys(each.topic for each in marks):
         of_topic = {each.partition: mark for each, mark in marks.items() if each.topic == topic}
         with suppress(errors.UnknownTopic, errors.PermissionDenied):  # its readers report that
@@ -46,7 +46,7 @@ async def check_claim(connection: Connection, group: str, marks: Mapping[TopicPa
 
 
 async def check_refusal(connection: Connection, group: str, fences: Mapping[TopicPartition, int]) -> None:
-    """Raise WrongCluster if an offset store rejected current fencing tokens: its log has diverged."""
+    """Raise WrongCluster if an offset store rejected up-to-date fences, which implies a log rollback."""
     topics = {each.topic for each in fences}
     request = pb.DescribeGroupRequest(group=group, topics=topics, consistency=pb.CONSISTENCY_LINEARIZABLE)
     newest = {
@@ -68,9 +68,9 @@ def _other_history(group: str, what: str) -> errors.WrongCluster:
 
 
 async def diverged(connection: Connection, topic: str, marks: Mapping[int, Mark]) -> list[int]:
-    """Return the partitions whose stored positions (`marks`) come from a diverged log. Raises QuorumlogError.
+    """Return the partitions whose stored offsets refer to records lost in a log rollback or restore.
 
-    Divergence is undetectable if retention has deleted everything up to a mark.
+    This cannot be detected if retention has deleted all records before the offset. Raises QuorumlogError.
     """
     known = {partition: mark for partition, mark in marks.items() if mark.append_time_ms}
     if not known:

@@ -49,7 +49,7 @@ CONSISTENCIES = {
 
 @dataclass(frozen=True, slots=True)
 class ConsumerOptions:
-    """Where a consumer reads, its start offset and its buffer limits. Raises UnknownOption, TypeError."""
+    """The validated options of AsyncClient.consumer(). Raises UnknownOption, TypeError."""
 
     partitions: Sequence[int] | None = None  # None: all
     start: Start = "earliest"

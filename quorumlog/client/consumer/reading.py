@@ -1,8 +1,4 @@
-"""The I/O for a consumer's core.
-
-It runs one reader per partition, discovers new partitions, and looks up the start offsets of a recreated
-topic.
-"""
+"""The consumer's I/O layer: runs a fetch task per partition, and follows changes to the topics."""
 
 from __future__ import annotations
 
@@ -31,7 +27,7 @@ LOOK_S = 5.0  # between two checks for new partitions
 
 
 class Reading(Generic[K, V]):
-    """Executes the decisions of a consumer's core. Call follow() after every change to the core."""
+    """Runs a consumer's fetch tasks. Call run_effects() after each change to its ConsumerCore state."""
 
     def __init__(
         self,
@@ -40,7 +36,7 @@ class Reading(Generic[K, V]):
         core: ConsumerCore[K, V],
         has_begun: Callable[[], None],
     ) -> None:
-        """`has_begun` is called for each reader that starts."""
+        """`has_begun` is called whenever a partition's fetch task starts."""
         replicas = ReplicaChoice(connection, options.from_node)
         self.locator = Locator(connection, options, replicas)
         self.changed = asyncio.Event()  # something came, ended or failed
@@ -141,7 +137,7 @@ class Reading(Generic[K, V]):
         await asyncio.gather(self._readers.close(), *tasks, return_exceptions=True)
 
     def run_effects(self) -> None:
-        """Carry out the core's effects."""
+        """Start and stop fetch tasks and offset lookups, as the consumer's state machine has requested."""
         while effects := self._core.effects():
             for effect in effects:
                 self._perform(effect)
@@ -162,7 +158,7 @@ class Reading(Generic[K, V]):
             self._replacing[effect.topic] = task
 
     def _arrived(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
-        """Pass a reader's response to the core."""
+        """Buffer a fetch response, update the metrics, and wake any waiting read."""
         self._connection.meter.throttled(response.throttled_ms)
         self._connection.meter.fetched(cursor.topic, response)
         self._core.arrived(cursor, response)
@@ -192,9 +188,9 @@ class Reading(Generic[K, V]):
 
 
 def _told(partition: TopicPartition, error: BaseException) -> QuorumlogError:
-    """Convert a reader's error to the one that the user sees."""
+    """Wrap a fetch task's unexpected exception in a QuorumlogError that names the partition."""
     if isinstance(error, QuorumlogError):
         return error
-    failure = QuorumlogError(f"{partition.topic}/{partition.partition}: the reader failed: {error!r}")
+    failure = QuorumlogError(f"{partition.topic}/{partition.partition}: fetching failed: {error!r}")
     failure.__cause__ = error
     return failure

@@ -22,18 +22,17 @@ STEP_MAX = 1 << 20
 @checked
 @dataclass(slots=True, eq=False)
 class ReverseCursor:
-    """Tracks how far back a partition has been fetched and decoded.
+    """Tracks how far back a partition has been fetched and decoded, for reading newest first.
 
-    Responses run forwards, so the reader requests an earlier offset, and the response must reach `fetched`.
-    If it does not, it is dropped and the reader retries from a closer offset. The last resort is the
-    preceding record, whose batch always arrives whole. So the reader holds one response at a time.
+    Nodes only read forwards, so each request starts `step` offsets before `fetched`, the lowest offset
+    fetched so far. A response that ends before `fetched` would leave a gap, so it is discarded and the
+    request is repeated with a smaller step. A step of 1 always succeeds, because batches are never split.
 
     Invariants:
 
-    - `fetched <= position`; the responses between them are waiting to be decoded. Reading resumes at
-      `fetched`.
+    - `fetched <= position`; the records between them are waiting to be decoded.
     - `position` decreases batch by batch: no record is decoded twice, and none before `end`.
-    - There are no records between `fetched` and `bare`.
+    - The offset range from `fetched` to `bare` is known to be empty, for example after compaction.
     """
 
     topic: str
@@ -60,7 +59,7 @@ class ReverseCursor:
 
     @property
     def topic_partition(self) -> TopicPartition:
-        """The partition that it reads."""
+        """The topic and partition that this cursor reads."""
         return TopicPartition(self.topic, self.partition)
 
     @property
@@ -75,7 +74,7 @@ class ReverseCursor:
 
     @property
     def finished(self) -> bool:
-        """Whether everything down to `end` is unpacked."""
+        """Whether all records down to the lowest requested offset have been decoded."""
         return self.position <= self.end
 
     def at(self, next_offset: int, *, is_certain: bool | None = None) -> ReverseCursor:
@@ -87,12 +86,12 @@ class ReverseCursor:
         return moved
 
     def ask_from(self) -> int:
-        """Return the offset to ask for next."""
+        """Choose and return the start offset of the next fetch request."""
         self.asked = max(self.end, self.fetched - self.step)
         return self.asked
 
     def arrived(self, response: service_pb2.FetchResponse) -> bool:
-        """Verify the response to ask_from(). Return False if it falls short and must be requested again.
+        """Verify a fetch response. Return False if it is empty or leaves a gap and must be discarded.
 
         Raises DataDamaged or MissingExtra with nothing changed.
         """
@@ -122,7 +121,7 @@ class ReverseCursor:
             self.position = self.fetched
 
     def begin_later(self, earliest: int) -> bool:
-        """End at the partition's new start offset. Return False if that would skip requested records."""
+        """Stop at `earliest` because older records were deleted. Return False if that is not allowed."""
         if not self.may_begin_later or earliest <= self.end:
             return False
         self.end = earliest
@@ -165,7 +164,7 @@ class ReverseCursor:
 
 
 class _Reversed(Sequence[Any]):
-    """A column from its last item to its first, without a copy: it may have millions."""
+    """A reversed view of a sequence, which avoids copying the columns of a large batch."""
 
     def __init__(self, column: Sequence[Any]) -> None:
         self._column = column

@@ -53,14 +53,14 @@ class Staging:
         self._raw = raw
 
     def complete(self, raw: Sequence[Record], results: list[Deserialized]) -> None:
-        """Store the results for an earlier value of `pending`, except for records dropped since."""
+        """Store the deserialized `results` of the `raw` records, except for records discarded meanwhile."""
         if raw is not self._raw:
             kept = set(map(id, self._raw))
             results = [result for each, result in zip(raw, results, strict=True) if id(each) in kept]
         self._results = results
 
     def take(self, count: int) -> list[Record[Any, Any]]:
-        """Return the deserialized records before the next failure, or raise it if there are none."""
+        """Return up to `count` deserialized records. Raise if the next record failed to deserialize."""
         if self._results and isinstance(error := self._results[0], DeserializationFailed):
             self._has_raised = True
             raise error from error.cause

@@ -20,10 +20,7 @@ _LATEST = ("latest", "end")
 
 @dataclass(frozen=True, slots=True)
 class StartAt:
-    """A parsed position: an offset, a distance from the end or start, or a time.
-
-    If none is set, the earliest.
-    """
+    """A position in a partition: an offset, a distance from either end, or a time. Default: earliest."""
 
     offset: int | None = None
     from_end: int | None = None  # 0: the end itself
@@ -31,7 +28,7 @@ class StartAt:
     append_time_ms: int | None = None
 
     def queries(self, partition: int) -> list[service_pb2.OffsetQuery]:
-        """Return the queries that find the offset; none if it is known."""
+        """Return the ListOffsets queries that resolve this position; none for an explicit offset."""
         if self.offset is not None:
             return []
         earliest = service_pb2.OffsetQuery(partition=partition, earliest=True)
@@ -44,7 +41,7 @@ class StartAt:
         return [earliest]
 
     def resolve(self, answers: list[int]) -> int:
-        """Return the offset, given the results of `queries`."""
+        """Compute this position's offset from the node's responses to queries()."""
         if self.offset is not None:
             return self.offset
         if self.from_end:

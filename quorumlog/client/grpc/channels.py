@@ -91,7 +91,7 @@ class Channels:
     def __init__(
         self, user_agent: str, tls: Tls | None = None, open_channel: OpenChannel | None = None
     ) -> None:
-        """Raises UnknownOption if the TLS files cannot be read."""
+        """Load the TLS credentials, if any. Raises UnknownOption if their files cannot be read."""
         self._open_channel = open_channel
         self._options = [*_OPTIONS, ("grpc.primary_user_agent", user_agent)]
         self._tls = tls
@@ -105,7 +105,7 @@ class Channels:
         self._retiring: dict[asyncio.Task[None], grpc.aio.Channel] = {}
 
     def methods(self, address: str, number: int = FOR_CALLS) -> Methods:
-        """Return the methods of a connection to an address. The first call opens it. Raises ForkedClient."""
+        """Return the gRPC stubs of channel `number` to an address, opening it if needed."""
         self._renew()
         if (address, number) not in self._channels:
             channel = self._opened(address, number)
@@ -113,14 +113,14 @@ class Channels:
         return self._channels[address, number][1]
 
     def is_connected(self, address: str) -> bool:
-        """Return whether the connection for calls is up, so that the node answers pings."""
+        """Return whether the channel for small calls is up, which shows that the node answers pings."""
         if self._open_channel is not None:
             return True
         channel, _ = self._channels.get((address, FOR_CALLS), (None, None))
         return channel is not None and channel.get_state() is grpc.ChannelConnectivity.READY
 
     def retire_streams(self, address: str) -> None:
-        """Open new connections for new streams to an address: those in use may be dead."""
+        """Stop using the current streaming channels to an address for new streams, as they may be dead."""
         for key in [key for key in self._channels if key[0] == address and key[1] != FOR_CALLS]:
             self._retire(self._channels.pop(key)[0])
 

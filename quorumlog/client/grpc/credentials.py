@@ -15,6 +15,6 @@ def credentials(tls: Tls) -> grpc.ChannelCredentials:
 
 
 def login_metadata(tls: Tls | None) -> tuple[tuple[str, str], ...]:
-    """Return the login metadata for each call. gRPC's call credentials would start a thread per call."""
+    """Return the password or token as gRPC metadata, which is cheaper than gRPC's call credentials."""
     authorization = authorization_of(tls)
     return ((AUTHORIZATION, authorization),) if authorization else ()

@@ -59,19 +59,19 @@ _UNKNOWN_METHOD = f"check that this is a quorumlog client port; if it is, {proto
 
 
 class GrpcLink:
-    """A Link over gRPC. It connects to an address on first use.
+    """The client's gRPC transport. It connects to an address on first use.
 
-    If the TLS files are replaced, new calls use the new certificate. A call that a node rejected because of
-    the old one was not executed, so the link retries it.
+    If the TLS files are replaced, new calls use the new certificate, and calls that were rejected because of
+    the old one are retried.
 
-    Nodes report each other's client addresses. With a password or token, the link dials their login ports
-    instead.
+    A client with a password or token connects to each node's login port, which needs no client certificate,
+    instead of its advertised client address.
     """
 
     def __init__(
         self, client_id: str, tls: Tls | None = None, open_channel: OpenChannel | None = None
     ) -> None:
-        """Raises UnknownOption if the TLS files cannot be read."""
+        """Load the TLS credentials, if any. Raises UnknownOption if their files cannot be read."""
         self._has_tls = tls is not None
         self._channels = Channels(f"{client_id} quorumlog-python", tls, open_channel)
         self._slots = StreamSlots()
@@ -112,7 +112,7 @@ class GrpcLink:
         return Response(message, leader_of(await call.trailing_metadata()))
 
     def learn(self, status: service_pb2.StatusResponse) -> None:
-        """Record the nodes' login addresses from a status."""
+        """Record, from a status response, where each node accepts password and token logins."""
         if self._login:
             self._login_addresses.update(status.login_addresses)
 
@@ -143,7 +143,7 @@ class GrpcLink:
         return GrpcStream(self, self._begin(target, method_of), target.address, self._dialled(target))
 
     def _begin(self, target: Target, method_of: Callable[[Methods], Callable[..., Any]]) -> Any:
-        """Start a stream or a large call on one of the connections for records."""
+        """Start a stream or large call on a bulk-data connection, so that it cannot delay small calls."""
         address = self._dialled(target)
         number = self._slots.take(address)
         try:
@@ -173,7 +173,7 @@ class GrpcLink:
         return isinstance(error, errors.Unauthenticated) and self._channels.renew()
 
     def _ended(self, error: grpc.aio.AioRpcError, address: str, *, accepted: bool) -> QuorumlogError:
-        """Return the error that ended a stream. After a certificate error, a new stream may succeed."""
+        """Convert a stream's gRPC error. A certificate error becomes retriable if a renewal may fix it."""
         translated = from_rpc(error, address)
         if self._has_renewed(translated):
             return lost(address, translated.message)
@@ -266,7 +266,7 @@ def from_rpc(error: grpc.aio.AioRpcError, address: str) -> QuorumlogError:
 
 
 def error_info(error: grpc.aio.AioRpcError) -> ErrorInfo | None:
-    """Return why a node refused the call, or None if the status is not a node's."""
+    """Return the error details that a node attached, or None if gRPC or a proxy produced the error."""
     for key, value in error.trailing_metadata() or ():
         if key == error_details.DETAILS_KEY and isinstance(value, bytes):
             unpacked = error_details.unpack(value)

@@ -53,14 +53,14 @@ class Methods:
         )
 
     def produce(self) -> Any:
-        """Return Log.ProduceStream. Its requests are bytes: proto/encode.py makes them."""
+        """Return the stub of the Log.ProduceStream RPC, which takes already serialized requests."""
         if self._produce is None:
             decode = service_pb2.ProduceResponse.FromString
             self._produce = self._channel.stream_stream(Method.PRODUCE_STREAM, response_deserializer=decode)
         return self._produce
 
     def join(self) -> Any:
-        """Return Groups.Join. Its requests are bytes, too."""
+        """Return the stub of the Groups.Join RPC, which takes already serialized requests."""
         if self._join is None:
             decode = service_pb2.GroupMessage.FromString
             self._join = self._channel.stream_stream(Method.JOIN_GROUP, response_deserializer=decode)

@@ -1,11 +1,11 @@
-"""Detection of unresponsive nodes.
+"""Detects unresponsive nodes, and cancels the streams and large calls to them.
 
-Pings on the connections of streams and large calls cannot detect them: on a slow link they queue after the
-data. The connection for small calls has no such queue, so its pings show whether the node is alive. When that
-connection is down, one probe call decides.
+On a connection that carries records, keepalive pings queue behind the data, so they cannot use a short
+timeout. This module watches the separate connection for small calls instead. If that goes down and a health
+check gets no response either, the node counts as unresponsive.
 
-gRPC's own threads respond to pings even while the node's event loop is blocked. So a node with idle Consume
-streams is also probed periodically. Only those streams are then cancelled, since they are safe to resume.
+gRPC answers pings even while a node's event loop is blocked, so nodes with idle Consume streams also get a
+periodic health check. If it times out, only the Consume streams are cancelled, since they are safe to resume.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class SilenceWatch:
         self._timer: asyncio.TimerHandle | None = None
 
     def add(self, address: str, call: Any) -> None:
-        """Watch a call until it is done."""
+        """Track a gRPC call until it ends, so that it can be cancelled if its node stops responding."""
         calls = self._calls.setdefault(address, set())
         calls.add(call)
         call.add_done_callback(calls.discard)
@@ -54,7 +54,7 @@ class SilenceWatch:
         self._idle_looks.pop(address, None)
 
     async def close(self) -> None:
-        """Stop watching."""
+        """Stop monitoring the nodes, and cancel the running health checks."""
         self._calls.clear()
         probes = list(self._probes.values())
         for probe in probes:

@@ -3,12 +3,11 @@
     from quorumlog.client.metrics import prometheus      # or: otel
     prometheus.register()
 
-    catalogue.py     every metric once: name, unit, labels
-    meter.py         Meter: a client reports its events here, for each Registration
-    gauges.py        buffers and lag, computed when a library collects them
-    prometheus.py    prometheus_client
-    otel.py          OpenTelemetry
+    catalogue.py     the name, unit and labels of each metric
+    meter.py         records a client's counters and histograms
+    gauges.py        buffer sizes and lag, computed when they are scraped
+    prometheus.py    the exporter for prometheus_client
+    otel.py          the exporter for OpenTelemetry
 
-An event is a batch, a response or a call, never a single record. Without a registration it costs a check of
-an empty list.
+Metrics are updated per batch or request, never per record, and cost almost nothing until register().
 """

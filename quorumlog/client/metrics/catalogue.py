@@ -9,10 +9,7 @@ BUCKETS_S: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 
 
 
 class Metric(NamedTuple):
-    """A metric's definition.
-
-    `name` and `unit` are OpenTelemetry's; the Prometheus name is derived from them.
-    """
+    """A metric's definition, in OpenTelemetry's conventions. The Prometheus name is derived from it."""
 
     name: str
     unit: Literal["s", "By", "{record}", "{attempt}"]

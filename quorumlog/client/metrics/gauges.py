@@ -15,7 +15,7 @@ class GaugeSource(Protocol):
     """A part of a producer or consumer that reports gauges."""
 
     def samples(self) -> Iterator[Sample]:
-        """Yield its gauges. Called from any thread."""
+        """Yield (metric, labels, current value) for each gauge. May be called from any thread."""
 
 
 # Not a WeakSet: another thread cannot copy that while it grows.
@@ -28,14 +28,14 @@ def watch(part: GaugeSource) -> None:
 
 
 def forget(part: GaugeSource) -> None:
-    """Stop reporting its gauges."""
+    """Stop reporting the gauges of a producer or consumer."""
     _watched.pop(id(part), None)
 
 
 def read(metric: Metric) -> dict[tuple[str, ...], int]:
-    """Return a gauge's values by labels.
+    """Return a gauge's current value for each set of labels, across all producers and consumers.
 
-    For equal labels, buffer sizes are summed and the largest lag wins.
+    If several report the same labels, their buffer sizes are summed, and the largest lag is used.
     """
     values: dict[tuple[str, ...], int] = {}
     for reference in _watched.valuerefs():

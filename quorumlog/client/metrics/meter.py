@@ -18,14 +18,14 @@ _TELL_AGAIN_S = 60.0  # between two log messages about throttling
 
 
 class Registration(ABC):
-    """The result of register(). Most programs never close it."""
+    """An active export of client metrics to Prometheus or OpenTelemetry. Closing it is optional."""
 
     @abstractmethod
     def record(self, metric: Metric, amount: float, labels: tuple[str, ...]) -> None:
         """Add to a counter or a histogram. Called on the event loops of the clients."""
 
     def close(self) -> None:
-        """Stop reporting to the library."""
+        """Stop exporting client metrics through this registration."""
         if self in registrations:
             registrations.remove(self)
 
@@ -52,7 +52,7 @@ class Meter:
             self._record(catalogue.FAILED, records, topic, error.code)
 
     def fetched(self, topic: str, response: service_pb2.FetchResponse) -> None:
-        """Count a consumer's response."""
+        """Count the records in a fetch response."""
         if registrations:
             self._record(catalogue.FETCHED, sum(batch.header.count for batch in response.batches), topic)
 

@@ -13,7 +13,7 @@ from quorumlog.client.metrics.meter import Registration, registrations
 
 
 def register(provider: MeterProvider | None = None) -> Registration:
-    """Report to a provider, by default the global one, also for existing clients.
+    """Export the metrics of all current and future clients to a provider, by default the global one.
 
     A second call with the same provider changes nothing.
     """

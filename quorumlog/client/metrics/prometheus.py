@@ -17,7 +17,7 @@ _SUFFIXES = {"s": "_seconds", "By": "_bytes"}
 
 
 def register(registry: CollectorRegistry = REGISTRY) -> Registration:
-    """Add the metrics to a registry, also those of existing clients. A second call changes nothing."""
+    """Export the metrics of all current and future clients to a Prometheus registry. Idempotent."""
     for each in registrations:
         if isinstance(each, _Prometheus) and each.registry is registry:
             return each

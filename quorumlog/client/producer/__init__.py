@@ -1,1 +1,1 @@
-"""The producer: a core without I/O, and the asyncio code that drives it."""
+"""The producer: its state machine, which does no I/O, and the asyncio code that drives it."""

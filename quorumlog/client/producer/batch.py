@@ -44,13 +44,13 @@ class State(Enum):
 
 
 class Waiter(Protocol):
-    """A caller that waits for a record, such as an asyncio.Future."""
+    """A caller that waits for a record's acknowledgement, such as an asyncio.Future."""
 
     def done(self) -> bool:
         """Return whether the caller has stopped waiting."""
 
     def set_result(self, outcome: RecordMetadata | Batch, /) -> None:
-        """Wake the caller with the record's finished batch, or with the metadata of a fast-path record."""
+        """Wake the caller with the record's finished batch, or its metadata if it was sent unbatched."""
 
 
 class Batch:
@@ -132,7 +132,7 @@ class Batch:
         size: int,
         timestamp_ms: int,
     ) -> Batch:
-        """Return a full batch of plain values, without an object per record."""
+        """Build a complete batch from values that have no keys or headers and share one timestamp."""
         batch = cls(topic, partition, deadline_s, codec)
         batch._values = values
         batch._timestamps = [timestamp_ms]
@@ -166,10 +166,7 @@ class Batch:
         return position
 
     def seal(self, producer_id: int, epoch: int) -> batch_pb2.BatchHeader:
-        """Encode the records into `body` once, and return the header with the producer's id and sequence.
-
-        The arguments were validated, so only a codec, lack of memory or a bug can fail here.
-        """
+        """Encode the records into `body` once, and return the header with the producer id and sequence."""
         header = self._header
         if header is None:
             if self.span is not None and self._keys:  # plain values have no headers
@@ -185,7 +182,7 @@ class Batch:
         return header
 
     def finish(self, first: RecordMetadata | None, error: QuorumlogError | None) -> None:
-        """Set the outcome, drop the bytes, and wake the waiting callers."""
+        """Record the batch's acknowledgement or error, free its data, and wake the waiting callers."""
         assert not self.done
         assert (first is None) != (error is None)
         self.state = State.DONE
@@ -229,14 +226,14 @@ UNLIMITED = 1 << 31
 def split_values(
     values: Sequence[bytes], max_batch_size: int, max_record_size: int
 ) -> Iterator[tuple[Sequence[bytes], int]]:
-    """Yield (slice, bytes in it), each slice at most `max_batch_size` bytes or a single value.
+    """Split values into batches of at most `max_batch_size` bytes, and yield (values, size) for each.
 
-    `values`: see contents_of(). Raises RecordTooLarge before anything is yielded. The loops over single
-    values run in C: a million values take about 60 ms.
+    A larger value gets its own batch. Raises RecordTooLarge, before yielding anything, if a value exceeds
+    `max_record_size`.
     """
     sizes = list(map(len, values))
     if max(sizes, default=0) > max_record_size:
-        raise RecordTooLarge(f"record: at most {max_record_size} bytes, got {max(sizes)}")
+        raise RecordTooLarge(f"record too large: at most {max_record_size} bytes, got {max(sizes)}")
     ends = list(accumulate(sizes))
     first, before = 0, 0
     while first < len(values):

@@ -1,16 +1,14 @@
-"""The producer's logic, without I/O: it decides what to send, and handles responses, failures and deadlines.
+"""The producer's state machine: decides what to send, and handles responses, failures and deadlines.
 
-    add(), add_values()  ->  PartitionStream per (topic, partition)  ->  next_request()  ->  Sender sends
-    on_response(), on_lost()  <-  Sender receives
+add() queues records per partition. sender.py does the I/O: it sends the result of next_request(), and reports
+back through on_response() and on_lost(). The clock and randomness are passed in.
 
-- A partition with nothing in flight sends its open batch immediately. Records that arrive while a request is
-  in flight are batched, but full batches do not wait for it.
-- Memory is bounded: `room` is False once the buffer is full, and at most MAX_REQUESTS requests, and WINDOW
-  batches per partition, are in flight.
+- A partition with nothing in flight sends its records immediately. Otherwise, records are batched until the
+  response arrives or the batch is full.
+- Memory is bounded: `has_capacity` is False once the buffer is full. At most MAX_REQUESTS requests, and
+  WINDOW batches per partition, are in flight.
 - Each record finishes once: it is acknowledged, rejected, or times out with an error that says whether it
   may have been appended.
-
-The clock and randomness are arguments; sender.py does the I/O.
 """
 
 from __future__ import annotations
@@ -127,15 +125,15 @@ class Request:
 
 @dataclass(slots=True)
 class ProducerCore:
-    """Tracks the unacknowledged records for one Raft group, in which this producer has its own id.
+    """Tracks a producer's unacknowledged records for one Raft group, and decides what to send next.
 
-    Invariants:
+    A record that is sent while the producer is idle may skip batching (the fast path). Invariants:
 
     - `in_flight` holds the requests that await a response, oldest first.
-    - `_active` holds exactly the streams that have work, least recently served first.
+    - `_active` holds exactly the partitions with unfinished batches, least recently served first.
     - `buffered_bytes` is the total size of all unfinished batches and of the fast-path record.
-    - While there is a fast-path record (see FastPath), `_active` and `in_flight` are empty. Every method that
-      adds, sends or ends a batch first adopts that record into a batch.
+    - While a fast-path record is unacknowledged, `_active` and `in_flight` are empty. Any other work first
+      converts that record into an ordinary in-flight batch.
     """
 
     options: ProducerOptions
@@ -176,7 +174,7 @@ class ProducerCore:
 
     @property
     def has_single_caller(self) -> bool:
-        """Whether records seem to arrive one at a time, so that a new one need not wait for others."""
+        """Whether the last request had one record and nothing is in flight, so batching would not help."""
         return self._sent_records == 1 and not self.in_flight and self._fast_path is None
 
     def skip_linger(self) -> None:
@@ -188,7 +186,7 @@ class ProducerCore:
 
     @property
     def needs_identity(self) -> bool:
-        """Whether some partition waits for a producer id that on_identity() must bring."""
+        """Whether a new producer id must be requested from the cluster before some partition can send."""
         return any(self._wants_identity(stream) for stream in self._active.values())
 
     def pending(self) -> Iterator[tuple[str, int, int]]:
@@ -199,7 +197,7 @@ class ProducerCore:
             yield batch.topic, batch.partition, batch.count
 
     def batches(self) -> Iterator[Batch]:
-        """Iterate over the unfinished batches. A fast-path record has no batch until `skip_linger`."""
+        """Iterate over the unfinished batches. This omits a record that was sent without a batch."""
         for stream in list(
             self._active.values()
         ):  # copy in one step: a blocking producer counts from its own thread
@@ -219,11 +217,10 @@ class ProducerCore:
         delay_ms: int = 0,
         size: int = 0,
     ) -> tuple[Batch, int]:
-        """Add a record, and return its batch and its position in it. Raises RecordTooLarge.
+        """Add a record, and return its batch and its position in that batch. Raises RecordTooLarge.
 
-        `expected_end` is the offset that the record must get, and `delay_ms` the delay of a job. With either,
-        the record gets its own batch. `size` is its buffered_size(), if the caller has already called
-        check_size().
+        A conditional write (`expected_end`, the offset that the record must get) or a delayed job
+        (`delay_ms`) gets its own batch. Pass `size`, the record's buffer size, only if it is already checked.
         """
         if self._fast_path is not None:
             self._adopt()
@@ -265,16 +262,16 @@ class ProducerCore:
         return batch
 
     def failed_batch(self, topic: str, cause: Exception) -> Batch:
-        """Return a failed batch for an accepted record that could not be added."""
+        """Return an already failed batch, to report an unexpected error while buffering one record."""
         batch = self._counted(Batch(topic, 0, 0.0, self._codec))
         batch.count = 1
-        error = errors.OutcomeUnknown(f"the producer failed on a record for {topic}: {cause!r}")
+        error = errors.OutcomeUnknown(f"unexpected error while sending a record to {topic}: {cause!r}")
         error.__cause__ = cause
         batch.finish(None, error)
         return batch
 
     def next_request(self, now_s: float, timeout_ms: int = 0) -> bytes | None:
-        """Return the ProduceRequest to send now, if any. It counts as sent."""
+        """Return the next encoded ProduceRequest and mark it as in flight, or None if nothing is ready."""
         assert self._fast_path is None or not self._active
         if now_s < self.not_before_s or len(self.in_flight) >= MAX_REQUESTS:
             return None
@@ -319,9 +316,9 @@ class ProducerCore:
         timeout_ms: int,
         on_fast_path: OnFastPath,
     ) -> bytes | None:
-        """Return the request that sends a lone record without a batch (the fast path), or None to use add().
+        """Encode a request for one record without building a Batch, and mark it as in flight.
 
-        The request counts as sent. Requires `has_single_caller`.
+        Call this only if `has_single_caller` is true. Returns None if the record must go through add().
         """
         stream = self._streams.get((topic, partition))
         if self._active or now_s < self.not_before_s or self.fatal is not None or stream is None:
@@ -359,7 +356,7 @@ class ProducerCore:
             raise ValueError(f"response {response.correlation} does not match the oldest request in flight")
         results = response.results[:]  # copy to a list: iterating over protobuf's container is slow
         if len(results) != len(request.batches):
-            raise ValueError(f"expected {len(request.batches)} results, got {len(results)}")
+            raise ValueError(f"produce response: expected {len(request.batches)} results, got {len(results)}")
         self.in_flight.popleft()
         self.answered_s = now_s
         policy = POLICY_NAMES[response.sync_policy]
@@ -402,7 +399,7 @@ class ProducerCore:
         self.on_failure(error, now_s)
 
     def on_failure(self, error: QuorumlogError, now_s: float) -> None:
-        """Record a failed attempt for the final error, and back off before the next one."""
+        """Start a backoff after a failed attempt, and keep its cause for a later timeout error."""
         self._attempts.extend(error.attempts)
         self._failures += 1
         if self.on_retry is not None and self._active and error.retriable:
@@ -434,7 +431,7 @@ class ProducerCore:
             self._retire_if_done(stream)
 
     def take_undelivered(self) -> tuple[int, list[QuorumlogError]]:
-        """Return and reset the number of failed records that no caller has seen, and up to ten causes."""
+        """Return and reset the count of failed records not yet reported to a caller, and up to ten errors."""
         failed, self._failed = self._failed, deque()
         more, self._failed_more = self._failed_more, 0
         untold = [batch for batch in failed if batch.told < batch.count]
@@ -442,10 +439,7 @@ class ProducerCore:
         return count, [batch.error for batch in untold[:10] if batch.error is not None]
 
     def next_event_s(self, now_s: float) -> float:
-        """Return the time of the next timer: a delivery deadline or the end of a backoff.
-
-        A backoff that has already ended does not count, because nothing can happen until a response arrives.
-        """
+        """Return when the next delivery timeout, backoff or linger period ends, or infinity if none."""
         oldest = (stream.oldest for stream in self._active.values())
         deadlines = [batch.deadline_s for batch in oldest if batch is not None]
         pause = [self.not_before_s] if self._active and self.not_before_s > now_s else []
@@ -466,20 +460,20 @@ class ProducerCore:
         return opened_s + self.options.linger_ms / 1000
 
     def check_size(self, value: bytes | None, key: bytes | None, headers: Headers) -> int:
-        """Return the bytes that count against the limit of a record. Raises RecordTooLarge."""
+        """Return the total bytes of a record's key, value and headers. Raises RecordTooLarge."""
         size = (len(value) if value else 0) + (len(key) if key else 0)
         for name, content in headers:
             size += len(name.encode()) + len(content)
         if size > self.options.max_record_size:
             raise errors.RecordTooLarge(
-                f"record: at most {self.options.max_record_size} bytes of key, value and headers, got {size}"
+                f"key, value and headers may total at most {self.options.max_record_size} bytes, got {size}"
             )
         return size
 
     def _fast_path_acknowledged(
         self, fast_path: FastPath, response: service_pb2.ProduceResponse, now_s: float
     ) -> bool:
-        """Finish the fast-path record if this response acknowledges it. Otherwise return False."""
+        """Complete the record that was sent unbatched if this response acknowledges it; else return False."""
         results = response.results
         if response.correlation != self._next_correlation or len(results) != 1:
             return False
@@ -496,7 +490,7 @@ class ProducerCore:
         return True
 
     def _adopt(self) -> None:
-        """Convert any fast-path record into the in-flight batch that next_request() would have sent."""
+        """Turn a record that was sent unbatched into an in-flight batch, so that normal retries apply."""
         if self._fast_path is None:
             return
         stream, (value, key, headers, timestamp_ms, size, began_s), sent_s, on_fast_path = self._fast_path
@@ -528,7 +522,7 @@ class ProducerCore:
         return None
 
     def _not_encoded(self, batch: Batch, cause: Exception) -> None:
-        """Fail a batch that was taken but could not be encoded."""
+        """Fail a batch that could not be encoded for sending."""
         stream = self._streams[batch.topic, batch.partition]
         stream.refused(batch, _encoding_failed(batch, cause))
         self._retire_if_done(stream)

@@ -40,14 +40,14 @@ class Undrained(Protocol):
         """Return the number of records for each topic."""
 
     def drain(self) -> None:
-        """Move each record into its batch. Call this only on the loop `home`."""
+        """Move the queued records into the producer's batches. Call this only on its event loop."""
 
 
 class Receipts:
-    """Maps each submitted record's number (ticket) to its batch and position, for one drain of the inbox.
+    """Lets a Delivery find its record's batch, once the event loop has batched a blocking submit().
 
-    Deliveries refer to this object, but not the reverse. Otherwise, deliveries that their caller has dropped
-    would live until the drain, and add a tenth to submit()'s time in garbage collection.
+    The keys are serial numbers that submit() assigns. This object holds no references to the deliveries, so
+    that those the application discards are freed at once and cause no garbage collection work.
     """
 
     __slots__ = ("batches", "inbox", "positions")

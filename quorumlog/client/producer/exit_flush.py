@@ -1,9 +1,8 @@
 """Flushes unclosed producers at exit, for a bounded time, and reports undelivered records on stderr.
 
-A program ends in two steps, and so there are two hooks. `threading` calls the first when the main thread has
-ended; executors still work then, which an embedded log needs for its disk. `atexit` calls the second when
-all other threads that are not daemons have ended too. Neither changes the exit code. Neither runs if the
-process is killed or ends by os._exit().
+Two exit hooks do this. `threading` calls the first when the main thread ends, while the thread pools that an
+embedded log needs still work. `atexit` calls the second after all non-daemon threads have ended. Neither
+changes the exit code, and neither runs if the process is killed or calls os._exit().
 """
 
 from __future__ import annotations
@@ -35,11 +34,11 @@ class Unclosed(Protocol):
 
     @property
     def _exit_flush_s(self) -> float:
-        """How long its flush may take."""
+        """The time limit, in seconds, for flushing the producer at process exit."""
 
     @property
     def _has_pending(self) -> bool:
-        """Whether any accepted record is unfinished."""
+        """Whether any submitted record is neither acknowledged nor failed."""
 
     def _leave(self) -> Coroutine[Any, Any, None]:
         """Flush for a bounded time, then fail the remaining records."""

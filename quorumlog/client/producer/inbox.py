@@ -1,9 +1,8 @@
-"""Inbox: the blocking producer accepts records in the caller's thread, and the event loop collects them.
+"""Passes a blocking producer's records from application threads to the event loop.
 
-    caller's thread:  check, serialize, append to `_entries`  ->  event loop:  drain() into ProducerCore
-
-A record that would have to wait, for buffer space or for its topic's metadata, takes AsyncProducer's path on
-the event loop instead, and the caller blocks.
+The calling thread validates and serializes each record and queues it, and the event loop moves the queued
+records into batches. If a record must wait for buffer space or topic metadata, it bypasses the queue: the
+caller blocks while the event loop submits it.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ _POLL_S: Final = 0.001
 
 
 class _Blocked:
-    """A thread that waits in send(). See Waiter."""
+    """A minimal future on which a thread blocks in send() until its record is acknowledged or fails."""
 
     __slots__ = ("ended", "outcome", "position")
 
@@ -71,12 +70,12 @@ _FIELDS: Final = len(get_args(_Entry))
 
 
 class Inbox:
-    """A queue of records from callers' threads to the event loop.
+    """A queue that passes a blocking producer's records from application threads to the event loop.
 
-    - One list.extend() accepts a record, so an interrupted caller has either accepted it or not.
-    - Callers change only the inbox's fields, never the producer's state.
-    - The producer calls drain() before it accepts another record, flushes or closes, which keeps the order.
-    - An entry leaves `_entries` only after the core has it, so a record is never in neither.
+    - A record is queued with a single list.extend(), so Ctrl-C cannot leave it half added.
+    - Application threads modify only this queue, never the producer's state.
+    - To preserve order, the producer drains the queue before it adds a record directly, flushes or closes.
+    - A record is removed only after the producer has taken it over, so it always counts as pending.
     """
 
     def __init__(self, thread: LoopThread, producer: AsyncProducer[Any, Any]) -> None:
@@ -139,7 +138,7 @@ class Inbox:
         return record_outcome(outcome, blocked.position) if isinstance(outcome, Batch) else outcome
 
     def settle(self) -> None:
-        """Block until the core has all records that were accepted so far, if this thread may block."""
+        """Block until the event loop has batched all queued records. Do nothing if blocking is unsafe."""
         if self._entries and self._thread.may_block:
             self._thread.call(self._drain_on_loop)
 
@@ -151,7 +150,7 @@ class Inbox:
         record: CheckedRecord,
         tell: OnDelivery | None,
     ) -> _Entry | None:
-        """Return a record's inbox entry, or None if the loop must submit it. Raises if it is invalid."""
+        """Validate a record and build its queue entry. Return None if it must be submitted on the loop."""
         producer = self._producer
         if producer._inbox is not self or (admitted := producer._admit(topic, record, self._size)) is None:
             return None
@@ -165,7 +164,7 @@ class Inbox:
     # On the event loop.
 
     def drain(self) -> None:
-        """Move the records into the producer's core, and have them sent."""
+        """Move the queued records into the producer's batches, and wake the task that sends them."""
         size, entries, self._receipts = self._size, self._entries[:], None
         if not entries:
             self._size -= size  # of a caller that was interrupted before it appended
@@ -186,7 +185,7 @@ class Inbox:
             producer._core.fail_all(producer._core.fatal or ClientClosed("the producer was closed"))
 
     def _sent_now(self, entry: _Entry) -> bool:
-        """Send the record at once if its caller waits for it."""
+        """Send a record immediately if its caller is blocked in send(). Otherwise return False."""
         caller, _, topic, value, key, headers, partition, stamp, size, count, began_s, _, context = entry
         if not isinstance(caller, _Blocked):
             return False
@@ -237,7 +236,7 @@ class Inbox:
     async def submit_on_loop(
         self, topic: str, record: CheckedRecord, on_delivery: OnDelivery | None
     ) -> Delivery:
-        """Accept a record that may have to wait."""
+        """Submit a record on the event loop, where it can wait for buffer space or topic metadata."""
         self._attach()
         delivery = await self._producer._submit(topic, record, on_delivery)
         self._producer._sender.wake()
@@ -248,6 +247,6 @@ class Inbox:
         return await self._producer._send(topic, record)
 
     def _attach(self) -> None:
-        """Let callers use this inbox until the producer closes, which also ends the reference cycle."""
+        """Register this queue with the producer, which then drains it until the producer is closed."""
         self._producer._check_open()
         self._producer._inbox = self

@@ -47,18 +47,18 @@ class GivenPartitioner:
         self._partitioner = partitioner
 
     def choose(self, key: bytes | None, partitions: int) -> int:
-        """Return the partition. Raises UnknownPartition if the topic does not have it."""
+        """Call the application's partitioner. Raises UnknownPartition if its result is out of range."""
         chosen = self._partitioner(key, partitions)
         try:
             number = operator.index(chosen)
         except TypeError:
             number = -1
         if not 0 <= number < partitions:
-            raise UnknownPartition(f"partitioner: expected 0 to {partitions - 1}, got {chosen!r}")
+            raise UnknownPartition(f"partitioner: expected a result of 0 to {partitions - 1}, got {chosen!r}")
         return number
 
     def predict(self, key: bytes | None, partitions: int) -> int | None:
-        """Return the partition, which is known before the record is accepted. Raises UnknownPartition."""
+        """Return the same partition as choose(): a custom partitioner does not depend on batching."""
         return self.choose(key, partitions)
 
     def batch_opened(self, batch: Batch) -> None:
@@ -87,17 +87,17 @@ class StickyPartitioner:
         return self._current % partitions
 
     def predict(self, key: bytes | None, partitions: int) -> int | None:
-        """Return the partition of a key, or None without a key, where it depends on the current batch."""
+        """Return the key's partition, or None for a keyless record, whose partition is chosen later."""
         return None if key is None else partition_of_key(key, partitions)
 
     def batch_opened(self, batch: Batch) -> None:
-        """Record a new batch. If the previous one is still unsent, it was full."""
+        """Track a new batch. If it replaces one that filled up, move on to the next partition."""
         if self._batch is not None:
             self.advance()
         self._batch = batch
 
     def advance(self) -> None:
-        """Move to the next partition."""
+        """Send further records without a key to the next partition."""
         self._current += 1
         self._batch = None
 
@@ -122,10 +122,7 @@ class PartitionChoice:
             ) from error
 
     def choose(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int:
-        """Return the partition for a record that is being accepted.
-
-        `partition` is the user's choice, if any.
-        """
+        """Return a record's partition: `partition` if the caller gave one, else the partitioner's choice."""
         if partition is None:
             if count == 1 and self._given is None:
                 return 0
@@ -134,7 +131,7 @@ class PartitionChoice:
         return partition
 
     def predict(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int | None:
-        """Predict a record's partition before it is accepted, or return None. Any thread may call this."""
+        """Return a record's partition, or None if it depends on the current batch. Thread-safe."""
         if partition is None:
             return (self._partitioners.get(topic) or self._partitioner(topic)).predict(key, count)
         _check_partition(topic, partition, count)
@@ -145,7 +142,7 @@ class PartitionChoice:
         (self._partitioners.get(batch.topic) or self._partitioner(batch.topic)).batch_opened(batch)
 
     def advance(self, topic: str) -> None:
-        """Tell the topic's partitioner that a record without a key was sent on the fast path."""
+        """Move a topic's sticky partitioner to the next partition, after an unbatched keyless record."""
         self._partitioner(topic).advance()
 
     def _partitioner(self, topic: str) -> StickyPartitioner | GivenPartitioner:

@@ -1,19 +1,15 @@
 """One producer's batches to one partition: ordering, sequence numbers, and recovery from failures.
 
-The cluster checks that each batch's sequence follows the previous one, and responds to a retry of any of the
-last WINDOW batches with the original result. So all unacknowledged batches can be resent, in the same order
-and with the same sequences, and each is appended once:
+The cluster requires consecutive sequence numbers, and deduplicates retries of a producer's last WINDOW
+batches. So unacknowledged batches can be resent in order, and each is appended only once.
 
-    closed, open -> take() -> window: [ WAITING | SENT | DONE ] -> acknowledged from the left
+A batch that fails permanently leaves a gap in the sequence numbers, so the cluster rejects all later batches.
+The producer waits for the batches in flight, finishes those before the gap, and repairs the rest:
 
-If a batch in the middle is rejected permanently, or its outcome stays unknown, it leaves a gap (`hole`) in
-the sequences. Sending then pauses until no batch is in flight. Next, only the batches before the gap are
-resent, until they have finished. Finally, the rest is repaired:
-
-    RENUMBER  renumber from the gap on: under the same producer id if no old copy of these batches can still
-              be in flight, else under a new id, for which an old copy cannot be mistaken (the gap blocks it)
-    RESTART   use a new producer id; batches that may have been applied fail with an unknown outcome, because
-              the cluster could not deduplicate them under the new id
+- RENUMBER, if the failed batch was certainly not written: the later batches get new sequence numbers. If an
+  earlier attempt at one of them could still arrive, they also get a new producer id, to avoid a collision.
+- RESTART, if it may have been written or the producer id has expired: the later batches get a new producer
+  id. Those that may already be written fail with an unknown outcome, as a resend could duplicate them.
 """
 
 from __future__ import annotations
@@ -43,7 +39,7 @@ ANONYMOUS = Identity(0)
 
 
 class Repair(IntEnum):
-    """The repair to perform once nothing is in flight. A higher value includes the lower ones."""
+    """How to recover from a gap in the sequence numbers. If several apply, the highest value wins."""
 
     NONE = 0
     RENUMBER = 1
@@ -53,9 +49,9 @@ class Repair(IntEnum):
 class PartitionStream:
     """The batches for one partition, with their sequence numbers and retry state.
 
-    - The window holds at most WINDOW batches, whose sequences are contiguous and ascending.
-    - `in_flight` counts the batches that await a response, including those that have expired.
-    - While `draining`, nothing is sent. It ends when `in_flight` is 0.
+    - `window` holds at most WINDOW batches that have been sent, with consecutive sequence numbers.
+    - `in_flight` counts the batches that await a response, including those that have timed out.
+    - After a failure, `draining` stops all sending until `in_flight` is 0, so that retries stay in order.
     - Batches finish in the order in which they were added, as long as none fails.
     """
 
@@ -77,12 +73,12 @@ class PartitionStream:
 
     @property
     def has_work(self) -> bool:
-        """Whether any batch is not done."""
+        """Whether any batch is neither acknowledged nor failed."""
         return bool(self.window or self.closed or self.open)
 
     @property
     def oldest(self) -> Batch | None:
-        """The first batch that is not done."""
+        """The oldest batch that is neither acknowledged nor failed, or None."""
         batch = next((each for each in self.window if not each.done), None)
         return batch or (self.closed[0] if self.closed else self.open)
 
@@ -94,7 +90,7 @@ class PartitionStream:
 
     @property
     def ready(self) -> bool:
-        """Whether take() would return a batch, once an identity is set."""
+        """Whether a batch can be sent now, provided that the partition has a producer id."""
         if self.draining:
             return False
         if self.window and self._waiting() is not None:
@@ -106,18 +102,18 @@ class PartitionStream:
 
     @property
     def next_if_open(self) -> Batch | None:
-        """The batch that still takes records, if take() would return it."""
+        """The next batch to send if it is still collecting records, and otherwise None."""
         return None if self.closed or self._waiting() is not None else self.open
 
     def renew_before_overflow(self) -> None:
-        """Retire an identity whose sequence numbers are about to overflow."""
+        """Give up the producer id if its sequence numbers would overflow, so that a new one is requested."""
         batch = self.closed[0] if self.closed else self.open
         count = 0 if batch is None else batch.count
         if self.next_sequence + count > MAX_SEQUENCE and self.identity and not self.window:
             self._retire()
 
     def take(self) -> Batch:
-        """Return the next batch to send, with its sequence number. Requires `ready` and an identity."""
+        """Return the next batch to send, and mark it as in flight. Requires `ready` and a producer id."""
         assert not self.draining
         assert self.identity is not None
         batch = (self._waiting() if self.window else None) or self._admit()
@@ -153,7 +149,7 @@ class PartitionStream:
         self._settle()
 
     def fail_all(self, error: QuorumlogError) -> None:
-        """Fail everything: the producer is closed or fenced. Sent batches fail as unknown."""
+        """Fail all unfinished batches with `error`. Those already sent get an unknown outcome."""
         while (batch := self.oldest) is not None:
             sent = batch.ambiguous or batch.state is State.SENT
             if sent and not error.outcome_unknown:
@@ -166,7 +162,7 @@ class PartitionStream:
     # Internal.
 
     def _waiting(self) -> Batch | None:
-        """Return the first batch to resend. While a sequence gap awaits repair, only one before the gap."""
+        """Return the first batch to resend, or None if there is none before a gap in the sequence numbers."""
         for batch in self.window:
             if batch.state is State.WAITING:
                 return batch if not self._repair or batch.sequence < self._hole_sequence else None
@@ -213,7 +209,7 @@ class PartitionStream:
             self._fail(batch, error)
 
     def _misplaced(self, batch: Batch, error: QuorumlogError) -> None:
-        """Handle an expired producer id: resend the batches that were surely not applied under a new id."""
+        """Handle a rejected producer id or sequence: resend under a new id, unless that could duplicate."""
         if batch.ambiguous:
             self._fail(batch, _unknown(batch, error.message, error.attempts))
         else:

@@ -29,7 +29,7 @@ class Jobs(Protocol):
 
     @property
     def timeout_s(self) -> float:
-        """The handler timeout of its queue."""
+        """The time limit, in seconds, for one attempt at a job."""
 
     def time_out(self, job: AsyncJob[Any, Any]) -> None:
         """Report that a job's handler has timed out."""
@@ -41,7 +41,7 @@ class Jobs(Protocol):
         """Acknowledge a job without waiting."""
 
     def settle_from_thread(self, job: AsyncJob[Any, Any], call_soon: CallSoon) -> None:
-        """Like `settle_later`, from any thread."""
+        """Acknowledge a job from any thread, without waiting for the commit."""
 
     async def extend(self, jobs: list[AsyncJob[Any, Any]]) -> None:
         """Restart the handler timeout of jobs."""
@@ -88,7 +88,7 @@ class AsyncJob(Surface, Generic[K, V]):
 
     @property
     def topic(self) -> str:
-        """The topic that the job was sent to. A delayed job's partition and offset refer to another topic."""
+        """The topic that the job was sent to, even if the job was delayed in an internal topic."""
         return self.record.topic
 
     @property
@@ -168,7 +168,7 @@ class AsyncJob(Surface, Generic[K, V]):
         return self._since_s + self._jobs.timeout_s - time.monotonic()
 
     def _time_out(self) -> None:
-        """Fail this attempt. A late acknowledgement still completes the job."""
+        """Report this attempt as timed out. A late acknowledgement still completes the job."""
         self._jobs.time_out(self)
 
     def _done(self) -> None:

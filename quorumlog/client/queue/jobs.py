@@ -52,14 +52,13 @@ class _Held:
 
 
 class QueueJobs:
-    """Holds and prefetches the jobs assigned to this consumer. See also MemberAssignment.
+    """Holds and prefetches the jobs that the leader has assigned to one queue worker.
 
-    It requests as many records as the user is processing, and more while the user has to wait for them. Their
-    contents are fetched only while there is buffer space.
+    The prefetch window (the number of jobs requested) grows while the application waits for jobs, and shrinks
+    when jobs wait for the application. Job contents are fetched only while there is buffer space.
 
-    `take_from_thread` and `settle_from_thread` run in the calling thread of a blocking client. The thread
-    that sets `is_taken` owns the job: there is no call between the test and the assignment, so threads cannot
-    switch.
+    The `*_from_thread` methods run in application threads, without a lock. A thread claims a job by testing
+    and setting `is_taken` with no function call in between, so Python cannot switch threads there.
     """
 
     def __init__(
@@ -70,7 +69,7 @@ class QueueJobs:
         wake: Callable[[], None],
         stream: MemberStream,
     ) -> None:
-        """`least` is the minimum prefetch window. `wake` is called when a job may be ready."""
+        """`least` is the minimum number of jobs to prefetch. `wake` is called when a job may be ready."""
         self.outcomes = Outcomes(stream.send, connection.options.request_timeout_ms / 1000)
         self._reader = JobReader(connection)
         self._tracing = connection.tracing
@@ -100,7 +99,7 @@ class QueueJobs:
     # For the user.
 
     async def prepare(self) -> None:
-        """Send the prefetch window to the leader, and restart the timeouts of the waiting jobs."""
+        """Tell the leader how many jobs to prefetch, and restart the timeouts of long-prefetched jobs."""
         with suppress(QuorumlogError):  # the next stream begins with it
             if not self.is_prepared:
                 self._asked = self._window
@@ -111,7 +110,7 @@ class QueueJobs:
 
     @property
     def is_prepared(self) -> bool:
-        """Whether the leader knows the current prefetch window."""
+        """Whether the leader has been told how many jobs this worker currently wants to prefetch."""
         return self._asked == self._window
 
     def take(self) -> _AnyJob | None:
@@ -142,10 +141,7 @@ class QueueJobs:
         return None
 
     def take_from_thread(self) -> _AnyJob | None:
-        """Return the next job if that needs no work on the event loop.
-
-        After None, call take() on the loop.
-        """
+        """Return a prefetched job from any thread, or None if take() must be called on the event loop."""
         try:
             job = self._ready[0]
         except IndexError:
@@ -168,9 +164,9 @@ class QueueJobs:
         return job
 
     async def announce(self, job: _AnyJob) -> None:
-        """If a job's previous worker died, tell the leader that it is starting, so that a crash counts.
+        """Before delivering a job whose last worker died, tell the leader that work on it is starting.
 
-        This runs before the user gets the job. If the call is cancelled, the job is put back.
+        If this worker dies too, the leader can blame this job. Cancelling this call requeues the job.
         """
         held = self._held_of(job)
         if held is None or not held.is_suspect:
@@ -206,7 +202,7 @@ class QueueJobs:
         self._tell_done(job)
 
     def settle_from_thread(self, job: _AnyJob, call_soon: CallSoon) -> None:
-        """Acknowledge a job from any thread. Only the first of several calls wakes the loop."""
+        """Queue a job's acknowledgement from any thread, and wake the event loop if necessary."""
         self._take_from_user(job)
         is_first = not self._acknowledged
         self._acknowledged.append(job)
@@ -228,7 +224,7 @@ class QueueJobs:
             self._give_up(job._place, job.record.offset, Failed(job.attempt, None, reason))
 
     async def drain(self) -> None:
-        """Stop prefetching, and return the jobs that the user has not taken."""
+        """Stop prefetching, and give the jobs that the application has not taken back to the leader."""
         self._least = self._window = 0
         await self.prepare()
         await self._return(self._not_taken)
@@ -238,7 +234,7 @@ class QueueJobs:
         self._held.pop((job._place, job.record.offset), None)
 
     async def extend(self, jobs: Iterable[_AnyJob]) -> None:
-        """Restart the handler timeout of jobs. If the stream is down, the next one does it."""
+        """Restart the handler timeout of these jobs. If disconnected, reconnecting restarts it instead."""
         await self._extend([(job._place, job.record.offset) for job in jobs])
 
     async def _extend(self, keys: Sequence[_Key]) -> None:
@@ -250,7 +246,7 @@ class QueueJobs:
 
     @property
     def with_user(self) -> list[_Key]:
-        """The jobs that the user has taken but not settled."""
+        """The jobs that the application has received but not yet acknowledged or rejected."""
         return [key for key, held in self._held.items() if held.is_taken and not held.is_settled]
 
     @property
@@ -294,7 +290,7 @@ class QueueJobs:
             self.outcomes.answered(message.settled)
 
     async def heartbeat(self) -> None:
-        """Return jobs that have waited too long, so that one slow job does not block others."""
+        """Give long-prefetched jobs back to the leader, so that they do not wait behind a slow job."""
         self._collect()  # if an interrupted thread did not wake the loop
         late_s = time.monotonic() - min(_KEEP_S, self.timeout_s / 3)
         late = [key for key in self._not_taken if self._held[key].came_s < late_s]
@@ -307,7 +303,7 @@ class QueueJobs:
         self.outcomes.disconnected()
 
     async def prepare_leave(self, leave: service_pb2.MemberLeave) -> None:
-        """Flush the outcomes and leave. Unsettled jobs are redelivered without counting as failed."""
+        """Send pending acknowledgements and rejections before the worker leaves its group."""
         self._collect()
         await self.outcomes.flush()
 
@@ -339,7 +335,7 @@ class QueueJobs:
         return self._held.get((job._place, job.record.offset))
 
     def _take_from_user(self, job: _AnyJob) -> None:
-        """Note that the user has settled a job."""
+        """Record that the application has acknowledged or rejected a job."""
         self._settled += 1
         held = self._held_of(job)
         if held is not None and held.attempt == job.attempt:
@@ -373,7 +369,7 @@ class QueueJobs:
     async def _read_or_fetch(
         self, place: JobPlace, given: service_pb2.JobRange, offset: int, token: bytes
     ) -> int:
-        """Wait for buffer space, then read or fetch the batch at an offset. Return the next offset."""
+        """Wait for buffer space, then load the jobs at `offset`. Return the offset to continue from."""
         while self._ready_bytes >= _READY_BYTES:
             self._has_space.clear()
             await self._has_space.wait()
@@ -386,7 +382,7 @@ class QueueJobs:
         return following
 
     async def _read(self, place: JobPlace, given: service_pb2.JobRange, offset: int) -> int | None:
-        """Make one batch's jobs ready and return the next offset, or None without buffer space or a batch."""
+        """Queue a cached batch's jobs and return the next offset; None if uncached or the buffer is full."""
         found = self._reader.read(given, offset) if self._ready_bytes < _READY_BYTES else None
         if found is None:
             return None
@@ -432,12 +428,12 @@ class QueueJobs:
         self._ready_bytes += job._memory_bytes
 
     def _give_up(self, place: JobPlace, offset: int, failed: Failed) -> None:
-        """Settle a job without delivering it to the user."""
+        """Report a job as failed or expired on the application's behalf, and stop tracking it."""
         self.outcomes.add(place, offset, failed)
         self._held.pop((place, offset), None)
 
     async def _return(self, keys: Sequence[_Key]) -> None:
-        """Return jobs that the user has not taken to the leader, for other workers."""
+        """Give prefetched jobs back to the leader, so that other workers can take them."""
         returned = []
         for key in keys:
             if (held := self._held.get(key)) is not None and not held.is_taken:

@@ -78,7 +78,7 @@ class QueueOptions:
 
 
 async def apply_settings(connection: Connection, options: QueueOptions) -> bool:
-    """Apply the settings that the group has never set, and warn about any that differ.
+    """Store a worker's options in its queue's settings where those are unset, and warn about conflicts.
 
     Returns False if the group does not exist. Raises UnknownTopic for the dead-letter topic, Unavailable.
     """
@@ -110,7 +110,7 @@ async def apply_settings(connection: Connection, options: QueueOptions) -> bool:
 
 
 def _has_begun(group: service_pb2.DescribeGroupResponse) -> bool:
-    """Return whether a worker has ever joined, after which `start` no longer applies."""
+    """Return whether a worker has ever joined the queue, which fixes the queue's start position."""
     return bool(group.members or group.partitions)
 
 

@@ -1,7 +1,7 @@
-"""Acknowledgement of queue jobs.
+"""Reports acknowledged and rejected jobs to the leader.
 
-One message is in flight at a time; later outcomes are batched into the next. If the stream breaks before the
-response, the message is resent on the next stream, which is idempotent.
+One message is in flight at a time, and later reports are batched into the next. If the stream breaks before
+the response arrives, the message is resent after reconnecting; applying it twice is harmless.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class JobPlace(NamedTuple):
 
 
 class Failed(NamedTuple):
-    """An attempt that has failed."""
+    """A failed attempt at a job: its reason, and whether and when to retry the job."""
 
     attempt: int
     delay_ms: int | None
@@ -44,7 +44,7 @@ class Failed(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class _Message:
-    """A batch of outcomes. Its result lists the partitions whose offsets were reset meanwhile."""
+    """A batch of job results for the leader. `answered` yields the partitions that it rejected."""
 
     done: dict[JobPlace, set[int]] = field(default_factory=dict)
     failed: dict[JobPlace, dict[int, Failed]] = field(default_factory=dict)
@@ -62,7 +62,7 @@ class _Message:
         return list(dict.fromkeys((*self.done, *self.failed, *self.begun)))
 
     def to_wire(self, number: int) -> service_pb2.MemberMessage:
-        """Convert it to a protobuf message."""
+        """Encode this batch of job results as a protobuf message with the given request number."""
         settle = pb.MemberSettle(number=number, hand_out=self.hand_out)
         for place in self.places():
             jobs = settle.jobs.add(**place._asdict(), begun=sorted(self.begun.get(place, ())))
@@ -76,12 +76,12 @@ class _Message:
 
 
 class Outcomes:
-    """Reports job outcomes to the leader of a queue, in batches."""
+    """Sends a worker's job acknowledgements and rejections to the leader, in batches."""
 
     def __init__(
         self, send: Callable[[service_pb2.MemberMessage], Awaitable[None]], timeout_s: float
     ) -> None:
-        """`send` sends a message, or raises Unavailable. After `timeout_s`, an outcome counts as unknown."""
+        """`send` sends to the leader. Reports are retried for `timeout_s`, then raise OutcomeUnknown."""
         self._send_message = send
         self._timeout_s = timeout_s
         self._is_over = False
@@ -127,7 +127,7 @@ class Outcomes:
             await asyncio.wait([self._task])
 
     def answered(self, answer: service_pb2.MemberSettled) -> None:
-        """Handle the leader's response."""
+        """Pass the leader's response to the task that is reporting job results, unless it is outdated."""
         if self._heard is not None and not self._heard.done() and answer.number == self._number:
             self._heard.set_result(answer)
 
@@ -138,13 +138,13 @@ class Outcomes:
             self._heard.exception()  # it may be that nothing was sent yet
 
     def end(self) -> None:
-        """Stop reporting, because no further stream will be opened."""
+        """Stop reporting job results, because the worker's group membership has ended."""
         self._is_over = True
         if self._task is not None:
             self._task.cancel()
 
     def _gather(self) -> _Message:
-        """Return the message to which the next outcome is added."""
+        """Return the unsent message that is collecting job results, and make sure that it will be sent."""
         if self._is_over:
             message = _Message()
             _leave_unknown(message)
@@ -161,7 +161,7 @@ class Outcomes:
         self._task.add_done_callback(self._ended)
 
     async def _send(self) -> None:
-        """Send messages until none is left."""
+        """Send batches of job results to the leader, one at a time, until none is left."""
         while (message := self._gathered) is not None:
             size = 0
             # Handlers that resume together tend to finish together.
@@ -172,7 +172,7 @@ class Outcomes:
             await self._deliver(message)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """Make sure that no caller waits forever, even if the task was cancelled before it began."""
+        """When the sending task ends, restart it for new job results, or fail the unreported ones."""
         self._task = None
         if not task.cancelled() and self._gathered is not None:  # it came after the last look
             self._begin()

@@ -113,7 +113,7 @@ class AsyncQueue(Surface, Generic[K, V]):
         return job
 
     def _ready_job(self) -> AsyncJob[K, V] | None:
-        """Return a ready job in a blocking client's calling thread. After None, call next_job()."""
+        """Return a prefetched job without using the event loop, or None if next_job() must be called."""
         membership = self._membership
         if membership is None or self._is_closed or self._tracing is not None:
             return None

@@ -26,7 +26,7 @@ class _Response:
     """Consecutive batches of one partition. Only the batch that was read last is kept decompressed."""
 
     def __init__(self, given: service_pb2.JobRange, response: service_pb2.FetchResponse, offset: int) -> None:
-        """`offset` is the requested offset, which may be followed by a gap."""
+        """`offset` is the requested offset; the first batch may start later if records were deleted."""
         self.place = given.topic, given.topic_id, given.partition
         self._batches = response.batches
         self._ends = [each.base_offset + each.header.span for each in self._batches]
@@ -64,7 +64,7 @@ class _Response:
 class JobReader:
     """Fetches the records that the leader has assigned to this consumer, from any replica.
 
-    Consumers share large batches, so recent responses are cached.
+    Recent responses are cached, because the jobs of one large batch are assigned a few at a time.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -73,9 +73,9 @@ class JobReader:
         self._memory_bytes = 0  # of them
 
     def read(self, given: service_pb2.JobRange, offset: int) -> tuple[list[Record], int] | None:
-        """Return a range's records in the cached batch at an offset, and the next offset.
+        """Return the assigned records from `offset` to the end of their batch, and the next offset.
 
-        Returns None if the batch must be fetched first. Deleted records are omitted. Raises QuorumlogError.
+        Returns None if the batch is not cached. Deleted records are omitted. Raises QuorumlogError.
         """
         response = next(self._having(given, offset), None)
         if response is None:
@@ -89,10 +89,7 @@ class JobReader:
         return found
 
     async def fetch(self, given: service_pb2.JobRange, offset: int, token: bytes) -> int:
-        """Fetch and cache the batch at an offset. Return that offset or, in a gap, the gap's end.
-
-        Raises QuorumlogError.
-        """
+        """Fetch and cache the batch at `offset`. Return the offset to read next, skipping deleted records."""
         request = pb.FetchRequest(
             topic=given.topic,
             topic_id=given.topic_id,
@@ -112,7 +109,7 @@ class JobReader:
         if not response.batches and response.next_offset > offset:
             return int(response.next_offset)
         if not response.batches:
-            raise Unavailable(f"{given.topic}/{given.partition}: there is no record at {offset} yet")
+            raise Unavailable(f"{given.topic}/{given.partition}: the replica lacks offset {offset}")
         self._keep(_Response(given, response, offset))
         return offset
 
@@ -138,7 +135,7 @@ class JobReader:
 
 
 def as_sent(record: Record[Any, Any]) -> Record[Any, Any]:
-    """Return a record with the topic that it was originally sent to."""
+    """Restore the original topic name of a job that is stored in a queue's internal delay topic."""
     if not record.topic.startswith(PREFIX):
         return record
     sent_to = next((value.decode() for name, value in record.headers if name == TOPIC_HEADER), record.topic)
@@ -147,10 +144,10 @@ def as_sent(record: Record[Any, Any]) -> Record[Any, Any]:
 
 
 def is_expired(record: Record[Any, Any], stored_in: str, now_ms: int) -> bool:
-    """Return whether a job has expired at `now_ms`, in cluster time. `stored_in` is its actual topic.
+    """Return whether a job's expiry time has passed at `now_ms`, which is by the cluster's clock.
 
-    A delayed job's deadline is in cluster time. Any other job's is by the sender's clock, like its timestamp,
-    so the append time shows that clock's offset.
+    A delayed job, recognized by the topic it is `stored_in`, has its expiry in cluster time. Other jobs use
+    the sender's clock, whose skew is estimated as the record's timestamp minus its append time.
     """
     if not stored_in.startswith(PREFIX):
         now_ms += record.timestamp_ms - record.append_time_ms

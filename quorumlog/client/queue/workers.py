@@ -1,8 +1,7 @@
-"""The worker pool of a queue.
+"""The worker pool of a queue: several tasks, each of which handles one job at a time.
 
-A slot is a task that processes jobs sequentially. When a handler exceeds the handler timeout, its attempt
-fails and a new slot takes over. A coroutine is cancelled. A thread cannot be: if it ever returns, its job is
-still acknowledged.
+When a handler times out, its attempt fails and a new task replaces its task. A coroutine handler is
+cancelled. A handler in a thread keeps running, and its job is still acknowledged if it eventually returns.
 """
 
 from __future__ import annotations
@@ -59,10 +58,7 @@ class Workers:
         count: int,
         process: Process | None = None,
     ) -> None:
-        """`next_job` returns None after the idle timeout. `close` closes the queue.
-
-        `process` creates the span of a job.
-        """
+        """Prepare `count` workers. `next_job` returns None when idle; `process` creates tracing spans."""
         self._next_job = next_job
         self._close = close
         self._count = count
@@ -96,10 +92,7 @@ class Workers:
         return self._exit
 
     async def stop(self) -> bool:
-        """Stop starting jobs, wait for the running handlers, and return True.
-
-        In a handler, return False at once.
-        """
+        """Stop taking jobs and wait for running handlers. If a handler calls this, just return False."""
         self._is_stopping = True
         if _works_for.get() is self:
             return False
@@ -112,7 +105,7 @@ class Workers:
         return asyncio.create_task(self._work(handler, slot)), slot
 
     def _replace_overdue(self, handler: _Handler, slots: _Slots, replaced: _Slots) -> None:
-        """Fail the jobs that have timed out, and move their slots to `replaced`. Raises QuorumlogError."""
+        """Fail timed-out jobs and start replacement tasks. Raises QuorumlogError if too many hang."""
         for task, slot in list(slots.items()):
             if slot.job is None or slot.job.is_settled or slot.job._left_s > 0:
                 continue
@@ -151,7 +144,7 @@ class Workers:
             slot.thread.stop(slot.job._left_s if slot.job is not None and slot.is_in_thread else 0.0)
 
     async def _do(self, handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException | None:
-        """Call the handler, settle the job unless the handler did, and return the handler's exception."""
+        """Call the handler, then ack or reject the job unless it did. Return the handler's exception."""
         raised = await _call(handler, job, slot)
         if being_cancelled() and (raised is not None or slot.is_replaced):
             raise asyncio.CancelledError

@@ -1,4 +1,1 @@
-"""Tables: the newest value of each key of a topic, kept in the program.
-
-AsyncTable -> TableFollower -> Store: MemoryStore | FileStore
-"""
+"""Tables: a local copy of the newest value of each key in a topic, kept in memory or in SQLite."""

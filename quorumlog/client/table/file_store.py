@@ -131,6 +131,6 @@ def _connect(path: str) -> sqlite3.Connection:
             raise
     except sqlite3.Error as error:
         is_locked = "locked" in str(error)
-        problem = "it is in use by another table" if is_locked else str(error)
+        problem = "the file is in use by another table" if is_locked else str(error)
         raise InvalidRequest(f"store {path}: {problem}") from error
     return database

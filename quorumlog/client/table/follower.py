@@ -30,13 +30,11 @@ _CLUSTER_ID_WAIT_MS: Final = 2000
 
 
 class TableFollower:
-    """Keeps a table's store up to date with its topic.
+    """Consumes a topic to keep a table's local store up to date.
 
-    - `positions`: the store has every record of a partition before that offset, and none after it.
-    - `_whole_at`: compaction removed records before `positions` because their keys have newer records. Those
-      precede this offset; until it is reached, a key may appear to be missing.
-    - It restarts from the beginning if it may have missed a record, since a missed tombstone is never
-      noticed.
+    `positions` holds the next offset to apply in each partition. A gap in the offsets may mean that
+    compaction removed a key's value in favour of a later one, so the store then counts as caught up only at
+    the high watermark (`_whole_at`). If a tombstone may have been missed, the whole table is reloaded.
     """
 
     def __init__(self, connection: Connection, topic: str, store: Store) -> None:
@@ -66,7 +64,7 @@ class TableFollower:
             self._loaded = True
 
     def peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """Look up a key from any thread. Return False if the event loop must do it, after loaded()."""
+        """Return a key's entry or None, from any thread; False if only the event loop can read it safely."""
         before, task = self._changes, self._task
         if before % 2 or not self._loaded or task is None or task.done():
             return False
@@ -88,10 +86,7 @@ class TableFollower:
         await self.reach(await offsets_of(self._connection, self._topic, consistency, LATEST))
 
     async def reach(self, ends: Mapping[int, int]) -> None:
-        """Wait until the store has all records before these offsets.
-
-        Raises the error that ended the follower.
-        """
+        """Wait until the store has all records before these offsets. Raises if consuming has failed."""
         while not self.positions or not all(self._has(partition, end) for partition, end in ends.items()):
             await self._check()
             if not ends.keys() <= self.positions.keys():
@@ -103,7 +98,7 @@ class TableFollower:
         return self.positions.get(partition, 0) >= max(end, self._whole_at.get(partition, 0))
 
     async def _check(self) -> None:
-        """Raise the error that ended the follower, if any."""
+        """Raise the error that stopped the table's background consumer, if it has stopped."""
         if self._task is None or self._task.cancelled():
             raise errors.ClientClosed("the table is closed")
         if self._task.done():
@@ -202,7 +197,7 @@ class TableFollower:
         return is_redacted or len(topic.partitions) > len(known.partitions)
 
     def _purge(self, topic: service_pb2.TopicDescription) -> None:
-        """Forget the tombstones older than the time up to which every partition has been read."""
+        """Drop remembered tombstones once no partition can still deliver an older value for their keys."""
         newest_ms, ends = self._ends
         for partition, end in ends.items():
             if self.positions.get(partition, 0) >= end:
@@ -219,7 +214,7 @@ class TableFollower:
     async def _advance(
         self, consumer: AsyncConsumer[bytes, bytes], partitions: Iterable[int], counts: Mapping[int, int]
     ) -> None:
-        """Adopt the consumer's positions. `counts` is the number of records received per partition."""
+        """Copy the consumer's positions, and detect compaction gaps from the received record `counts`."""
         for partition in partitions:
             before = self.positions.get(partition, 0)
             position = self.positions[partition] = await consumer.position(self._topic, partition)

@@ -27,21 +27,21 @@ class Store(Protocol):
     """The storage interface of a table. Keys and values are bytes, and all calls come from one thread."""
 
     def open(self, source: str) -> dict[int, Mark]:
-        """Return each partition's position. A store with another topic's entries is cleared first."""
+        """Return each partition's resume position. Clear the store first if it holds another topic's data."""
 
     def apply(self, records: Sequence[Record]) -> None:
         """Atomically apply records, in order, together with their partitions' positions.
 
         After a topic has gained partitions, a key may have records in several. The later append time then
-        wins, and a value beats a tombstone in a tie. Tombstones are kept, because an older value may still
-        arrive.
+        wins, and a value beats a tombstone in a tie. Tombstones are remembered, to override older values that
+        arrive later from another partition.
         """
 
     def purge(self, until_ms: int) -> None:
-        """Forget the tombstones up to an append time: no older value will arrive."""
+        """Drop the tombstones appended up to `until_ms`. All partitions must be read up to that time."""
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Delete all entries, tombstones and positions."""
 
     def get(self, key: bytes) -> TableEntry[bytes] | None:
         """Return the entry of a key."""

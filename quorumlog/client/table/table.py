@@ -143,7 +143,7 @@ class AsyncTable(Surface, Generic[K, V]):
         return self._store.get(key)
 
     def _peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """Look up a key in the local copy, from any thread. Return False if the event loop must do it."""
+        """Return a key's entry or None, from any thread; False if only the event loop can read it safely."""
         found = self._follower.peek(key)
         if self._is_closed or not self._connection.is_usable:  # afterwards: closing empties the store
             return False
@@ -213,7 +213,7 @@ class AsyncTable(Surface, Generic[K, V]):
         return written
 
     async def _put_if(self, key: bytes, value: bytes | None, place: tuple[int, int] | None) -> RecordMetadata:
-        """Write only if the key's entry is still at this position. Other keys may change meanwhile."""
+        """Write a value only if the key's newest record is still at `place`, its (partition, offset)."""
         follower, deadline = self._follower, self._connection.deadline()
         if place is None:
             count = await self._connection.topics.partitions(self._topic, deadline=deadline)

@@ -5,6 +5,5 @@ activation.py  detects whether tracing is enabled; traced(), for the application
 tracing.py     Tracing: creates the spans `receive`, `process` and `settle`
 spans.py       SendSpan: a batch or a transaction in flight; ProcessSpan: records that are being processed
 
-Names and attributes follow the semantic conventions for messaging in SCHEMA_URL's version. They are still in
-development there.
+Span names and attributes follow OpenTelemetry's semantic conventions for messaging, which are not yet stable.
 """

@@ -49,7 +49,7 @@ def trace_in(headers: Headers) -> Headers:
 
 
 def context_of(trace: Headers) -> SpanContext:
-    """Parse the result of trace_in() into a span context, which may be invalid."""
+    """Parse a record's W3C trace headers into a span context, which may be invalid."""
     fields = {name: value.decode("latin-1") for name, value in trace if len(value) <= _LENGTHS_MAX[name]}
     return get_current_span(_PROPAGATOR.extract(fields)).get_span_context()
 

@@ -1,4 +1,4 @@
-"""The spans of sending and processing, and how a span ends."""
+"""OpenTelemetry spans for sending and for processing records."""
 
 from __future__ import annotations
 
@@ -20,18 +20,17 @@ class SendSpan:
     __slots__ = ("_has_left", "_headers", "_parent", "_span")
 
     def __init__(self, span: Span, parent: SpanContext) -> None:
-        """`parent` is the caller's span."""
         self._span = span
         self._parent = parent
         self._headers = headers_of(span.get_span_context())
         self._has_left = False
 
     def wire(self, batch: int = 0) -> BatchTrace:
-        """Return the span's protobuf form. It names the span's batch by its position in the request."""
+        """Return the trace context to send to the node for the request's batch at index `batch`."""
         return BatchTrace(batch=batch, **fields_of(self._span.get_span_context()))
 
     def carried(self, headers: Headers) -> Headers:
-        """Return a record's headers with this span added, unless they already have another."""
+        """Return a record's headers with this span's trace context added, unless they already have one."""
         return headers if trace_in(headers) else (*headers, *self._headers)
 
     def link(self, headers: Iterable[Headers]) -> None:
@@ -41,7 +40,7 @@ class SendSpan:
                 self._span.add_link(context)
 
     def leaves(self, failed: Sequence[Attempt]) -> None:
-        """Record a send attempt. A retry adds an event with the cause, from the attempts in `failed`."""
+        """Record a send attempt. For a retry, add a span event with the cause of the last failure."""
         if self._has_left:
             cause = f"{failed[-1].address}: {failed[-1].cause}" if failed else ""
             self._span.add_event("repeat", {"messaging.quorumlog.cause": cause})

@@ -1,10 +1,8 @@
-"""Batch processing for process().
+"""Runs the handlers of AsyncClient.process() for one batch of input records, and commits their results.
 
-    partition 0   done done done | running  done  waiting       a step has the records before each `|`:
-    partition 1   done | running  done                          their results and offsets, in one transaction
-
-Results after a `|` are kept for a later step. If the run ends first, they are discarded and those records are
-redelivered.
+Handlers may finish out of order. Each transaction commits the results and offsets of every partition's
+records up to its first unfinished one. Later results wait for a later transaction. If processing stops before
+then, they are discarded and their input records are redelivered.
 """
 
 from __future__ import annotations
@@ -36,7 +34,7 @@ _REFUSALS: Final = errors.InvalidRequest, errors.PermissionDenied, errors.Encodi
 
 @dataclass(slots=True, eq=False)  # not frozen: that is slow to make, and there is one for each record
 class Outcome:
-    """What is written for a record: its results, or its dead letter."""
+    """The output to write for one input record: its handler's results, or its dead letter."""
 
     content: Content
     attempts: int
@@ -48,32 +46,29 @@ _WRITTEN: Final = Outcome(Content(), 0)
 
 
 class Work(Protocol):
-    """The per-record operations that a BatchRun calls."""
+    """The interface for handling one input record, and for replacing output that the cluster rejects."""
 
     async def handle(self, record: Record[Any, Any], is_over: Callable[[], bool]) -> Outcome | None:
-        """Return a record's outcome, or None if `is_over` was true between attempts.
-
-        An error ends process().
-        """
+        """Run a record's handler with retries and return its output, or None if `is_over()` stops them."""
 
     def refused(self, record: Record[Any, Any], outcome: Outcome, error: QuorumlogError) -> Outcome:
-        """Return a replacement for an outcome that cannot be written, or raise the error."""
+        """Return a dead letter to replace output that the cluster rejected, or raise the error."""
 
 
 class BatchRun:
-    """Processes one batch of records, and commits the finished ones in a series of transactions (steps).
+    """Handles one batch of input records, and commits the finished ones in a series of transactions.
 
-    - Only the group's committed offsets determine which outcomes are written. A commit that was cancelled or
-      got no response is resolved before the next one, so nothing is written twice.
-    - No handler starts during a commit: one that blocks the event loop would delay it.
-    - Before the run returns, the consumer is rewound to the first uncommitted record.
+    - Results are written only for records beyond the group's committed offsets. A commit with an unknown
+      outcome is resolved before the next one, so nothing is written twice.
+    - No handler starts during a commit, because a handler that blocks the event loop would delay the commit.
+    - Before run() returns, the consumer is rewound to the first uncommitted record.
     """
 
     def __init__(
         self, processor: AsyncProcessor[Any, Any], records: Sequence[Record[Any, Any]], work: Work
     ) -> None:
         consumer = processor._consumer
-        assert consumer._membership is not None, "a processor has a group"
+        assert consumer._membership is not None, "the processor has not joined its group"
         self._processor = processor
         self._membership = consumer._membership
         self._group = consumer._group
@@ -94,7 +89,7 @@ class BatchRun:
         self._stopping: asyncio.Task[None] | None = None
 
     async def run(self, concurrency: int) -> None:
-        """Process the batch until it is committed or a rebalance ends it. An exception ends process()."""
+        """Handle and commit the batch, `concurrency` records at a time. A rebalance ends it early."""
         consumer = self._processor._consumer
         count = min(concurrency, len(self._records))
         self._workers = [asyncio.create_task(self._work_off(is_alone=count == 1)) for _ in range(count)]
@@ -124,7 +119,7 @@ class BatchRun:
     # Handling.
 
     async def _work_off(self, *, is_alone: bool) -> None:
-        """Repeatedly handle the oldest record whose key is not in flight."""
+        """Handle records until none is left, running those with the same key one at a time and in order."""
         try:
             for position in self._unstarted:
                 if self._is_over:
@@ -223,7 +218,7 @@ class BatchRun:
                     suspect = step[0][1]
 
     def _blame(self, position: int, outcome: Outcome, error: QuorumlogError | None) -> None:
-        """Replace a record's rejected results with a dead letter. Without `error`, only refresh metadata."""
+        """Dead-letter a record whose results were rejected; without `error`, just refresh topic metadata."""
         if error is None:
             for topic in outcome.content.topics:
                 self._processor._consumer._forget_topic(topic)
@@ -232,7 +227,7 @@ class BatchRun:
         self._outcomes[position] = self._work.refused(self._records[position], outcome, error)
 
     def _next_step(self, count: int) -> tuple[list[tuple[int, Outcome]], dict[TopicPartition, int]]:
-        """Return up to `count` (position, outcome) pairs for the next transaction, and its offsets."""
+        """Select up to `count` finished records for the next transaction, and the offsets to commit."""
         committed: dict[Any, int] = self._group.committed_under(self._fences)  # by plain pairs, too
         step: list[tuple[int, Outcome]] = []
         advanced: set[tuple[str, int]] = set()

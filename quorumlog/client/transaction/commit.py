@@ -1,4 +1,4 @@
-"""commit(): chooses partitions, encodes the records, and has a transactor apply them."""
+"""Commits a transaction: chooses the partitions of its records, encodes them, and sends the request."""
 
 from __future__ import annotations
 
@@ -56,10 +56,7 @@ class TransactionOptions:
     def checked(
         self, value: Any, key: Any, headers: Any, partition: Any, timestamp_ms: Any, now_ms: int
     ) -> tuple[bytes | None, bytes | None, Headers, int | None, int]:
-        """Validate and serialize a record into (value, key, headers, partition, time).
-
-        Raises InvalidRequest.
-        """
+        """Validate and serialize a record into (value, key, headers, partition, timestamp)."""
         prepare = preparation(self.key_serializer, self.value_serializer, trace_injector())
         if prepare is not None:
             value, key, headers = prepare(value, key, headers)
@@ -82,9 +79,9 @@ async def commit(
     *,
     again: bool = False,
 ) -> TransactionResult:
-    """Commit the content atomically. Raises UnknownTopic and the errors of Transactor.commit().
+    """Commit a transaction's records atomically. Raises UnknownTopic and what Transactor.commit() raises.
 
-    `again` is set when retrying the content whose outcome the transactor does not know yet.
+    Set `again` when retrying after an unknown outcome, so that records already committed are not resent.
     """
     choice = PartitionChoice(connection, options.partitioner)
     counts = {topic: await choice.count(topic, deadline) for topic in content.topics}

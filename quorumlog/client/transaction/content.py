@@ -42,7 +42,7 @@ class Placed(NamedTuple):
 
 @dataclass(slots=True)
 class Content:
-    """Collects and encodes records and conditions. Its content always fits into one transaction."""
+    """Collects and encodes the records and conditions of one transaction, and enforces its size limit."""
 
     records: list[Sent] = field(default_factory=list)
     guards: list[service_pb2.TransactGuard] = field(default_factory=list)
@@ -64,7 +64,7 @@ class Content:
         size = self.size + record.size + _RECORD_OVERHEAD_BYTES
         if size > TRANSACTION_BYTES_MAX:
             raise TransactionTooLarge(
-                f"transaction: this record exceeds the limit of {TRANSACTION_BYTES_MAX // MIB} MiB of records"
+                f"this record would take the transaction over its limit of {TRANSACTION_BYTES_MAX // MIB} MiB"
             )
         self.size = size
         self.records.append(Sent(topic, record, partition))
@@ -96,10 +96,7 @@ class Content:
             ]
 
     def batches(self, partitions: Sequence[int], codec: batch_pb2.Codec) -> list[Placed]:
-        """Group the records into batches.
-
-        `partitions` has each record's partition. Raises TransactionTooLarge.
-        """
+        """Encode the records as batches, given each record's partition. Raises TransactionTooLarge."""
         by_place: dict[tuple[str, int], list[int]] = {}
         for position, (sent, partition) in enumerate(zip(self.records, partitions, strict=True)):
             by_place.setdefault((sent.topic, partition), []).append(position)
@@ -114,7 +111,7 @@ class Content:
         return placed
 
     def _runs(self, positions: Sequence[int]) -> Iterator[list[int]]:
-        """Split the records of one partition into runs that fit into a batch: three at most."""
+        """Split one partition's record indexes into groups that each fit into one batch."""
         if self.size <= _BATCH_BYTES:
             yield [*positions]
             return

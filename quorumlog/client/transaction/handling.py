@@ -93,7 +93,7 @@ class Handling:
 
 
 class _Calls:
-    """Calls the user's handler for each record of a BatchRun, with retries."""
+    """Calls the application's process() handler for each record, with retries and dead letters."""
 
     def __init__(
         self, how: Handling, processor: AsyncProcessor[Any, Any], random: Callable[[], float]
@@ -156,7 +156,7 @@ class _Calls:
         raise error
 
     def _dead(self, topic: str, record: _AnyRecord, attempts: int, reason: str, unread: str = "") -> Outcome:
-        """Return a dead letter. If it omits the record's key, value and headers, `unread` says why."""
+        """Build a record's dead letter. With a reason in `unread`, omit its key, value and headers."""
         about = dead_letter_headers(
             group=self._group,
             topic=record.topic,

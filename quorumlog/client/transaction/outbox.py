@@ -27,7 +27,7 @@ DELIVERY_TIMEOUT_MS: Final = 120_000
 
 @dataclass(slots=True, eq=False)
 class _Group:
-    """Rows that go in one transaction."""
+    """Consecutive outbox rows that are committed in one transaction."""
 
     committed: asyncio.Future[TransactionResult]
     content: Content = field(default_factory=Content)
@@ -36,18 +36,18 @@ class _Group:
 
 
 class AsyncOutbox(Surface, Generic[K, V]):
-    """Relays the rows of an outbox table in order, exactly once. Create it with AsyncClient.outbox().
+    """Copies rows from your database to topics, in order and exactly once (the outbox pattern).
 
         async with client.outbox("orders-relay") as outbox:
             for row in rows_after(outbox.mark):
                 await outbox.send("orders", row.value, key=row.key, mark=row.number)
 
-    Each row has a mark: an increasing number that the cluster stores atomically with the row, under the
-    outbox's name. A relay that crashes at any point resumes after `mark` without duplicates. Opening the same
-    name again fences the earlier process, which then raises ProducerFenced.
+    Send each row with a `mark`: its increasing position in your table. The cluster stores the last mark
+    atomically with the records, so after a crash you resume after `outbox.mark` without duplicates. If
+    another process opens the same outbox name, this one raises ProducerFenced.
 
-    Marks must increase in the order in which rows become visible. A database sequence does not guarantee
-    that.
+    Marks must follow the database's commit order. Auto-increment ids may not: a row with a lower id can
+    commit later, and would then be skipped.
     """
 
     def __init__(
@@ -87,7 +87,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
 
     @property
     def mark(self) -> int:
-        """The highest committed row number (mark), or 0 if there is none. Resume with the row after it."""
+        """The `mark` (source position) of the last committed row, or 0. Resume with the row after it."""
         return self._transactor.mark
 
     async def send(
@@ -101,10 +101,10 @@ class AsyncOutbox(Surface, Generic[K, V]):
         *,
         mark: int,
     ) -> RecordMetadata:
-        """Send a row and return its metadata once it is committed. Other arguments are as in a producer.
+        """Write a database row as a record and wait for the commit. `mark` is the row's source position.
 
         Raises AlreadyDone if `mark` is not higher than all earlier marks, and ProducerFenced if another
-        process has opened the name. After any other delivery error, no later row is sent: reopen the outbox.
+        process has opened this outbox. After any other delivery error, reopen the outbox to continue.
         """
         return await self._send(*self._checked(topic, value, key, headers, partition, timestamp_ms, mark))
 
@@ -123,14 +123,14 @@ class AsyncOutbox(Surface, Generic[K, V]):
         *,
         mark: int,
     ) -> None:
-        """Buffer a row without waiting for its commit, which flush() does. Raises as send() does.
+        """Like send(), but only buffer the record. Call flush() to wait until it is committed.
 
-        Up to 4,096 rows are committed together. This call waits while the buffer is full.
+        Up to 4,096 records are committed together. This call waits while the buffer is full.
         """
         await self._accept(*self._checked(topic, value, key, headers, partition, timestamp_ms, mark))
 
     async def flush(self) -> None:
-        """Wait until all buffered rows are committed. If one fails, raise its error and send no later row."""
+        """Wait until all buffered records are committed. If one fails, raise its error and send no more."""
         while self._sender is not None and not self._sender.done():
             await asyncio.wait((self._sender,))
         self._check_failure()
@@ -147,7 +147,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
         timestamp_ms: Timestamp | None,
         mark: int,
     ) -> tuple[Content, int]:
-        """Validate and serialize a row, and return it with its number (mark). Any thread may call this."""
+        """Validate and serialize a record, and return it with its source position. Thread-safe."""
         topic = arguments.topic_name(topic)
         mark = arguments.whole_number("mark", mark, 1, arguments.INT64_MAX)
         now_ms = time.time_ns() // 1_000_000
@@ -157,10 +157,9 @@ class AsyncOutbox(Surface, Generic[K, V]):
         return row, mark
 
     def _add(self, row: Content, mark: int) -> tuple[_Group, int] | None:
-        """Add a row to the open group, and return the group and the row's position, or None to use _accept().
+        """Add a record to the pending transaction. Return that and the record's index, or None if unable.
 
-        Any thread may call this: it contains no call, so Python neither switches threads nor handles a signal
-        in it.
+        This needs no lock: it calls no function, so Python cannot switch threads or handle a signal in it.
         """
         group = self._gathering
         if group is None or not self._is_open or mark <= self._last_mark:
@@ -188,7 +187,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
             await self._taken.wait()
 
     async def _send_groups(self) -> None:
-        """Send the collected groups until none is left."""
+        """Commit the buffered records, one transaction at a time, until none is left."""
         while (group := self._gathering) is not None:
             self._gathering = None
             self._taken.set()
@@ -202,7 +201,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
             group.committed.set_result(result)
 
     async def _commit(self, group: _Group) -> TransactionResult:
-        """Send a group, retrying until its outcome is known."""
+        """Commit buffered records in one transaction, retrying until the delivery timeout."""
         deadline = self._connection.deadline(self._delivery_timeout_ms)
         while True:
             attempt = self._connection.deadline(
@@ -223,10 +222,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
                     raise
 
     def _fail(self, error: BaseException, group: _Group) -> None:
-        """Fail the outbox.
-
-        No later row may be sent, because its row number would imply that the failed row was written.
-        """
+        """Fail all buffered and future records, since committing a later one would skip the failed one."""
         failure = error if isinstance(error, QuorumlogError) else errors.ClientClosed("the outbox was closed")
         self._failure = failure
         for lost in (group, self._gathering):
@@ -245,5 +241,5 @@ class AsyncOutbox(Surface, Generic[K, V]):
         if not self._is_open:
             raise errors.ClientClosed("the outbox is not open: use it with `async with`")
         if mark <= self._last_mark:
-            problem = f"mark: expected a value above {self._last_mark}, got {mark}"
+            problem = f"mark (the row's position) must increase: got {mark} after {self._last_mark}"
             raise errors.AlreadyDone(problem, metadata={"mark": str(self._last_mark)})

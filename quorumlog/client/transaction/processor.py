@@ -90,7 +90,7 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
             self.transaction.send(topic, value, key, headers, partition, timestamp_ms)
 
     def _is_complete(self, *, is_first: bool) -> bool:
-        """Return whether the batch was provably processed, although the next one was not requested."""
+        """Return whether the application finished this batch before it left the processing loop."""
         if self._traversal.is_untouched:  # such as a step that only counts its records
             return is_first and bool(self.transaction._content.records)
         return self._traversal.is_complete(is_first=is_first)
@@ -208,7 +208,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         return self._batch
 
     async def _next_records(self) -> list[Record[K, V]]:
-        """Return the next batch's records, or [] after `idle_ms` without any, unless the cluster is down."""
+        """Wait for input records, retrying through outages. Return [] after being idle for `idle_ms`."""
         wait_ms = _WAIT_MS if self._idle_ms is None else self._idle_ms
         count = min(self.max_records, self._paced_records)
         while True:
@@ -224,7 +224,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
                 await self._pause(error)
 
     async def _after(self, received: ProcessorBatch[K, V] | None) -> ProcessorBatch[K, V] | None:
-        """Like next_batch(), for a thread whose last call may have been interrupted before it returned."""
+        """Like next_batch(), but redeliver a batch that Ctrl-C kept from reaching the calling thread."""
         if self._batch is not None and self._batch is not received:
             self.drop()
         return await self.next_batch()
@@ -264,16 +264,13 @@ class AsyncProcessor(Surface, Generic[K, V]):
         self._failures = 0
 
     def _pace(self, count: int, took_s: float, *, is_lost: bool) -> None:
-        """Shrink the batch size after a slow batch has lost its partitions, and grow it after fast batches.
-
-        A slow batch that commits changes nothing, because its duration may not depend on its size.
-        """
+        """Shrink the batch size after a slow batch lost its partitions; grow it again after fast ones."""
         slow_s = min(self._consumer._options.session_timeout_ms / 3_000, _STEP_S_MAX)
         if is_lost and took_s > slow_s:
             self._paced_records = max(1, int(count * slow_s / took_s / 2))
             log.warning(
                 (
-                    "a batch of %d records took %.1f s and lost its partitions, so the next has %d; lower "
+                    "partitions were reassigned while %d records took %.1f s; batch size is now %d; lower "
                     "max_records to avoid reprocessing"
                 ),
                 count,

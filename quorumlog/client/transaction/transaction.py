@@ -22,19 +22,19 @@ from quorumlog.proto import service_pb2
 
 
 class TransactorPool:
-    """The transactors of one client, one for each concurrent transaction."""
+    """A pool of transactional producers, since each concurrent transaction needs its own producer id."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._idle: list[Transactor] = []
 
     def take(self) -> Transactor:
-        """Return a free transactor, creating one if necessary."""
+        """Return an idle transactional producer, creating one if necessary."""
         return self._idle.pop() if self._idle else Transactor(self._connection)
 
     def release(self, transactor: Transactor) -> None:
-        """Return a transactor to the pool. Its last transaction must have a known outcome."""
-        assert transactor.pending is None, "its outcome may still be asked for"
+        """Return a transactional producer to the pool. Its last transaction must have a known outcome."""
+        assert transactor.pending is None, "cannot reuse a producer whose last transaction is unresolved"
         self._idle.append(transactor)
 
 
@@ -185,7 +185,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
         """Return whether the transaction was committed. Use this to resolve an OutcomeUnknown.
 
         False is final: the transaction cannot commit later. Raises Unavailable while no leader responds, and
-        OutcomeUnknown if the cluster has forgotten the transaction because 10,000 other producers followed.
+        OutcomeUnknown if the cluster, which remembers only the last 10,000 producers, no longer knows.
         """
         if self._forgotten is not None:
             raise self._forgotten
@@ -217,7 +217,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
 
     async def _apply_nothing(self) -> None:
         if self._content.guards:
-            raise errors.InvalidRequest("the transaction has conditions, but no record")
+            raise errors.InvalidRequest("a transaction with conditions must also send at least one record")
         if self._consumed is not None:
             await self._consumed.commit(self._offsets)
         for job in self._jobs:

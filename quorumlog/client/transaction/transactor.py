@@ -1,11 +1,11 @@
 """The client side of the transaction protocol.
 
-    open -> epoch, and the last transaction that the cluster has applied
-    commit: number n -> applied | refused, without a trace | unknown
+A producer first gets an id and epoch from the cluster, then sends numbered transactions one at a time. Each
+is either applied or rejected without effect.
 
-The outcome is unknown if the caller gave up, or if a refusal followed an attempt that got no response. The
-producer is then reopened. That fences any request still in flight, and the response says whether number n was
-applied.
+If an attempt gets no response and no retry succeeds, the outcome is unknown. To resolve it, the producer
+requests a new epoch. That fences any request still in flight, and the response names the last transaction
+that was applied.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class OutcomeExpired(errors.OutcomeUnknown):
 
 @dataclass(slots=True, eq=False)
 class Attempt:
-    """One transaction, as far as its outcome is known."""
+    """A transaction that was sent, and whether it was applied (None while that is unknown)."""
 
     epoch: int
     number: int
@@ -45,7 +45,7 @@ class Attempt:
 
 
 class Conditions(NamedTuple):
-    """The conditions of a transaction, and the commits that take effect with its batches."""
+    """A transaction's guards, and the offset commits and job acknowledgements that it includes."""
 
     guards: Sequence[service_pb2.TransactGuard] = ()
     commit: service_pb2.GroupCommit | None = None  # refused if another consumer has a partition
@@ -93,10 +93,10 @@ class Transactor:
         *,
         again: bool = False,
     ) -> service_pb2.TransactResponse:
-        """Commit a transaction. After OutcomeUnknown, `pending` must be resolved.
+        """Commit a transaction. After OutcomeUnknown, call open() to learn whether it was applied.
 
-        `again` is set when retrying the pending transaction. Raises GuardFailed, AlreadyDone, ProducerFenced,
-        InvalidRequest, Unavailable.
+        Alternatively, retry with `again`, which resends the transaction only if it was not applied. Raises
+        GuardFailed, AlreadyDone, ProducerFenced, InvalidRequest, Unavailable.
         """
         async with self._lock:
             pending = self.pending
@@ -156,7 +156,7 @@ class Transactor:
         return self._identity
 
     async def _learn_outcome(self, refusal: QuorumlogError, deadline: Deadline) -> None:
-        """Reopen the producer to learn whether an earlier attempt was applied, after a retry was rejected."""
+        """After a rejected retry, request a new epoch to learn whether an earlier attempt was applied."""
         try:
             await self._open(deadline)
         except (errors.OutcomeUnknown, errors.ProducerFenced):
@@ -212,5 +212,5 @@ class Transactor:
 
 
 def without_offsets(attempt: Attempt) -> service_pb2.TransactResponse:
-    """Return the response for a transaction of which only the outcome is known."""
+    """Build a response, without offsets, for a committed transaction whose real response was lost."""
     return service_pb2.TransactResponse(token=attempt.token, duplicate=True)

@@ -27,10 +27,7 @@ _READ_BYTES: Final = 256 * 1024  # as much as asyncio reads at once
 
 
 class _Scratch(threading.local):
-    """A thread's buffer for reads. The connections share it: each read is copied out before the next one.
-
-    Without one asyncio allocates 256 KiB for each read, which malloc often maps and unmaps each time.
-    """
+    """A socket read buffer shared by a thread's connections, to avoid allocating 256 KiB per read."""
 
     def __init__(self) -> None:
         self.view = memoryview(bytearray(_READ_BYTES))
@@ -40,7 +37,7 @@ _scratch = _Scratch()
 
 
 class ClientConnection(WireConnection, asyncio.BufferedProtocol):
-    """A fast wire connection to one node. `ended` is called once, with the connection as its argument."""
+    """A fast wire connection to one node. It calls `ended(connection)` once when it closes."""
 
     def __init__(self, address: str, hello: bytes, ended: Callable[[ClientConnection], None]) -> None:
         """`address` is the node's client address, which is used in errors."""
@@ -150,7 +147,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
             if not self._welcome.done():
                 self._welcome.set_result(None)
         elif kind != Kind.PONG:
-            raise BadFrame(f"unexpected frame kind {kind}")
+            raise BadFrame(f"the node sent a frame of unexpected kind {kind}")
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return _scratch.view
@@ -159,7 +156,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         self.data_received(_scratch.view[:nbytes])  # type: ignore[arg-type] # the splitter takes a view
 
     def data_received(self, data: bytes) -> None:
-        """Handle received bytes. uvloop calls this instead of the two methods above."""
+        """Note the time for the keepalive check, and parse the received bytes into frames."""
         self._heard_s = self._loop.time()
         WireConnection.data_received(self, data)
 
@@ -179,7 +176,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         try:
             failure = service_pb2.Failure.FromString(payload)
         except DecodeError as problem:
-            raise BadFrame("refusal without a Failure message") from problem
+            raise BadFrame("the node sent an error response that cannot be decoded") from problem
         error = refusal(failure.reason, failure.message, failure.metadata, self.address)
         if (answered := self._calls.get(number)) is not None and not answered.done():
             answered.set_exception(error)

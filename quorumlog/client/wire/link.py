@@ -40,7 +40,7 @@ class WireLink:
     """A Link that uses the fast wire for nodes that offer it, and gRPC for the others."""
 
     def __init__(self, client_id: str, tls: Tls | None) -> None:
-        """Raises UnknownOption if the TLS files cannot be read."""
+        """Load the TLS credentials, if any. Raises UnknownOption if their files cannot be read."""
         self._slow = GrpcLink(client_id, tls)
         self._client_id = client_id
         self._tls = tls
@@ -150,10 +150,7 @@ class WireLink:
         ).SerializeToString()
 
     def _connected(self, address: str) -> ClientConnection | None:
-        """Return the open connection to a node.
-
-        If there is none, start connecting if possible and return None.
-        """
+        """Return the open fast wire connection to a node, or start connecting and return None."""
         connection = self._connections.get(address)
         if connection is not None and connection.is_open:
             return connection
@@ -232,7 +229,7 @@ class WireLink:
 
 
 class LazyStream(ProduceStream):
-    """A ResponseStream and ProduceStream that chooses its transport on first use."""
+    """A stream that waits briefly for a pending fast wire connection, and otherwise falls back to gRPC."""
 
     def __init__(self, address: str, choosing: Coroutine[None, None, ProduceStream]) -> None:
         self._address = address

@@ -1,4 +1,1 @@
-"""Fetches records from the replicas into a consumer's core.
-
-Readers -> Reader, one per partition -> the replica that ReplicaChoice names
-"""
+"""Fetches a consumer's records from the replicas, with one task per partition."""

@@ -37,7 +37,7 @@ class Locator:
     async def cursors(
         self, partitions: Iterable[TopicPartition], deadline: Deadline
     ) -> dict[TopicPartition, AnyCursor]:
-        """Return a cursor at the consumer's start for each. Raises UnknownTopic, UnknownPartition."""
+        """Create a cursor at each partition's start offset. Raises UnknownTopic, UnknownPartition."""
         numbers: dict[str, list[int]] = {}
         for topic, number in partitions:
             numbers.setdefault(topic, []).append(number)
@@ -70,7 +70,7 @@ class Locator:
         return {partition: found[partition] for partition in wanted}
 
     def freshness(self, token: Token) -> dict[str, Any]:
-        """Return the fields of a request that say how much the replica must have applied."""
+        """Return a read request's consistency level, and the session tokens that the replica must reach."""
         tokens = [cast(Token, self._options.after), token]  # the options made a token of it
         if self._options.consistency == "session":
             tokens.append(self._connection.session)
@@ -130,7 +130,7 @@ class Locator:
     async def _look_up(
         self, topic: str, wanted: Sequence[tuple[int, StartAt]], deadline: Deadline, topic_id: int = 0
     ) -> tuple[list[int], Token]:
-        """Return the offsets, and the token of the state that they reflect. Raises TopicReplaced."""
+        """Resolve positions to offsets; also return the replica's session token. Raises TopicReplaced."""
         committed = self._options.consistency == "committed"  # whatever the replica has, also of the topic
         described_at = NO_TOKEN if committed else self._connection.topics.described_at(topic)
         node = await self._replicas.node(deadline)

@@ -44,11 +44,12 @@ _TOLERATED_S = 2.0
 
 
 class Admission:
-    """Bounds fetched data in memory. A fetch reserves buffer space; a stream cannot, as the node pushes data.
+    """Limits the memory that a consumer's fetched data can use.
 
-    So only a consumer of few partitions streams a backlog, and leaves streams unread while its buffer is
-    full. Any other consumer fetches a partition until it reaches the tail, and streams from there. If its
-    buffer is full, it discards the response that arrives and fetches that partition again later.
+    A fetch request reserves buffer space in advance, but a stream cannot, because the node pushes the data.
+    So a consumer of many partitions catches up with fetch requests and streams only at the end of the log. If
+    the buffer is full, it discards a response and fetches it again later. A consumer of few partitions always
+    streams, and stops reading its streams while the buffer is full.
     """
 
     def __init__(self, core: ConsumerCore[Any, Any], limit: int, fetch_bytes: int) -> None:
@@ -63,7 +64,7 @@ class Admission:
 
     @property
     def streams_backlog(self) -> bool:
-        """Whether an unread stream for each partition takes no more memory than the buffer."""
+        """Whether there are few enough partitions to stream them all within the buffer's memory limit."""
         count = len(self._core.cursors)
         return count <= 1 or count * (max(self._expected, self._fetch_bytes) + WINDOW_BYTES) <= self._limit
 
@@ -74,7 +75,7 @@ class Admission:
 
     @asynccontextmanager
     async def turn(self, *, is_fetch: bool) -> AsyncIterator[None]:
-        """Reserve buffer space for one request. Readers get it in the order in which they ask."""
+        """Wait for buffer space, in FIFO order, and reserve it for the duration of one request."""
         async with self._queue:
             while self._core.buffered_bytes + self._reserved >= self._limit:
                 await self._wait()
@@ -92,7 +93,7 @@ class Admission:
         return self._core.has_capacity
 
     async def hold_stream(self) -> bool:
-        """Wait for buffer space. Return False if that takes too long, and the stream must be closed."""
+        """Pause a stream until the buffer has space. Return False if the stream should be closed instead."""
         try:
             async with asyncio.timeout(HOLD_STREAM_S):
                 while self.streams_backlog and not self._core.has_capacity:
@@ -107,7 +108,7 @@ class Admission:
 
 
 class Fetching:
-    """The state that the readers of one consumer share."""
+    """The connection, replica selection and memory limits that a consumer's fetch tasks share."""
 
     def __init__(
         self,
@@ -118,7 +119,6 @@ class Fetching:
         max_bytes: int,
         arrived: Callable[[AnyCursor, service_pb2.FetchResponse], None],
     ) -> None:
-        """`max_bytes` bounds a response. `arrived` is called with each response."""
         self.connection = connection
         self.replicas = replicas
         self.locator = locator
@@ -131,10 +131,7 @@ class Fetching:
 
 
 class Reader:
-    """Fetches one partition into a consumer's core, reopening the stream as needed.
-
-    It retries on any replica within the client's `request_timeout_ms`.
-    """
+    """Fetches one partition into the consumer's buffer, retrying failures until the request timeout."""
 
     def __init__(self, fetching: Fetching, cursor: AnyCursor) -> None:
         self._fetching = fetching
@@ -178,7 +175,7 @@ class Reader:
         return Retry(deadline_s, self._connection.random)
 
     async def _pause_after(self, error: QuorumlogError) -> None:
-        """Wait before the next attempt, or raise the error if there is none."""
+        """Back off before retrying a failed fetch, or raise the error if it cannot be retried in time."""
         self._fetching.replicas.failed()
         pause_s = self._retry.after(error, time.monotonic())
         if pause_s is None:
@@ -189,7 +186,7 @@ class Reader:
 
     @asynccontextmanager
     async def _turn(self, *, is_fetch: bool) -> AsyncIterator[Deadline]:
-        """Wait for admission to send a request. This wait does not count against the retry deadline."""
+        """Reserve buffer space for a request, and yield the retry deadline, extended by the time waited."""
         began_s = time.monotonic()
         async with self._fetching.admission.turn(is_fetch=is_fetch):
             self._retry.deadline_s += time.monotonic() - began_s
@@ -262,7 +259,7 @@ class Reader:
             self._arrived(cursor, response)
 
     def _taken_at_once(self, cursor: Cursor, target: Target, response: service_pb2.FetchResponse) -> bool:
-        """Buffer a response in the loop iteration in which it arrives. Return False if the buffer is full."""
+        """Buffer a streamed response without waking the fetch task. Return False if the buffer is full."""
         if not self._fetching.admission.admits(response):
             return False
         self._connection.record_success(target)
@@ -301,7 +298,7 @@ class Reader:
 
     @contextmanager
     def _noting_failures(self, target: Target) -> Iterator[None]:
-        """Remember a node's failures for the choice of the next one."""
+        """Record errors in the `with` block as failures of this node, so that retries prefer another."""
         try:
             yield
         except TimeoutError:
@@ -315,9 +312,9 @@ class Reader:
 
 
 class Readers:
-    """Starts and stops the readers of a consumer, one task per partition.
+    """Starts and stops a consumer's fetch tasks, one per partition.
 
-    `ended(cursor, error)` is called for one that ends by itself; without an error, it has read all.
+    `ended(cursor, error)` is called when a task fails, or with None when it reaches the end offset.
     """
 
     def __init__(self, fetching: Fetching, ended: Callable[[AnyCursor, BaseException | None], None]) -> None:
@@ -333,7 +330,7 @@ class Readers:
         self._tasks[cursor.topic_partition] = task
 
     def stop(self, partition: TopicPartition) -> None:
-        """Cancel a reader. It is not awaited, or a cancelled caller could leave the partition unread."""
+        """Cancel a partition's fetch task without waiting for it to exit; close() awaits it later."""
         task = self._tasks.pop(partition, None)
         if task is not None:
             task.cancel()

@@ -19,11 +19,11 @@ _MEASURE_AGAIN_S = 60.0
 
 
 class ReplicaChoice:
-    """Chooses a node for each new stream. A running stream stays on its node until that fails or is stale.
+    """Chooses the replica for each new read stream, according to the consumer's `from_node` option.
 
-    None or "any" selects any responsive node, varying between consumers. "leader" selects the current leader,
-    and "nearest" the node with the shortest round trip. Any other value is the id or address of a specific
-    node.
+    None or "any" selects any responsive node, "leader" the current leader, and "nearest" the node with the
+    shortest round trip. Any other value is a node's id or address. An open stream stays on its node until
+    that node fails or falls behind.
     """
 
     def __init__(self, connection: Connection, name: str | None) -> None:

@@ -1,7 +1,7 @@
-"""Matches topic names against regular expressions without holding up the program.
+"""Matches topic names against regular expressions without blocking the process.
 
-`re` cannot be interrupted and keeps the GIL, so a thread would not help. An expression that may backtrack for
-long runs in a child process, once for each name.
+An expression that might backtrack heavily is evaluated in a child process, with a timeout for each name. A
+thread would not help, because `re` holds the GIL and cannot be interrupted.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _START_S: Final = 10.0
 
 
 class Expressions:
-    """The regular expressions of a subscription. A name that takes longer than MATCH_S does not match."""
+    """Matches topic names against a subscription's regular expressions. A timeout counts as no match."""
 
     def __init__(self, expressions: Sequence[re.Pattern[str]]) -> None:
         self.expressions = list(expressions)
@@ -42,10 +42,7 @@ class Expressions:
         return [name for name in names if verdicts[name]]
 
     async def _match_in_child(self, names: Sequence[str]) -> bool:
-        """Match names in a child process, up to the first that times out.
-
-        Return False if it cannot be started.
-        """
+        """Match topic names in a child process until one times out. Return False if no child can start."""
         words, environment = python_child(f"{__package__}.match_names")
         if getattr(sys, "frozen", False) or "python" not in os.path.basename(words[0] or "").lower():
             return False
@@ -81,10 +78,7 @@ class Expressions:
 
 
 async def _line(output: asyncio.StreamReader, timeout_s: float) -> bytes:
-    """Read the child's next line, if it arrives in time.
-
-    Time in which the event loop is blocked does not count.
-    """
+    """Read a line from the child process, or b"" on timeout. Event loop stalls extend the timeout."""
     for _ in range(10):
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s / 10):

@@ -1,4 +1,4 @@
-"""The child process of expressions.py: prints an empty line, then 1 or 0 for each name."""
+"""Child process that matches topic names against regexes: prints a blank line, then 1 or 0 per name."""
 
 import json
 import re

@@ -1,7 +1,7 @@
-"""Group membership of a consumer.
+"""Keeps a consumer or queue worker in its group, over a stream to the leader.
 
-The leader assigns and revokes partitions, or records in a queue. When the stream to the leader breaks, the
-member opens another. Reading continues meanwhile, as long as the last acknowledged heartbeat allows.
+The leader assigns and revokes partitions or jobs on that stream. If it breaks, the member reconnects, and
+keeps reading until `session_timeout_ms` has passed since its last acknowledged heartbeat.
 """
 
 from __future__ import annotations
@@ -57,13 +57,13 @@ class MemberAssignment(Protocol):
         """Handle a message from the leader. `begin` starts a task for work that may take long."""
 
     async def heartbeat(self) -> None:
-        """Do the periodic work at each heartbeat. Raises QuorumlogError."""
+        """Do periodic work, such as committing offsets. Raises QuorumlogError."""
 
     def disconnected(self) -> None:
-        """Handle the end of a stream that will be reopened."""
+        """Handle the loss of the stream to the leader, before the member reconnects."""
 
     async def prepare_leave(self, leave: service_pb2.MemberLeave) -> None:
-        """Send the final commits or outcomes before the member leaves. Raises QuorumlogError."""
+        """Report final offsets or job results before the member leaves the group. Raises QuorumlogError."""
 
     def stop(self) -> Any:
         """Stop reading."""
@@ -89,7 +89,7 @@ class Membership(Generic[H]):
         holdings: Callable[[MemberStream], H],
         wake: Callable[[], None],
     ) -> None:
-        """`join` has the group's kind and settings. `wake` makes the user's next call run check()."""
+        """`join` has the group's kind and settings. `wake` unblocks a waiting read after a fatal error."""
         self._connection = connection
         self._options = options
         self._join_as = join
@@ -148,11 +148,11 @@ class Membership(Generic[H]):
 
     @property
     def is_valid(self) -> bool:
-        """Whether check() would pass. Any thread may call this."""
+        """Whether the membership has not failed and its session has not timed out. Thread-safe."""
         return self._failure is None and time.monotonic() <= self._stream.alive_s + self._lease_s
 
     def check(self) -> None:
-        """Raise the error that ended the membership, if any. Stop reading if the lease has expired."""
+        """Raise the error that ended the membership, if any. Drop the assignment on session timeout."""
         if self._failure is not None:
             raise self._failure
         if self.holdings and time.monotonic() > self._stream.alive_s + self._lease_s:
@@ -186,10 +186,7 @@ class Membership(Generic[H]):
             self.polled()
 
     async def close(self) -> None:
-        """Commit the processed records, release the assignment and leave.
-
-        A second caller waits for the first.
-        """
+        """Commit the processed records and leave the group. Concurrent calls wait for the first."""
         async with self._closing:
             if self._is_closed:
                 return
@@ -213,7 +210,7 @@ class Membership(Generic[H]):
         leave = pb.MemberLeave(keep=bool(self._options.instance_id))
         await self.holdings.prepare_leave(leave)
         await self._stream.send(pb.MemberMessage(leave=leave))
-        assert self._staying is not None, "who has a stream has started"
+        assert self._staying is not None, "the stream is open, but start() was never called"
         await asyncio.wait([self._staying])  # the leader ends the stream
 
     # The stream.
@@ -242,7 +239,7 @@ class Membership(Generic[H]):
                 await asyncio.sleep(_RETURN.pause_s(failures, self._connection.random))
 
     async def _run_stream(self) -> None:
-        """Run one stream. Raise PermissionDenied only if the subscription cannot be narrowed further."""
+        """Join the group and handle its stream. If access is denied, try dropping unreadable topics."""
         join, joins = self._join(), self._stream.joins
         try:
             await self._stream.run(join)
@@ -313,7 +310,7 @@ class Membership(Generic[H]):
                 log.debug("group %s: %s", self._options.group, error)
 
     async def _look_for_topics(self) -> None:
-        """Tell the leader when other topics match the regular expressions."""
+        """Periodically match topics against the subscribed regular expressions, and report any change."""
         while True:
             await asyncio.sleep(_LOOK_FOR_TOPICS_S)
             try:
@@ -351,7 +348,7 @@ class Membership(Generic[H]):
         )
 
     def _warn_of_lost_lease(self, why: str) -> None:
-        log.warning("group %s: %s: another consumer takes over", self._options.group, why)
+        log.warning("group %s: session expired and the assignment was lost: %s", self._options.group, why)
 
     # Tasks.
 
@@ -362,7 +359,7 @@ class Membership(Generic[H]):
         return task
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """Store a failed task's error, so that the next call raises it."""
+        """Clean up after a background task. If it failed, the application's next read raises its error."""
         self._tasks.pop(task, None)
         if task is self._staying:
             self.holdings.end()
@@ -370,7 +367,7 @@ class Membership(Generic[H]):
         if isinstance(error, QuorumlogError):
             self._fail(error)
         elif error is not None:
-            failure = QuorumlogError(f"group {self._options.group}: the membership failed: {error!r}")
+            failure = QuorumlogError(f"group {self._options.group}: a background task failed: {error!r}")
             failure.__cause__ = error
             self._fail(failure)
 

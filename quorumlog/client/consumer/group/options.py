@@ -26,7 +26,7 @@ class Claim(NamedTuple):
 
 
 class OffsetStore(Protocol):
-    """The interface of a consumer's `offsets` argument."""
+    """An external store for a group's offsets, such as the application's SQL database."""
 
     def claim(self, group: str, claims: Mapping[TopicPartition, Claim]) -> Any:
         """Store the fencing tokens, and return the offset to resume at for each partition.
@@ -79,7 +79,7 @@ class GroupOptions:
             callback(name, getattr(self, name))
 
     def report_gap(self, partition: TopicPartition, first: int, after: int) -> None:
-        """Call `on_gap`, or log a warning, for records that retention deleted before the group read them."""
+        """Log a warning and call `on_gap` for records that were deleted before the group read them."""
         place = f"{partition.topic}/{partition.partition}"
         log.warning(
             "group %s: %s: offsets %d to %d were deleted before they were read",
@@ -92,7 +92,7 @@ class GroupOptions:
             try:
                 self.on_gap(partition, first, after)
             except Exception:
-                log.exception("a callback of a consumer group failed")
+                log.exception("the consumer's on_gap callback raised an exception")
 
 
 def start_settings(start: StartAt) -> entry_pb2.GroupSettings:

@@ -41,7 +41,7 @@ _Value = TypeVar("_Value")
 
 
 class DetailedClaim(Claim):
-    """A Claim that also reports seeks and restores, which override a stored offset. It is still a 3-tuple."""
+    """A newly assigned partition, plus any group seek or backup restore that overrides a stored offset."""
 
     sought_at: int = 0  # a stored offset whose fence is lower is older than a seek
     restored_ends: tuple[tuple[int, int], ...] = ()  # fence and offset: see GroupOffset
@@ -50,9 +50,9 @@ class DetailedClaim(Claim):
 class MemberPartitions:
     """Tracks a member's assigned partitions and their committed offsets.
 
-    - A commit names the assignment of the partition. A seek of the group or a reassignment creates a
-      newer one, and the commit is refused.
-    - Delivered records that can no longer be committed are reported once, by the next commit.
+    - Each commit carries the fence (generation number) of the partition's assignment. A rebalance or a reset
+      of the group's offsets increases the fence, so that older commits are rejected.
+    - If a partition is lost before its delivered records are committed, the next commit raises GroupFenced.
     - No records are delivered while the outcome of a transaction with this consumer's offsets is unknown.
     """
 
@@ -64,7 +64,6 @@ class MemberPartitions:
         wake: Callable[[], None],
         stream: MemberStream,
     ) -> None:
-        """`wake` is called when there may be records to read."""
         self.options = options
         self._connection = connection
         self._reading = reading
@@ -112,7 +111,7 @@ class MemberPartitions:
                 )
 
     def disconnected(self) -> None:
-        """Do nothing: the assignment outlives a stream."""
+        """Do nothing: partitions stay assigned while the member reconnects to the leader."""
 
     def end(self) -> None:
         """Do nothing: there is no state to clean up."""
@@ -123,18 +122,18 @@ class MemberPartitions:
 
     @property
     def assignments(self) -> list[service_pb2.GroupOffset]:
-        """The assignments of the partitions being read. After a rejoin, the leader resends all others."""
+        """The assignments of the partitions being read, which the member reports when it rejoins."""
         return [self._assignments[partition] for partition in self._read]
 
     @property
     def unprocessed(self) -> int:
-        """The number of offsets that were delivered and would be redelivered."""
+        """The number of offsets that were delivered to the application but are not known to be processed."""
         positions = self._reading.positions(self._read)
         return sum(positions[each] - offset for each, offset in self._reading.done(positions).items())
 
     @property
     def _read(self) -> Collection[TopicPartition]:
-        """The partitions being read. Empty after the offset store rejects a save, until the rewind."""
+        """The partitions being read; none while the consumer recovers from a fenced offset store write."""
         return () if self._is_undone else self._reading.partitions & self._assignments.keys()
 
     def _is_read(self, partition: TopicPartition) -> bool:
@@ -251,7 +250,7 @@ class MemberPartitions:
                 del self._returning[partition]
 
     def stop(self, partitions: Iterable[TopicPartition] | None = None) -> list[TopicPartition]:
-        """Stop reading these partitions (default: all), and return them for lose()."""
+        """Stop reading these partitions (default: all) without unassigning them, and return them."""
         lost = list(self._assignments if partitions is None else partitions)
         self._abandon(lost)
         self._reading.end(lost)
@@ -284,7 +283,7 @@ class MemberPartitions:
             self._abandoned |= self._news(self.positions_in(partitions)).keys()
 
     async def _call(self, callback: OnPartitions | None, partitions: Iterable[TopicPartition]) -> None:
-        """Call the user's function, if there is one; its exceptions are logged."""
+        """Run a rebalance callback, if one is set, and log any exception from it."""
         chosen = list(partitions)
         if callback is None or not chosen:
             return
@@ -294,7 +293,7 @@ class MemberPartitions:
                 if inspect.isawaitable(called):
                     await called
             except Exception:
-                log.exception("a callback of a consumer group failed")
+                log.exception("a rebalance callback of group %s failed", self.options.group)
 
     # Commits.
 
@@ -378,7 +377,7 @@ class MemberPartitions:
             raise
 
     def positions(self) -> dict[TopicPartition, tuple[_Assignment, int]]:
-        """Return each partition's assignment and position, for on_delivered(); {} unless commit="before"."""
+        """With commit="before", snapshot the positions to rewind to if a commit fails; else return {}."""
         if self.options.commit != "before":
             return {}
         return {
@@ -386,10 +385,10 @@ class MemberPartitions:
         }
 
     async def on_delivered(self, before: Mapping[TopicPartition, tuple[_Assignment, int]]) -> None:
-        """Record that records are being delivered. With commit="before", commit them now.
+        """With commit="before" (at-most-once), commit records just before the application gets them.
 
-        `before` has the positions before the records were taken. Raises GroupFenced, Unavailable and others;
-        the records are then not delivered, and the user may poll again.
+        If the commit fails, this rewinds to the positions in `before` and raises, so that a later poll
+        returns the records.
         """
         if self.options.commit != "before":
             return
@@ -466,7 +465,7 @@ class MemberPartitions:
         return self._reading.positions(filter(self._is_read, partitions))
 
     async def commit_gaps(self) -> None:
-        """Commit past offsets that have no records. All delivered records must already be committed."""
+        """Advance the committed offsets over deleted records. Delivered records must be committed first."""
         if offsets := self._news(self.positions_in(self._assignments)):
             with suppress(errors.GroupFenced, errors.OutcomeUnknown):
                 await self.commit(offsets)
@@ -480,10 +479,10 @@ class MemberPartitions:
     def for_transaction(
         self, offsets: Mapping[TopicPartition, int] | None = None
     ) -> service_pb2.GroupCommit | None:
-        """Return a commit of all delivered records, or None if there are no new ones. Raises GroupFenced.
+        """Build the offset commit for a transaction, or return None if no offset has changed.
 
-        If `offsets` is given, commit those instead. Their partitions must come from a recent
-        committed_under().
+        By default it covers all delivered records, and raises GroupFenced if any of their partitions was
+        lost. Explicit `offsets` must be for partitions that are still assigned.
         """
         if offsets is None:
             self._check_abandoned()
@@ -511,7 +510,7 @@ class MemberPartitions:
                 self._reading.rewind(partition, offset)  # it was lost and reassigned meanwhile
 
     def failed(self, outcome: Callable[[], Awaitable[bool]] | None) -> None:
-        """Redeliver the records of a failed transaction. If its outcome is unknown, `outcome` resolves it."""
+        """Rewind after a failed transaction. If it may have committed, `outcome` is awaited to find out."""
         self._outcome = outcome
         if outcome is None:  # the records of lost partitions have failed with it: the next commit has none
             self._abandoned.clear()
@@ -520,12 +519,12 @@ class MemberPartitions:
             self._reading.rewind(partition, offset)
 
     def _undone(self) -> None:
-        """Request a rewind to the offset store before the next delivery. Any thread may call this."""
+        """After a fenced offset store write, make the next read reload the stored offsets. Thread-safe."""
         self._is_undone = True
         self._reading.withdraw()
 
     async def settle(self) -> None:
-        """Resolve the outcome of the last transaction. Call this before delivering more records."""
+        """Before delivering more records, recover from a fenced save or a transaction of unknown outcome."""
         if self._is_undone:
             self._is_undone = False
             self._stream.abort()  # the leader reassigns the partitions, and they are claimed again
@@ -544,7 +543,7 @@ class MemberPartitions:
 
 
 def places(given: service_pb2.PartitionsGiven) -> list[TopicPartition]:
-    """Return the partitions of a message."""
+    """Return the topic partitions that an assignment or revocation message lists."""
     return [TopicPartition(each.topic, each.partition) for each in given.partitions]
 
 
@@ -575,7 +574,7 @@ def _claim_of(assignment: _Assignment) -> Claim:
 
 
 def _commit_of(assignment: _Assignment, offset: int) -> _Assignment:
-    """Return the protobuf message that commits an offset under an assignment."""
+    """Build the protobuf message that commits an offset, with the fence of the partition's assignment."""
     return pb.GroupOffset(
         topic_id=assignment.topic_id,
         partition=assignment.partition,

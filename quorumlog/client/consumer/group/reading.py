@@ -21,7 +21,6 @@ class GroupReading:
     """
 
     def __init__(self, core: ConsumerCore[Any, Any], run_effects: Callable[[], None], on_gap: OnGap) -> None:
-        """`run_effects` starts and stops the partition readers as the consumer's core requests."""
         self._core = core
         self._run_effects = run_effects
         self._on_gap = on_gap
@@ -76,11 +75,11 @@ class GroupReading:
             self._run_effects()
 
     def withdraw(self) -> None:
-        """Discard the records waiting for the user's thread, so that its next read runs on the event loop."""
+        """Discard the records queued for the application thread, so its next read rechecks the group."""
         self._core.handover.records = deque()
 
     def moved(self, partition: TopicPartition) -> None:
-        """Record a seek or rewind: the records being processed no longer advance this partition."""
+        """Note a seek, so that records delivered before it do not affect the offset to commit."""
         self._before[partition] = self._core.handover.given
         self._confirmed.pop(partition, None)
 
@@ -108,7 +107,7 @@ class GroupReading:
         return offsets
 
     def positions(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return position() of each partition, with one pass over the records that wait for the user."""
+        """Return the offset of the next record to deliver for each of these partitions."""
         waiting, taken = _first_offsets(self._core.handover.waiting), self._core.taken
         return {each: waiting[each] if each in waiting else taken(each) for each in partitions}
 
@@ -119,7 +118,7 @@ class GroupReading:
     def fetched(self, partition: TopicPartition) -> int:
         """Return the offset after the last fetched record."""
         cursor = self._core.cursors[partition]
-        assert isinstance(cursor, Cursor), "a group reads forwards"
+        assert isinstance(cursor, Cursor), "a group consumer cannot read in reverse"
         return cursor.fetched
 
     def taken(self, partition: TopicPartition) -> int:

@@ -20,7 +20,7 @@ LATE_S: Final = 0.05  # a timer that fires this late shows that the event loop w
 
 
 class MemberStream:
-    """Connects a member to the leader through any node. One object serves all its successive streams."""
+    """Carries a group member's joins, heartbeats and commits to the leader. Reused across reconnects."""
 
     def __init__(
         self,
@@ -29,7 +29,7 @@ class MemberStream:
         lease_s: float,
         take: Callable[[service_pb2.GroupMessage], None],
     ) -> None:
-        """`take` is called with each message about the assignment."""
+        """`lease_s` is the session timeout. `take` receives the leader's assignment messages."""
         self.welcome = asyncio.Event()  # set when the leader first accepts the member
         self.group_id = self.member_id = 0
         self.heartbeat_s = lease_s / 3
@@ -93,7 +93,7 @@ class MemberStream:
         self._is_broken_off = True
 
     async def subscribe(self, join: service_pb2.MemberJoin) -> None:
-        """Change the subscription. If this raises Unavailable, the next stream will carry the change."""
+        """Send the leader a new subscription. After Unavailable, it is sent on reconnection instead."""
         await self.send(pb.MemberMessage(join=join))
 
     async def heartbeat(self, busy_s: float) -> None:
@@ -110,7 +110,7 @@ class MemberStream:
     ) -> None:
         """Commit offsets. Raises GroupFenced, Unavailable, OutcomeUnknown.
 
-        `release` also releases the partitions. With `keep`, the committed offsets stay unchanged.
+        `release` also gives up the partitions. With `keep`, they are given up without changing their offsets.
         """
         number, self._next_number = self._next_number, self._next_number + 1
         commit = pb.MemberCommit(number=number, release=release, keep=keep, offsets=offsets)
@@ -132,7 +132,7 @@ class MemberStream:
 
     @property
     def _timeout_s(self) -> float:
-        """The stream's idle timeout, which leaves half of the lease for reconnecting to the leader."""
+        """The stream's idle timeout: half the session timeout, leaving the other half to reconnect."""
         return self._lease_s / 2
 
     def _wait_for(self, seconds: float, *, may_extend: bool = True) -> None:

@@ -46,11 +46,11 @@ async def why_unreadable(
 
 
 class Subscription:
-    """The topics that a group consumer selects by name, pattern or regular expression.
+    """The topics that a group consumer selects by name, `*` wildcard pattern or regular expression.
 
-    The cluster matches patterns, in which `*` stands for any characters. The client matches regular
-    expressions, so that a slow one cannot block a node. It also matches patterns once access control has
-    refused them as a whole.
+    The cluster matches wildcard patterns. The client matches regular expressions, so that a slow one cannot
+    block a node. If access control rejects a wildcard pattern as too broad, the client matches it too, and
+    subscribes only to the topics that it may read.
     """
 
     def __init__(self, connection: Connection, topics: Sequence[TopicChoice]) -> None:
@@ -66,12 +66,12 @@ class Subscription:
 
     @property
     def expressions(self) -> list[re.Pattern[str]]:
-        """The regular expressions, and the patterns that are matched here."""
+        """The regular expressions that the client matches itself, including converted wildcard patterns."""
         return self._matcher.expressions
 
     @property
     def names(self) -> list[str]:
-        """The topics that are named, and those that match an expression."""
+        """The subscribed topics: those given by name, and those that match a regular expression."""
         return list(dict.fromkeys([*self._named, *self._matching]))
 
     async def check(self) -> None:
@@ -81,7 +81,7 @@ class Subscription:
         await self.refresh()
 
     def tolerates(self, topic: str, error: Exception) -> bool:
-        """Return whether reading continues without a deleted or denied topic, because it was only matched."""
+        """Return whether to ignore a deleted or forbidden topic: True unless it was subscribed by name."""
         if topic in self._named or not isinstance(error, PermissionDenied | UnknownTopic):
             return False
         if topic not in self._reported:
@@ -90,10 +90,10 @@ class Subscription:
         return True
 
     async def narrow(self, *, with_patterns: bool, is_new: bool) -> None:
-        """Exclude the matching topics that this client may not read. Raises Unavailable.
+        """Drop the matched topics that this client may not read. Raises Unavailable.
 
-        `with_patterns` also moves pattern matching to the client. For a member that `is_new`, that happens
-        only if at least one topic remains.
+        `with_patterns` also expands wildcard patterns on the client, so that their matches can be filtered.
+        On a first join (`is_new`) with no readable match, the patterns are kept, so the join is still denied.
         """
         async with self._refreshing:
             patterns = self.patterns if with_patterns else []
@@ -111,7 +111,7 @@ class Subscription:
             return await self._match(self._matcher, check_all=False)
 
     async def _match(self, matcher: Expressions, *, check_all: bool) -> bool:
-        """Match the topics. With `check_all`, check access to each, not only to those denied before."""
+        """Update the matching topics and return whether they changed. `check_all` checks access to all."""
         if not matcher.expressions:
             return False
         # An older state could lack a topic, and its partitions would be given back.
