@@ -22,10 +22,10 @@ from quorumlog.proto.methods import BY_PATH, Method
 
 
 class LocalLink:
-    """A Link to an in-process node. `listener` is set while the log is open."""
+    """The client's transport to an in-process node. `listener` is set while the log is open."""
 
     def __init__(self, log: object = None) -> None:
-        """The link keeps `log` open for as long as a producer or consumer holds it."""
+        """Hold a reference to `log`, so that it stays open while a producer or consumer uses this link."""
         self.listener: LocalListener | None = None
         self._log = log
         self._cluster: Cluster = (None, None)
@@ -172,9 +172,9 @@ class LocalStream(ProduceStream):
         return self._call.requests.is_free
 
     def put(self, request: bytes) -> None:
-        """Send a request. The response still comes through feed(), so no callback runs inside the node."""
+        """Pass a request to the in-process node without waiting. Requires `is_free`."""
         is_passed = self._call.requests.try_write(request)
-        assert is_passed, "there is no room for a request"
+        assert is_passed, "put() was called on a full or closed stream"
 
     def cancel(self) -> None:
         self._over(lost(self._address, "the stream was cancelled"))
@@ -204,7 +204,7 @@ class LocalStream(ProduceStream):
 
 
 class _StreamCall(LocalCall):
-    """The service's end of a stream; see StreamCall."""
+    """The node's end of an in-process stream: it reads the requests and writes the responses."""
 
     def __init__(self, listener: LocalListener, cluster: Cluster) -> None:
         super().__init__(listener, cluster)

@@ -39,7 +39,7 @@ Cluster = tuple[str | None, bytes | None]  # name and birth id that a caller exp
 
 
 class LocalCall:
-    """An in-process call; see ListenerCall."""
+    """The node's view of one in-process request: its deadline and its access checks."""
 
     caller: Final = ANYONE
     may_forward: Final = True
@@ -68,7 +68,7 @@ class LocalCall:
         self._listener.runner().admit(*self._cluster)
 
     async def respond(self, response: bytes | None) -> None:
-        """Do nothing: the runner returns the response."""
+        """Do nothing: an in-process caller gets the response as a return value."""
 
     async def refuse(self, refused: Refused) -> None:
         raise Refusal.of(refused)
@@ -78,10 +78,7 @@ class LocalCall:
 
 
 class LocalListener:
-    """Passes in-process calls to the node, as its ListenerProvider and Listener. Used on one event loop.
-
-    - Calls are accepted between `serve` and `stop`, until `fail`, which completes `failure`.
-    """
+    """Passes in-process calls to an embedded node, from serve() until the node stops or fails."""
 
     certificates: Final = None
 
@@ -112,9 +109,9 @@ class LocalListener:
             self._refusal = None
 
     async def dismiss_members(self) -> None:
-        """Remove the group members found in the log when it opens: their process has ended."""
+        """On opening the log, remove the consumer group members left over from the previous process."""
         raft_group = self._raft_group
-        assert raft_group is not None, "the node is assembled"
+        assert raft_group is not None, "the listener is not attached to a node"
 
         async def dismiss(group_id: int, member_ids: list[int]) -> None:
             leaving = entry_pb2.LeaveGroup(
@@ -172,10 +169,10 @@ class LocalListener:
             raise
 
     def runner(self) -> CallRunner:
-        """Return the node's call runner. Raises Refusal unless the log is open."""
+        """Return the node's request dispatcher. Raises Refusal unless the log is open."""
         if self._refusal is not None:
             raise self._refusal
-        assert self._runner is not None, "a node attaches it before it serves"
+        assert self._runner is not None, "the listener is not attached to a node"
         return self._runner
 
     def enter(self, end: Callable[[], None]) -> None:
@@ -188,7 +185,7 @@ class LocalListener:
         self._left.fire()
 
     def why_ended(self) -> Refusal:
-        """Return why the listener ended a call."""
+        """Return the error for a call that was aborted because the log failed or was closed."""
         return self._refusal or Refusal(Reason.SHUTTING_DOWN, "the client was closed")
 
     def leader(self) -> tuple[str, str] | None:
@@ -196,7 +193,7 @@ class LocalListener:
 
     def _check_health(self, raw: bytes) -> bytes:
         service = parse(health_pb2.HealthCheckRequest, raw).service
-        assert self._raft_group is not None, "the log is open"
+        assert self._raft_group is not None, "the log is not open"
         if service in READS:
             serves = True
         elif service in ABILITIES:

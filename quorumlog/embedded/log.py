@@ -106,14 +106,14 @@ class AsyncEmbeddedLog(AsyncClient):
                 await self._stop()
 
     async def _stop(self) -> None:
-        """Stop the node, once. If the caller is cancelled, the stop continues and it may call again."""
+        """Stop the node and wait for it. Idempotent; shutdown continues if the caller is cancelled."""
         if self._node is None:
             return
         self._stopping = self._stopping or asyncio.ensure_future(self._stop_node(self._node))
         await asyncio.shield(self._stopping)
 
     async def _stop_node(self, running: Node) -> None:
-        assert self._link.listener is not None, "it was started"
+        assert self._link.listener is not None, "the log was never opened"
         self._abandoned.detach()
         failure = self._link.listener.failure
         was_told = failure.done()
@@ -154,7 +154,7 @@ class EmbeddedLog(Client):
         cluster: str | None,
         settings: Mapping[str, object] | None,
     ) -> Self:
-        """Like the constructor, but a Ctrl-C leaves nothing open, even right after the object is created."""
+        """Create and open a log. Unlike the constructor, this cannot leak an open log on Ctrl-C."""
         log = cls.__new__(cls)
         log._prepare(path, node_id, cluster, settings)
         log.connect()
@@ -241,5 +241,5 @@ async def _made(
     cluster: str | None,
     settings: Mapping[str, object] | None,
 ) -> AsyncEmbeddedLog:
-    """Create the object on the event loop that will use it."""
+    """Create an AsyncEmbeddedLog on the event loop that will use it."""
     return AsyncEmbeddedLog(path, node_id=node_id, cluster=cluster, settings=settings)
