@@ -8,11 +8,11 @@ They are installed with quorumlog, and pytest finds them without an import:
     quorumlog_kafka       one node process for Kafka clients; quorumlog_kafka_cluster: three, with the faults
 
     plugin.py       the fixtures
-    cluster.py      LocalCluster: the processes and their faults
+    cluster.py      LocalCluster: node processes with fault injection
     kafka.py        KafkaCluster: a LocalCluster with Kafka listeners
-    relay.py        Relay: the network between them
-    disk.py         DiskFaults: the faults of one disk
+    relay.py        Relay: a TCP proxy that injects network faults between the nodes
+    disk.py         DiskFaults: the simulated faults of one node's disk
     node.py         the entry point of the node processes, which applies the disk faults
 
-Without pytest: `with LocalCluster(directory) as cluster`. A fixture loads quorumlog when a test uses it.
+Without pytest, use `with LocalCluster(directory) as cluster`.
 """

@@ -180,7 +180,7 @@ class LocalCluster:
     def partition(self, *groups: Iterable[str]) -> None:
         """Partition the network: block all traffic between nodes of different groups until heal().
 
-        Nodes that are in none of the groups form one more group. It replaces all earlier network faults.
+        Nodes that are in none of the groups form one more group. This call clears earlier network faults.
         """
         sides = [set(group) for group in groups]
         named = set().union(*sides)
@@ -220,7 +220,7 @@ class LocalCluster:
         self._obey({"heal": True})
 
     def fill_disk(self, node_id: str) -> None:
-        """Make a node's disk full until repair_disk(): it cannot append to its log. It uses no space."""
+        """Simulate a full disk on a node until repair_disk(), without using any real disk space."""
         path = self._disk_faults(node_id)
         replace(DiskFaults.load(path), is_full=True).save(path)
 
@@ -244,7 +244,7 @@ class LocalCluster:
     def rejoin(self, node_id: str) -> None:
         """Restart a removed node with an empty data directory, add it, and wait until it is a voter."""
         if node_id not in self._observing().removed:
-            raise ValueError(f"{node_id} was not removed with remove()")
+            raise ValueError(f"cannot rejoin {node_id}: it was not removed with remove()")
         node = self._nodes[node_id]
         self.kill(node_id)
         shutil.rmtree(node.data)
@@ -290,7 +290,7 @@ class LocalCluster:
                 return
 
     def _obey(self, command: dict[str, Any]) -> None:
-        assert self._relay is not None, "the cluster is running"
+        assert self._relay is not None, "the cluster is not running: use it in a `with` block"
         self._thread.run(self._relay.obey(command))
 
     async def _awaited(self, coroutine: Coroutine[Any, Any, _Result]) -> _Result:

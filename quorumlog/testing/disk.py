@@ -9,7 +9,7 @@ from pathlib import Path
 
 @dataclass(frozen=True, slots=True)
 class DiskFaults:
-    """The test saves the faults to a file, and the node loads them before each write and fsync."""
+    """Simulated disk faults. A test saves them to a file, which the node reads before writes and fsyncs."""
 
     is_full: bool = False
     fsync_delay_s: float = 0.0
@@ -23,7 +23,7 @@ class DiskFaults:
             return cls()
 
     def save(self, path: Path) -> None:
-        """Replace the file atomically."""
+        """Write the fault settings to `path` atomically."""
         temporary = path.with_suffix(".tmp")
         temporary.write_text(json.dumps(asdict(self)))
         temporary.replace(path)

@@ -62,9 +62,9 @@ class KafkaCluster(LocalCluster):
 
 
 def _remove_members(address: str, group: str) -> None:
-    """Remove the Kafka members of a group, or the next test would wait for their sessions to expire.
+    """Remove a group's Kafka members, so that the next test need not wait for their sessions to expire.
 
-    A static member does not leave when it is closed. The requests are built here, to need no client.
+    Static members do not leave on close. The requests are encoded here to avoid depending on a Kafka client.
     """
     host, _, port = address.rpartition(":")
     with (

@@ -2,7 +2,7 @@
 
     python -m quorumlog.testing.node FAULTS_FILE [options of `quorumlog serve`]
 
-The calls are wrapped in this process only, so the node has no fault hooks and tests need no privileges.
+It monkey-patches file operations, so production code needs no fault hooks and tests need no privileges.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ _POLL_S: Final = 0.01  # how soon a delayed fsync notices that the disk was repa
 
 
 class FaultyDisk:
-    """Wraps the calls through which storage writes, syncs and measures its files.
+    """Simulates a full or slow disk by wrapping the storage layer's write, fsync and free-space calls.
 
-    A full disk refuses to grow a file, but still overwrites one in place. A segment's preallocated space
-    counts as used up, or a test would first have to write up to 64 MiB.
+    A full disk refuses to grow a file, but allows overwrites. A segment's preallocated space is hidden, so
+    that appends fail at once instead of after up to 64 MiB.
     """
 
     def __init__(self, faults: Path) -> None:
@@ -37,7 +37,7 @@ class FaultyDisk:
         self._real = type(PLATFORM)()
 
     def install(self) -> None:
-        """Replace the calls for the rest of the process's life."""
+        """Monkey-patch this process's file operations to inject the disk faults."""
         allocated = property(self._allocated, lambda store, size: vars(store).update(allocated=size))
         setattr(Store, "allocated", allocated)  # noqa: B010 (its declared type is int)
         vars(os).update(statvfs=self._statvfs)

@@ -1,4 +1,4 @@
-"""The fixtures for pytest, described in the package. Every run of pytest loads this, so it imports little."""
+"""The pytest fixtures. Every pytest run loads this plugin, so it imports the rest of quorumlog lazily."""
 
 from __future__ import annotations
 

@@ -1,14 +1,13 @@
-"""A TCP proxy between the nodes of a cluster, which delays, holds or cuts their connections.
+"""A TCP proxy between the nodes of a test cluster, which injects network faults.
 
-Peers dial the relay's address of a node, and the relay dials the node. The first frame, a Hello, names the
-node that dialled. Two nodes share one connection, which carries both directions. A link is a directed pair of
-nodes, and has these faults:
+Each node has a proxy port that its peers connect to; the first frame identifies the connecting node. Faults
+are set per link, which is one direction of the traffic between two nodes:
 
-    delay_s, jitter_s   each chunk arrives that much later, in order
-    stall               a share of the chunks waits for a retransmission (200 ms): the effect of packet loss
-    rate                bytes per second
-    hold                all chunks wait until the hold ends: dropped packets, retransmitted later
-    command "cut"       breaks the connections of a pair, with the data in flight; "refuse" prevents new ones
+    delay_s, jitter_s   add fixed and random latency, without reordering
+    stall               the fraction of data chunks that are delayed by 200 ms, to simulate packet loss
+    rate                limits the bandwidth, in bytes per second
+    hold                holds back all data until the fault is lifted, to simulate a network partition
+    cut, refuse         "cut" breaks the open connections, and "refuse" rejects new ones
 
 TCP hides reordered and repeated packets, so there is no fault for them.
 """
@@ -35,7 +34,7 @@ Link = tuple[str, str]  # from, to
 
 @dataclass(slots=True)
 class Shape:
-    """The faults of one link."""
+    """The simulated network faults on the traffic from one node to another."""
 
     delay_s: float = 0.0
     jitter_s: float = 0.0
@@ -71,7 +70,7 @@ class Relay:
     _joining: set[asyncio.Task[None]] = field(default_factory=set)
 
     def shape(self, link: Link) -> Shape:
-        """Return the faults of a link."""
+        """Return the fault settings for the traffic of a (source node, target node) pair."""
         return self.shapes.setdefault(link, Shape())
 
     async def serve(self, node: str, listen: str, target: str) -> None:
@@ -80,7 +79,7 @@ class Relay:
 
         async def accepted(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             task = asyncio.current_task()
-            assert task is not None, "asyncio makes one for each connection"
+            assert task is not None, "the connection handler is not running in a task"
             self._joining.add(task)
             try:
                 await self._join(node, target, reader, writer)
@@ -128,7 +127,7 @@ class Relay:
             pipe.abort()
 
     async def _pass_on(self, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Forward chunks, each after its delay. This always raises, which also ends the other direction."""
+        """Forward one direction of a connection with its faults. Raises at EOF, to close both directions."""
         chunks: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_CHUNKS_MAX)
         async with asyncio.TaskGroup() as both:
             both.create_task(self._take(link, reader, chunks))
@@ -149,7 +148,7 @@ class Relay:
                 due_s = max(due_s, loop.time())
             due_s = max(due_s + (len(chunk) / shape.rate if shape.rate else 0.0), loop.time() + late_s)
             await chunks.put((due_s, chunk))
-        raise ConnectionResetError("end of the stream")
+        raise ConnectionResetError("the node closed the proxied connection")
 
     async def _give(
         self, link: Link, chunks: asyncio.Queue[tuple[float, bytes]], writer: asyncio.StreamWriter
@@ -168,7 +167,7 @@ class Relay:
             await self.changed.wait_for(lambda: not self.shape(link).hold)
 
     async def obey(self, command: Mapping[str, Any]) -> int:
-        """Apply a fault command; return the number of connections that it broke."""
+        """Set or clear the network faults that `command` describes; return how many connections were cut."""
         if command.get("heal"):
             self.shapes.clear()
             self.refused.clear()
@@ -196,6 +195,6 @@ async def _hello(reader: asyncio.StreamReader) -> tuple[bytes, str]:
     prefix = await reader.readexactly(_PREFIX.size)
     size, attached, _ = _PREFIX.unpack(prefix)
     if size > _HELLO_BYTES_MAX or attached:
-        raise ValueError(f"expected a Hello, got a header of {size} bytes with {attached} attached")
+        raise ValueError(f"first frame is not a peer handshake: {size} header and {attached} payload bytes")
     header = await reader.readexactly(size)
     return prefix + header, PeerMessage.FromString(header).hello.node_id
