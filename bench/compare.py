@@ -67,6 +67,9 @@ class Side:
         try:
             for number in range(1, 4):
                 await self._start_node(number, ports[number - 1 :: 3], peers)
+            async with asyncio.timeout(START_TIMEOUT_S):
+                for port in ports[:3]:
+                    await _listening(port)
             addresses = ",".join(f"127.0.0.1:{port}" for port in ports[:3])
             self._client = await asyncio.create_subprocess_exec(
                 self._python,
@@ -123,6 +126,18 @@ class Side:
         if not line:
             raise RuntimeError(f"the client of {self.name} ended; the nodes' logs are in {self._directory}")
         return line.decode().strip()
+
+
+async def _listening(port: int) -> None:
+    """Wait for a node. A client that fails to connect to the leader may keep writing through a follower."""
+    while True:
+        try:
+            _, writer = await asyncio.open_connection("127.0.0.1", port)
+        except ConnectionRefusedError:
+            await asyncio.sleep(0.05)
+        else:
+            writer.close()
+            return
 
 
 def checkout(commit: str) -> Path:
