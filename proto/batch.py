@@ -299,7 +299,7 @@ def encode_values(
     max_record_bytes: int = RECORD_BYTES_MAX,
     max_batch_bytes: int = BATCH_BYTES_MAX,
 ) -> tuple[batch_pb2.BatchHeader, bytes]:
-    """Encode a batch of values that share one timestamp and have no keys or headers (36 us per 1,000)."""
+    """Encode a batch of values that share one timestamp and have no keys or headers."""
     if not values:
         raise BadBatch("a batch must contain at least one record")
     _check_record_sizes(map(len, values), max_record_bytes)
@@ -316,7 +316,7 @@ def check_batch_header(
     Raises BadBatch, BatchTooLarge or BadChecksum.
     """
     if len(body) > max_batch_bytes:
-        raise BatchTooLarge(f"batch body: at most {max_batch_bytes} bytes, got {len(body)}")
+        raise BatchTooLarge(f"batch body too large: {len(body)} bytes, the limit is {max_batch_bytes}")
     if header.encoding != ENCODING_COLUMNS:  # Kafka batches come only through the Kafka listener
         raise BadBatch(f"encoding: expected {ENCODING_COLUMNS}, got {header.encoding}")
     _check_known(header)
@@ -387,10 +387,7 @@ def with_records(
 def body_of(
     found: BatchColumns, positions: Sequence[int], *, is_filtered: bool, base_delta: int = 0
 ) -> batch_pb2.BatchBody:
-    """Return a body with the records at `positions`.
-
-    If `is_filtered`, the body lists their offset deltas, relative to `base_delta`.
-    """
+    """Build a body from a batch's records at `positions`. `is_filtered` also stores their offset deltas."""
     kept = batch_pb2.BatchBody()
     kept.values.extend(_without_nulls([found.values[each] for each in positions], kept.null_values))
     if found.keys is not None:
@@ -407,12 +404,12 @@ def body_of(
 
 
 def readable_encodings() -> tuple[int, ...]:
-    """Return the optional batch encodings that this client can decode. Kafka's needs all its codecs."""
+    """Return the optional batch encodings that this client decodes; Kafka's only if all its codecs exist."""
     return (ENCODING_KAFKA, ENCODING_MERGED) if has_all_codecs() else (ENCODING_MERGED,)
 
 
 def _decode_kafka(header: batch_pb2.BatchHeader, body: bytes, limit: int) -> BatchColumns:
-    """Decode a Kafka batch with a higher limit, because Kafka producers bound only the compressed size."""
+    """Decode a Kafka batch. Its size limit is higher, as Kafka producers bound only the compressed size."""
     try:
         found = kafka.decode(body, kafka.UNPACKED_BYTES_MAX if limit >= BATCH_BYTES_MAX else limit)
     except BadBody as error:
@@ -433,7 +430,7 @@ def _decode_kafka(header: batch_pb2.BatchHeader, body: bytes, limit: int) -> Bat
 def _check_record_sizes(sizes: Iterable[int], limit: int) -> None:
     largest = max(sizes)
     if largest > limit:
-        raise BatchTooLarge(f"record: at most {limit} bytes, got {largest}")
+        raise BatchTooLarge(f"record too large: expected at most {limit} bytes, got {largest}")
 
 
 def seal(
@@ -447,7 +444,7 @@ def seal(
     """Serialize and compress a body, and return it with its header. Raises BatchTooLarge."""
     body = columns.SerializeToString()
     if len(body) > max_batch_bytes:
-        raise BatchTooLarge(f"batch body: at most {max_batch_bytes} bytes, got {len(body)}")
+        raise BatchTooLarge(f"batch body too large: {len(body)} bytes, the limit is {max_batch_bytes}")
     codec, body = _pack(codec, body, count * MIN_RECORD_BYTES)
     header = batch_pb2.BatchHeader(
         encoding=ENCODING_COLUMNS,
@@ -463,7 +460,7 @@ def seal(
 
 
 def _pack(codec: batch_pb2.Codec, body: bytes, min_bytes: int) -> tuple[batch_pb2.Codec, bytes]:
-    """Return the codec used and the body: compressed if that is smaller, but not below `min_bytes`."""
+    """Return (codec used, body). Compression is skipped if it saves nothing or yields under `min_bytes`."""
     if codec == batch_pb2.CODEC_NONE or len(body) < _MIN_COMPRESSED_BYTES:
         return batch_pb2.CODEC_NONE, body
     if codec not in _CODECS:
@@ -486,7 +483,7 @@ def _parse(unpacked: bytes, count: int) -> batch_pb2.BatchBody:
     try:
         columns.ParseFromString(unpacked)
     except DecodeError as error:
-        raise BadBatch(f"body: not a BatchBody: {error}") from error
+        raise BadBatch(f"body: not a BatchBody message: {error}") from error
     _check_column("values", len(columns.values), count, may_be_absent=False)
     _check_column("keys", len(columns.keys), count)
     _check_column("timestamp_deltas", len(columns.timestamp_deltas), count)
@@ -503,14 +500,14 @@ def _check_known(header: batch_pb2.BatchHeader) -> None:
     if header.codec not in _CODECS:
         raise BadBatch(f"codec: unknown codec {header.codec}")
     if not 1 <= header.count <= header.span:
-        raise BadBatch(f"count: expected 1 to span ({header.span}), got {header.count}")
+        raise BadBatch(f"count: expected 1 to {header.span} (the offset span), got {header.count}")
 
 
 def _check_body(header: batch_pb2.BatchHeader, body: Buffer) -> None:
     if header.body_size != len(body):
         raise BadBatch(f"body_size: the header says {header.body_size}, got {len(body)}")
     if header.count * MIN_RECORD_BYTES > len(body) and header.encoding != ENCODING_KAFKA:
-        raise BadBatch(f"count: at most {len(body) // MIN_RECORD_BYTES} in this body, got {header.count}")
+        raise BadBatch(f"count: {header.count} records cannot fit into a batch body of {len(body)} bytes")
     actual = crc32c(body)
     if header.body_crc32c != actual:
         raise BadChecksum(f"body_crc32c: the header says {header.body_crc32c:#010x}, got {actual:#010x}")
@@ -518,7 +515,7 @@ def _check_body(header: batch_pb2.BatchHeader, body: Buffer) -> None:
 
 def _check_column(name: str, actual: int, count: int, *, may_be_absent: bool = True) -> None:
     if actual != count and not (may_be_absent and actual == 0):
-        raise BadBatch(f"{name}: expected {count}, got {actual}")
+        raise BadBatch(f"{name}: expected {count}, got {actual}; the batch needs one for each record")
 
 
 def _with_nulls(column: Sequence[bytes], nulls: Sequence[int], name: str) -> Sequence[bytes | None]:
@@ -534,11 +531,11 @@ def _with_nulls(column: Sequence[bytes], nulls: Sequence[int], name: str) -> Seq
 def _part(
     column: Sequence[bytes], nulls: Sequence[int], first: int, last: int, name: str
 ) -> Sequence[bytes | None]:
-    """Return positions [first, last) of a column, with its nulls restored."""
+    """Return the slice [first, last) of a batch's keys or values, with None at the positions in `nulls`."""
     if not nulls:
         return column[first:last]
     if len(nulls) > len(column) or nulls[-1] >= len(column):
-        raise BadBatch(f"{name}: expected increasing positions below {len(column)}")
+        raise BadBatch(f"{name}: record positions must increase and be below {len(column)}")
     inside = [each - first for each in nulls[bisect_left(nulls, first) : bisect_left(nulls, last)]]
     return _with_nulls(column[first:last], inside, name)
 
@@ -558,7 +555,7 @@ def _headers(headers: Sequence[batch_pb2.RecordHeaders], count: int) -> dict[int
     for each in headers:
         if len(each.names) != len(each.values):
             raise BadBatch(
-                f"headers of record {each.position}: {len(each.names)} names, {len(each.values)} values"
+                f"headers of record {each.position}: {len(each.names)} names but {len(each.values)} values"
             )
     return {each.position: tuple(zip(each.names, each.values, strict=True)) for each in headers}
 
@@ -567,4 +564,4 @@ def _check_positions(positions: Sequence[int], count: int, name: str) -> None:
     positions = positions[:]  # copy to a list: indexing a protobuf field is slow
     rises = all(map(lt, positions, positions[1:]))
     if not rises or (positions and not 0 <= positions[0] <= positions[-1] < count):
-        raise BadBatch(f"{name}: expected increasing positions below {count}")
+        raise BadBatch(f"{name}: record positions must increase and be below {count}")

@@ -20,13 +20,13 @@ def origin_of(state: bytes) -> bytes:
 
 
 def birth_id_of(origin: bytes, first_membership: bytes) -> bytes:
-    """Return a cluster's unique id. It starts with `origin`, which is empty unless it was restored."""
+    """Return a cluster's unique id. In a restored cluster, it starts with `origin`, the backup's hash."""
     return origin + blake2b(first_membership, digest_size=BIRTH_ID_BYTES).digest()[len(origin) :]
 
 
 def may_be_same(one: bytes, other: bytes) -> bool:
-    """Return whether two nodes may belong to one cluster.
+    """Return whether two cluster ids may identify the same cluster.
 
-    Each argument is a cluster's unique id, its prefix after a restore, or empty if it is unknown.
+    An id may be incomplete: empty if a node does not know it yet, or only a prefix just after a restore.
     """
     return one.startswith(other) or other.startswith(one)

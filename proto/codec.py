@@ -40,7 +40,7 @@ def _decompress_lz4(body: bytes, limit: int) -> bytes:
     try:
         unpacked: bytes = decompressor.decompress(body, max_length=limit)
     except RuntimeError as error:
-        raise BadBody(f"cannot be decompressed: {error}") from error
+        raise BadBody(f"the batch cannot be decompressed: {error}") from error
     if not decompressor.eof or decompressor.unused_data:
         raise BadBody(f"expected one lz4 frame of at most {limit} bytes")
     return unpacked
@@ -58,7 +58,7 @@ def _decompress_zstd(body: bytes, limit: int) -> bytes:
         decompressor = zstandard.ZstdDecompressor()
         unpacked: bytes = decompressor.decompress(body, max_output_size=limit, allow_extra_data=False)
     except zstandard.ZstdError as error:
-        raise BadBody(f"cannot be decompressed: {error}") from error
+        raise BadBody(f"the batch cannot be decompressed: {error}") from error
     return unpacked
 
 

@@ -1,10 +1,11 @@
 """Delayed jobs: the hidden topic in which a queue's jobs wait until they are due.
 
 A queue with delayed jobs owns the topic `_later.<id of its group>`. Partition 0 holds the jobs that are due.
-Each partition k >= 1 (a *lane*) holds a job for 2^(k-1) seconds, or less if it is due earlier, so jobs leave
-a lane in order. A job then moves to the lane with the longest wait that fits its remaining delay.
+Each partition k >= 1 (a *lane*) is a FIFO queue that holds a job for up to 2^(k-1) seconds. The job then
+moves to the lane with the longest wait that fits its remaining delay, until it reaches partition 0.
 
-A batch holds one job. Its last timestamp minus its first timestamp is the remaining delay.
+Each job is stored as its own batch. The batch header encodes the remaining delay as the difference between
+its first and last timestamp fields.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Encodes a ProduceRequest with a single join of byte strings.
+"""Serializes a ProduceRequest directly, because the protobuf library would copy each batch body twice more.
 
-Through a protobuf message, each body would be copied twice more. The request holds its batches in field 1,
-and a batch ends with its body, in field 4:
+The output is ordinary protobuf. Each batch is field 1 of the request (tag 0x0a), and ends with its body,
+which is field 4 of the batch (tag 0x22):
 
     { 0x0a size ( the batch's other fields, 0x22 size body ) }*  the message's other fields
 """

@@ -1,4 +1,4 @@
-"""The payload of an entry of kind COMMANDS: a header, then the batches' bodies, one after another.
+"""The payload format of a Raft entry that holds commands: a header, then the bodies of its record batches.
 
     +---------+-------------+--------+--------+-- - -
     | u32 LE  | EntryHeader | body 0 | body 1 |
@@ -6,10 +6,11 @@
     +---------+-------------+--------+--------+-- - -
     0         4             4 + s
 
-The bodies are in the order of the appends in the header, so each position is a sum of sizes, and a
-reader fetches one without touching the rest. The header is built by concatenation: protobuf merges the
-fields of messages that are written one after another, so each caller's command is serialized once, where
-it arrives, and an entry of many commands is a join of bytes.
+The header lists the commands. The bodies follow in the order of the append commands, so a reader can compute
+a body's position from the sizes in the header, and read only that body.
+
+Protobuf parses concatenated messages as one merged message. So each command is serialized once, on arrival,
+and the header is built by concatenating those bytes.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ def _before_batch(topic_id: int, partition: int, size: int) -> bytes:
 def entry_parts(
     time_ms: int, feature_level: int, fragments: Sequence[bytes], bodies: Sequence[bytes]
 ) -> list[bytes]:
-    """Return an entry's payload as a list of parts. The first holds the size field and the whole header."""
+    """Return an entry's payload as byte strings: first the size-prefixed header, then the batch bodies."""
     prefix = entry_pb2.EntryHeader(time_ms=time_ms, feature_level=feature_level).SerializeToString()
     size = len(prefix) + sum(map(len, fragments))
     return [b"".join((_SIZE.pack(size), prefix, *fragments)), *bodies]

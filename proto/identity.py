@@ -80,7 +80,7 @@ def identify(cluster: str, uris: Iterable[str], common_name: str | None = None) 
     if ours:
         return _ours(cluster, ours)
     if len(uris) > 1:
-        raise BadIdentity("the certificate has several URIs")
+        raise BadIdentity("the certificate has several URIs, so the client's name is ambiguous")
     name = uris[0] if uris else common_name
     if not name:
         raise BadIdentity("the certificate has neither a URI nor a common name")

@@ -108,7 +108,7 @@ class Method(StrEnum):
     READ_STATE = "Cluster/ReadState", 37, _STREAM, _CLUSTER, _ADMIN, _READ_ONLY, _AUDITED, _PER_NODE
 
     def __new__(cls, name: str, *_: object) -> Method:
-        """Create a member whose string value is its gRPC path."""
+        """Create an enum member whose string value is the method's gRPC path."""
         method = str.__new__(cls, f"/quorumlog.v1.{name}")
         method._value_ = f"/quorumlog.v1.{name}"
         return method

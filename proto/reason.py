@@ -13,7 +13,7 @@ from enum import IntEnum, StrEnum
 
 
 class Status(IntEnum):
-    """google.rpc.Code: the numbers of gRPC's statuses, which Failure.code has as well."""
+    """The gRPC status codes (google.rpc.Code). The `code` field of a Failure message uses them too."""
 
     INVALID_ARGUMENT = 3
     DEADLINE_EXCEEDED = 4
@@ -37,7 +37,7 @@ class Reason(StrEnum):
     status: int
 
     def __new__(cls, word: str, status: int = Status.INTERNAL) -> Reason:
-        """Create a member. Reason("BUSY") looks one up."""
+        """Create an enum member whose value is the reason code `word`, with its gRPC status."""
         member = str.__new__(cls, word)
         member._value_ = word
         member.status = status
@@ -45,7 +45,7 @@ class Reason(StrEnum):
 
     @classmethod
     def said(cls, word: str, status: int) -> Reason:
-        """Return the Reason for a code that another node sent. An unknown, newer code keeps its status."""
+        """Return the Reason for a code from another node. For an unknown code, create one with `status`."""
         known = cls.__members__.get(word)
         if known is not None:
             return known

@@ -47,7 +47,7 @@ class TextStream:
             try:
                 chunk = self._decoder.decode(chunk, final).encode()
             except UnicodeDecodeError as error:
-                problem = f"it starts with the byte order mark of {error.encoding.upper()}"
+                problem = f"the file starts with the byte order mark of {error.encoding.upper()}"
                 raise BadText(f"{problem}, but is not valid: {error.reason}") from None
         chunk, self._held = self._held + chunk, b""
         if self._crlf and b"\r" in chunk:
@@ -72,7 +72,9 @@ def read_whole(file: IO[bytes]) -> bytes:
     content = file.read(FILE_BYTES_MAX + 1)
     if len(content) > FILE_BYTES_MAX:
         raise OSError(
-            errno.EFBIG, f"expected at most {FILE_BYTES_MAX >> 20} MiB", getattr(file, "name", None)
+            errno.EFBIG,
+            f"file too large: expected at most {FILE_BYTES_MAX >> 20} MiB",
+            getattr(file, "name", None),
         )
     return content
 
@@ -92,7 +94,7 @@ def text_of(content: bytes) -> str:
     """Return the text of a whole file, with LF for every kind of line end. Raises BadText."""
     content = utf8_of(content).replace(b"\r", b"\n")
     if b"\0" in content:
-        raise BadText("it contains null bytes, so it is binary or UTF-16 without a BOM; save it as UTF-8")
+        raise BadText("the file contains null bytes (binary, or UTF-16 without a BOM); save it as UTF-8")
     try:
         return content.decode()
     except UnicodeDecodeError as error:
@@ -112,7 +114,7 @@ def toml_of(content: bytes) -> dict[str, Any]:
     except ValueError as error:
         raise BadText(str(error)) from None
     if document is None or _is_deeper(document, _DEPTH_MAX):
-        raise BadText(f"it is nested more than {_DEPTH_MAX} levels deep")
+        raise BadText(f"the TOML document is nested more than {_DEPTH_MAX} levels deep")
     return document
 
 

@@ -99,7 +99,9 @@ class Token(bytes):
             except ValueError as error:
                 raise BadToken(f"token: {error}") from None
             if not next_group <= group < RAFT_GROUPS_MAX:
-                raise BadToken(f"token: expected a Raft group of at least {next_group}, got {group}")
+                raise BadToken(
+                    f"malformed token: expected a Raft group number of at least {next_group}, got {group}"
+                )
             found[group], next_group = index, group + 1
         return found
 
@@ -125,10 +127,7 @@ class Token(bytes):
         return self.merged(other) == self
 
     def _newer(self, other: Token) -> Token | None:
-        """Return the later of two tokens if both cover only the same Raft group (the common case), else None.
-
-        Varints of equal length are compared bytewise, last byte first.
-        """
+        """Return the later of two tokens, or None unless both hold just one index of the same Raft group."""
         head = _HEAD_BYTES + 1  # with the number of the group
         if len(self) != len(other) or len(self) <= head or self[:head] != other[:head]:
             return None

@@ -60,5 +60,5 @@ def _parts(pattern: str, text: str, expected: str) -> tuple[str, ...]:
 
 
 def _times(whole: str, fraction: str, unit: int) -> int:
-    """Multiply exactly: with a float, 1.001kB would be 1,000 bytes."""
+    """Multiply a decimal number by a unit in integer arithmetic, to avoid floating-point rounding errors."""
     return int(int(whole + fraction or 0) * unit // 10 ** len(fraction))

@@ -66,7 +66,7 @@ def _gunzip(data: bytes, limit: int) -> bytes:
     try:
         unpacked = decompressor.decompress(data, limit + 1)
     except zlib.error as error:
-        raise BadBody(f"cannot be decompressed: {error}") from error
+        raise BadBody(f"the batch cannot be decompressed: {error}") from error
     if len(unpacked) > limit or not decompressor.eof or decompressor.unused_data:
         raise BadBody(f"expected one gzip stream of at most {limit} bytes")
     return unpacked
@@ -90,7 +90,7 @@ def _unsnap_block(block: bytes, limit: int) -> bytes:
             raise BadBody(f"expected a snappy block of at most {limit} bytes")
         return bytes(cramjam.snappy.decompress_raw(block))
     except cramjam.DecompressionError as error:
-        raise BadBody(f"cannot be decompressed: {error}") from error
+        raise BadBody(f"the batch cannot be decompressed: {error}") from error
 
 
 def _unzstd(data: bytes, limit: int) -> bytes:
@@ -101,7 +101,7 @@ def _unzstd(data: bytes, limit: int) -> bytes:
         while len(unpacked) <= limit and (piece := reader.read(min(_STEP_BYTES, limit + 1))):
             unpacked += piece
     except zstandard.ZstdError as error:
-        raise BadBody(f"cannot be decompressed: {error}") from error
+        raise BadBody(f"the batch cannot be decompressed: {error}") from error
     if len(unpacked) > limit:
         raise BadBody(f"expected zstd frames of at most {limit} bytes")
     return bytes(unpacked)

@@ -1,6 +1,6 @@
 """The layout of a Kafka record batch. All numbers are big-endian.
 
-    prefix, rebuilt from the row   base offset 8 | length 4 | leader epoch 4 | magic 1 | crc 4
+    prefix, rebuilt on each read   base offset 8 | length 4 | leader epoch 4 | magic 1 | crc 4
     body, as stored                attributes 2 | last offset delta 4 | base timestamp 8 | max timestamp 8 |
                                    producer id 8 | epoch 2 | sequence 4 | count 4 | records, maybe compressed
 
@@ -68,7 +68,7 @@ class Records:
 def head_of(body: bytes | memoryview) -> Head:
     """Parse the header fields at the start of a stored Kafka batch. Raises BadBody."""
     if len(body) < HEAD.size:
-        raise BadBody(f"expected at least {HEAD.size} bytes, got {len(body)}")
+        raise BadBody(f"truncated Kafka batch: expected at least {HEAD.size} bytes, got {len(body)}")
     return Head._make(HEAD.unpack_from(body))
 
 
@@ -91,7 +91,7 @@ def decode(body: bytes, limit: int = UNPACKED_BYTES_MAX) -> Records:
     """Decode the records of a body, up to `limit` uncompressed bytes. Raises BadBody, MissingExtra."""
     head = head_of(body)
     if not 0 <= head.records <= RECORDS_MAX:
-        raise BadBody(f"count: expected 0 to {RECORDS_MAX}, got {head.records}")
+        raise BadBody(f"count: expected 0 to {RECORDS_MAX} records in a batch, got {head.records}")
     records = Records(compression.decompress(head.attributes & CODEC_BITS, body[HEAD.size :], limit))
     try:
         _read_records(records, head.records)
@@ -122,7 +122,9 @@ def _read_records(records: Records, count: int) -> None:
         if headers:
             header_count += headers
             if headers < 0 or header_count > HEADERS_MAX:
-                raise BadBody(f"record {position}: expected 0 to {HEADERS_MAX} headers in a batch")
+                raise BadBody(
+                    f"record {position}: negative header count, or the batch exceeds {HEADERS_MAX} headers"
+                )
             records.headers[position], at = _read_headers(data, at, headers)
         if at != end:
             raise BadBody(
@@ -208,7 +210,7 @@ def encode_body(
 
 
 def commit_marker() -> bytes:
-    """Return the body of a control batch. It takes one offset, and clients deliver no record for it."""
+    """Return the body of a Kafka commit marker, which occupies one offset but gives consumers no record."""
     return HEAD.pack(_CONTROL_BITS, 0, 0, 0, 0, 0, -1, 1) + encode_record(0, 0, _COMMIT_KEY, _COMMIT_VALUE)
 
 

@@ -55,7 +55,7 @@ def test_tokens_of_two_clusters_are_not_merged() -> None:
         (b"\x01" + OURS + b"\x00" + b"\xff" * 9 + b"\x02", "exceeds 64 bits"),
         (b"\x01" + OURS + b"\x00" + b"\xff" * 20, "exceeds 64 bits"),
         (b"\x01" + OURS + b"\x00\x81\x00", "not minimally encoded"),
-        (b"\x01" + OURS + b"\x01\x05\x01\x06", "Raft group of at least 2, got 1"),
+        (b"\x01" + OURS + b"\x01\x05\x01\x06", "Raft group number of at least 2, got 1"),
         (b"\x01" + OURS + b"\x40\x05", "got 64"),
         ("not a token", "not a valid session token"),
         ("tökèn", "not a valid session token"),
