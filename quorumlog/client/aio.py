@@ -161,7 +161,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         await self._end(None)
 
     def _conclude_consumers(self) -> None:
-        """Let each consumer decide if its last records count as processed. Call in close()'s own thread."""
+        """Decide whether each consumer may commit its last records. Run in the thread that calls close()."""
         ending = Ending.of_close()
         for part in list(self._connection.consumers):
             if isinstance(part, AsyncConsumer):

@@ -4,9 +4,9 @@ The table has one row per group and partition, with the next offset and the fenc
 the partition's assignment). A new owner first writes its fence, in a separate transaction. The row lock makes
 it wait for any commit in progress, and every later `save` by the old owner fails, which stops zombies.
 
-Two events override a stored offset: a seek of the group replaces it, and a restore from a backup caps it at
-the end of the restored partition. Each is applied once, by the first owner that finds a fence in the row that
-is older than the event.
+Resetting the group's offsets replaces the stored offset, and restoring the cluster from a backup caps it at
+the partition's end. The partition's next owner makes that change if the row's fence predates the reset or
+restore, so it happens only once.
 
 The optional column `mark` holds the saved offset and the timestamps of the last processed record. The
 consumer compares them with the log to detect a rollback; see consumer/history.py.
@@ -100,7 +100,8 @@ class _Offsets:
     def _refused(self, place: TopicPartition) -> GroupFenced:
         """Handle a save that was rejected because another consumer owns the partition; return the error.
 
-        Saves to all partitions fail until the consumer rewinds, since the SQL rollback undoes their work too.
+        The application will roll back its SQL transaction, which may cover other partitions too. So all
+        further saves fail until the consumer has reloaded the stored offsets.
         """
         self._fences.clear()
         self._on_fenced()

@@ -466,7 +466,8 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
     def seek(self, topic: str, partition: int, offset: Start) -> None:
         """Move to an offset, "earliest", "latest", -N (the last N records), a datetime or an age ("-1h").
 
-        A consumer with `reverse=True` starts at an explicit offset, but just before any other position.
+        With `reverse=True`, a numeric offset is inclusive: that record is read next. The other forms are
+        exclusive, so "latest" reads the last record next.
         """
         self._thread.run(self._consumer.seek(topic, partition, offset))
 
@@ -1017,8 +1018,8 @@ class Table(Surface, Generic[K, V]):
     def update(self, key: K, change: Callable[[V | None], Any]) -> V | None:
         """Atomically replace a key's value with `change(value)`, and return the new value.
 
-        None stands for a missing key, as argument and as result. `change` may be a coroutine function, and is
-        called again if another writer changes the key first.
+        `change` receives None if the key is missing, and may return None to delete it. It is called again if
+        another writer changes the key first. Only the asyncio client accepts a coroutine function here.
         """
         function("change", change)
         while True:
@@ -2024,9 +2025,9 @@ class Client(Surface):
         return self._thread.run(self._client.list_quotas(consistency=consistency))
 
     def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
-        """Return the named producers (outboxes) by name, each with its last committed source position."""
+        """Return the named producers (outboxes), each with the position of the last row that it relayed."""
         return self._thread.run(self._client.list_producers(consistency=consistency))
 
     def forget_producer(self, name: str) -> None:
-        """Delete a named producer (an outbox) and its stored source position. Raises UnknownProducer."""
+        """Delete a named producer (an outbox) and its saved progress. Raises UnknownProducer."""
         self._thread.run(self._client.forget_producer(name))

@@ -68,7 +68,7 @@ def test_what_clients_and_consumers_do_not_know(client: Any) -> None:
         client(config={"ssl.ca.location": "ca.pem"})
     with pytest.raises(errors.UnknownOption, match="did you mean consistency"):
         client().consumer("t", consistancy="session")
-    with pytest.raises(errors.UnknownOption, match="the leader derives it"):
+    with pytest.raises(errors.UnknownOption, match="the leader derives the heartbeat"):
         client().consumer("t", config={"heartbeat.interval.ms": 5})
     with pytest.raises(errors.UnknownOption, match="start is set twice"):
         client().consumer("t", start=5, config={"auto.offset.reset": "latest"})

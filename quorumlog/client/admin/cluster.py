@@ -426,7 +426,7 @@ class AsyncClusterAdmin(Surface):
     # Outboxes.
 
     async def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
-        """Return the named producers (outboxes) by name, each with its last committed source position."""
+        """Return the named producers (outboxes), each with the position of the last row that it relayed."""
         answer = await self._connection.call(
             service_pb2.ListProducersRequest(**freshness(self._connection, consistency))
         )
@@ -436,6 +436,6 @@ class AsyncClusterAdmin(Surface):
         ]
 
     async def forget_producer(self, name: str) -> None:
-        """Delete a named producer (an outbox) and its stored source position. Raises UnknownProducer."""
+        """Delete a named producer (an outbox) and its saved progress. Raises UnknownProducer."""
         request = arguments.request(service_pb2.ForgetProducerRequest, name=name)
         await self._connection.write(request)

@@ -29,7 +29,7 @@ class SegmentSum:
 
 @dataclass(frozen=True, slots=True)
 class SegmentComparison:
-    """The result of comparing one segment, by node. "-" means deleted or not yet sealed on that node."""
+    """Each node's verdict for one segment, such as "equal", or "-" if its copy is deleted or not sealed."""
 
     base: int
     last_index: int

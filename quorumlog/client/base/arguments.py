@@ -62,10 +62,7 @@ def partition_number(value: object) -> int:
 
 
 def timestamp_ms(value: object) -> int:
-    """Return milliseconds since 1970. A datetime without a time zone is local time.
-
-    Raises WrongType, InvalidRequest.
-    """
+    """Validate a timestamp and convert it to milliseconds since 1970. A naive datetime is local time."""
     if isinstance(value, dt.datetime):
         value = _milliseconds(value)
     elif isinstance(value, float):
@@ -86,10 +83,7 @@ def timeout_s(value_ms: object, name: str = "timeout_ms") -> float:
 
 
 def topic_name(value: object) -> str:
-    """Return a topic name as a plain str. Only the cluster checks the naming rules.
-
-    Raises WrongType, InvalidName.
-    """
+    """Return a topic name as a str. Raises WrongType, InvalidName; the cluster checks the naming rules."""
     if type(value) is str and len(value) <= _TOPIC_LENGTH_SENT and value.isascii():
         return value  # this runs for every record
     if isinstance(value, str) and len(value) > _TOPIC_LENGTH_SENT:

@@ -1,8 +1,8 @@
 """Locks that let a blocking client use serializers and other callbacks that are not thread-safe.
 
-A callback runs under two locks, always taken in this order: its client's, and its own, because clients may
-share a callback. The event loop takes neither. If a callback blocks on a client call, both locks are released
-until that call returns, because the call may need to run another callback in a worker thread.
+A thread that runs a callback takes a per-client lock and then a per-callback lock, since clients may share a
+callback. The event loop takes neither. While a callback waits for a client method, both locks are released,
+because that method may need to run another callback in a worker thread.
 """
 
 from __future__ import annotations

@@ -274,7 +274,7 @@ class TopicReplaced(UnknownTopic):
         metadata: Mapping[str, str] | None = None,
         hint: str = "",
     ) -> None:
-        default = "continue reading to consume the new topic from `start`"
+        default = "continue reading to consume the recreated topic from the consumer's `start` position"
         super().__init__(message, attempts=attempts, metadata=metadata, hint=hint or default)
 
 
@@ -306,7 +306,7 @@ class TransactionTooLarge(InvalidRequest):
     """A transaction exceeds the limits of one log entry: 12 MiB, or 4,096 partitions and conditions."""
 
     code = "TRANSACTION_TOO_LARGE"
-    default_hint = "split it into smaller transactions; they will not be atomic with each other"
+    default_hint = "split the transaction into smaller ones, each of which commits separately"
 
 
 class InvalidBatch(InvalidRequest):
@@ -436,7 +436,7 @@ class GroupNotEmpty(QuorumlogError):
     """The group was not deleted because it still has members."""
 
     code = "GROUP_NOT_EMPTY"
-    default_hint = "stop its consumers first; `quorumlog group describe` lists them"
+    default_hint = "stop the group's consumers first; `quorumlog group describe` lists them"
 
 
 class UnknownMember(QuorumlogError):

@@ -13,7 +13,7 @@ _PRODUCER: Final = "create a producer: client.producer().send(topic, value)"
 _CONSUMER: Final = "create a consumer: client.consumer('orders')"
 _ITERATE: Final = "iterate over the consumer, or call getmany(timeout_ms, max_records)"
 _FSYNC: Final = "the cluster setting log.sync decides when nodes fsync"
-_BY_ITSELF: Final = "it is not needed: the client sends in the background"
+_BY_ITSELF: Final = "this call is not needed: the client sends in the background"
 
 INSTEAD: Final = {
     # Consumer groups.
@@ -23,9 +23,9 @@ INSTEAD: Final = {
     "Consumer.store_offsets": "call commit({(topic, partition): offset})",
     "Consumer.seek_to_committed": "call seek(topic, partition, offset) with the result of committed()",
     "Client.list_consumer_groups": "call list_groups()",
-    "Client.describe_consumer_groups": "call describe_group(name) for each",
-    "heartbeat_interval_ms": "the leader derives it from session_timeout_ms",
-    "max_poll_interval_ms": "set it for the whole group: configure_group(name, stall_ms=300_000)",
+    "Client.describe_consumer_groups": "call describe_group(name) for each group",
+    "heartbeat_interval_ms": "the leader derives the heartbeat interval from session_timeout_ms",
+    "max_poll_interval_ms": "set this timeout on the group: configure_group(name, stall_ms=300_000)",
     "Producer.transaction": _TRANSACTIONS,
     "Producer.init_transactions": _TRANSACTIONS,
     "Producer.begin_transaction": _TRANSACTIONS,
@@ -40,8 +40,8 @@ INSTEAD: Final = {
     "Client.subscribe": _CONSUMER,
     "Client.consume": _CONSUMER,
     "Client.poll": _CONSUMER,
-    "Client.create_topics": "call create_topic(name, partitions) for each",
-    "Client.delete_topics": "call delete_topic(name) for each",
+    "Client.create_topics": "call create_topic(name, partitions) for each topic",
+    "Client.delete_topics": "call delete_topic(name) for each topic",
     "Client.describe_topics": "call describe_topic(name), or list_topics()",
     "Client.topics": "call list_topics()",
     "Client.describe_cluster": "call status()",
@@ -53,7 +53,7 @@ INSTEAD: Final = {
     "Producer.send_batch": "call send_many() or send_records()",
     "Producer.partitions_for": "call client.describe_topic(name)",
     "Producer.poll": _BY_ITSELF,
-    "Producer.start": "it is not needed: the producer starts with its first record",
+    "Producer.start": "this call is not needed: the producer starts with its first record",
     "Producer.stop": "call close()",
     "Consumer.poll": _ITERATE,
     "Consumer.consume": _ITERATE,
@@ -73,7 +73,7 @@ INSTEAD: Final = {
     # Not needed here.
     "retries": "a record is retried until delivery_timeout_ms expires",
     "max_in_flight_requests_per_connection": "records stay in order with any number of requests in flight",
-    "api_version": "the client and the nodes negotiate it automatically",
+    "api_version": "the client and the nodes negotiate the protocol version automatically",
     "security_protocol": _TLS,
     "ssl_cafile": _TLS,
     "ssl_certfile": _TLS,

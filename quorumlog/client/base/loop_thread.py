@@ -76,7 +76,7 @@ class Waker:
 
 
 def _acquired(ended: threading.Lock) -> bool:
-    """Wait briefly for the loop to release a lock, and return whether it did."""
+    """Wait briefly for `ended`, a lock that the event loop releases when a call ends. False on timeout."""
     if ended.acquire(timeout=_RECHECK_S):
         return True
     with callback_locks_released():  # the call may be waiting for one of them
@@ -193,7 +193,8 @@ class LoopThread:
     def is_ready(self) -> bool:
         """Whether the calling thread may use a fast path that bypasses the event loop.
 
-        False if the loop is unusable, or if an interrupted call is still running and could be overtaken.
+        False if the loop is unusable. Also False while a call that Ctrl-C interrupted is still running on the
+        loop, so that calls stay in order.
         """
         return not (  # `may_block`, inlined because this runs for every record
             self._interrupted
@@ -214,14 +215,15 @@ class LoopThread:
         )
 
     def wait_for(self, ended: threading.Lock) -> None:
-        """Block until the loop releases a lock. Raises ClientClosed if the loop ends first."""
+        """Block until the loop signals completion by releasing `ended`. Raises ClientClosed if it stops."""
         while not _acquired(ended):
             self._check_usable()
 
     def run(self, coroutine: Coroutine[Any, Any, _Result]) -> _Result:
         """Run a coroutine on the loop and return its result. Ctrl-C cancels it and is re-raised here.
 
-        Ctrl-C can discard a finished result, so a coroutine that dequeues records must also store them.
+        Ctrl-C may arrive after the coroutine has finished, and its result is then lost. So a coroutine that
+        consumes records must keep them where the next call can find them, instead of only returning them.
         """
         try:
             self._check_usable()

@@ -92,7 +92,7 @@ async def first_status(
 
 @dataclass(frozen=True, slots=True)
 class NodeRoute:
-    """How to reach a node: the address to send to, and the target's id if another node may answer there."""
+    """The address at which to reach a node. `node_id` is set if another node might receive the request."""
 
     address: str
     node_id: str = ""

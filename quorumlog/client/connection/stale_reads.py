@@ -50,7 +50,7 @@ class StaleReads:
     def __init__(
         self, has_current_node: Callable[[float], Awaitable[bool]], request_timeout_s: float
     ) -> None:
-        """Size the polling so that falling back to stale reads takes at most 25% of the request timeout."""
+        """`has_current_node` polls for an up-to-date node; reads wait at most 25% of their timeout for it."""
         self._first_poll_s = min(_POLL_S, request_timeout_s / 12)
         self._poll_timeout_s = min(_POLL_TIMEOUT_S, request_timeout_s / 6)
         self._has_current_node = has_current_node

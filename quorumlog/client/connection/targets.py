@@ -22,9 +22,9 @@ SILENCE_S = 0.3
 class Targets:
     """Chooses the nodes for a hedged request, which also goes to the next node when one is slow.
 
-    If `leader_by` is set, the leader is tried first. While other nodes keep redirecting to a slow leader, its
-    response is still awaited, and they are asked again in case a new leader is elected. Without `leader_by`,
-    any node may respond, and `spread` rotates the order to balance readers across the nodes.
+    For a request that needs the leader, pass the client's routing mode as `leader_by`. While the leader is
+    slow, the other nodes are polled in case they elect a new one. Without `leader_by`, any node may respond,
+    and `spread` rotates the order of the nodes to balance the load.
     """
 
     def __init__(self, endpoints: Endpoints, *, leader_by: Route | None = None, spread: int = 0) -> None:

@@ -69,7 +69,7 @@ class Tls:
         return import_module("quorumlog.client.grpc.credentials").credentials(self)
 
     def check(self, now_s: float) -> None:
-        """Validate the TLS files and raise UnknownOption, since a node would disconnect without a reason.
+        """Raise UnknownOption if the TLS files are invalid. A failed handshake would not explain the problem.
 
         The key must match the certificate and be unencrypted, and the certificate must be valid at `now_s`
         (seconds since 1970).

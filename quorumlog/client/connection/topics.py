@@ -165,7 +165,7 @@ class Topics:
         if size > limit:
             self.forget(topic)  # the limit may have been raised since
             raise errors.RecordTooLarge(
-                f"record: at most {limit} bytes of key, value and headers in {topic}, got {size}"
+                f"record: expected at most {limit} bytes of key, value and headers in {topic}, got {size}"
             )
 
     def described_at(self, topic: str) -> Token:

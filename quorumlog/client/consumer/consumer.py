@@ -52,7 +52,7 @@ _AT_ONCE_BYTES = 64 * 1024
 
 
 class CallbackRunner:
-    """Runs a consumer's deserializers and `on_gap` callback in order, in tasks that outlive a read."""
+    """Runs a consumer's deserializers and `on_gap` callback in order, even if the read is cancelled."""
 
     def __init__(self) -> None:
         self.running: set[asyncio.Task[None]] = set()
@@ -360,7 +360,8 @@ class AsyncConsumer(Surface, Generic[K, V]):
     async def seek(self, topic: str, partition: int, offset: Start) -> None:
         """Move to an offset, "earliest", "latest", -N (the last N records), a datetime or an age ("-1h").
 
-        A consumer with `reverse=True` starts at an explicit offset, but just before any other position.
+        With `reverse=True`, a numeric offset is inclusive: that record is read next. The other forms are
+        exclusive, so "latest" reads the last record next.
         """
         where = parse_start(offset, name="offset")
         old = await self._cursor_of(topic, partition)
@@ -451,7 +452,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
 
     @property
     def _may_read_ahead(self) -> bool:
-        """Whether getmany() may decode extra records. Groups and tracing would count them as delivered."""
+        """Whether getmany() may decode more records than requested: only without a group or tracing."""
         return self._options.group is None and self._tracing is None
 
     async def _hand_over(self, max_records: int | None, timeout_ms: int | None = None) -> bool:

@@ -115,7 +115,7 @@ class OpenBatch(Generic[K, V]):
         return batch.base_offset + batch.columns.offset_deltas[batch.last - self.left]
 
     def take_into(self, taken: list[Record[K, V]], count: int) -> None:
-        """Append up to `count` records to `taken`. A record that fails to deserialize raises only once."""
+        """Move up to `count` records to `taken`. If one fails to deserialize, skip it and raise the error."""
         if self._records is None:
             records = self.rest().records()
             if self._deserializers is None:
@@ -268,7 +268,7 @@ class ConsumerCore(Generic[K, V]):
             self._start(partition)
 
     def not_replaced(self, topic: str, error: QuorumlogError) -> None:
-        """Report that a recreated topic's offset lookup failed, and restart fetching to retry it."""
+        """Handle a failed offset lookup for a recreated topic: queue the error, and restart fetching."""
         partitions = [partition for partition in self.cursors if partition.topic == topic]
         for partition in partitions:
             self._start(partition)
@@ -331,7 +331,7 @@ class ConsumerCore(Generic[K, V]):
 
     @property
     def finished(self) -> bool:
-        """Whether the user has received everything up to the end."""
+        """Whether the application has received all records up to the consumer's end offsets."""
         is_waiting = self._obstacle is not None and not self._is_told
         is_open = self._open is not None and self._open.left > 0
         return (
@@ -489,7 +489,7 @@ class ConsumerCore(Generic[K, V]):
             self._meet(_Obstacle(error, batch.partition, error.record.offset))
 
     def _put_back(self) -> None:
-        """Withdraw single records queued for the application, so that they can be returned as a batch."""
+        """Move records from the application's queue back into their batch, for a read of a whole batch."""
         first = next(iter(self.handover.records), None) or self.staging.first
         if first is None:
             return

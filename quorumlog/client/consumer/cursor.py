@@ -28,11 +28,10 @@ class Cursor:
 
     Invariants:
 
-    - `fetched >= position`; the responses between them are waiting to be decoded. A reader that lost its
-      stream resumes at `fetched`.
-    - `position` advances batch by batch: no record is decoded twice, and none at or after `end`.
-    - `token` never decreases: the next replica must have applied as much as the previous one, or the log
-      would appear to shrink.
+    - `fetched` is the next offset to fetch, also after a reconnect. It is never below `position`.
+    - `position` is the next offset to decode. No record is decoded twice, and none at or after `end`.
+    - The session token, `token`, never decreases, so the log does not appear to shrink when the consumer
+      switches to another replica.
     """
 
     topic: str
@@ -79,7 +78,8 @@ class Cursor:
     def at(self, next_offset: int, *, is_certain: bool | None = None) -> Cursor:
         """Return a copy of this cursor, moved to `next_offset`.
 
-        `is_certain` makes it an error if retention has deleted that offset; None keeps the current behaviour.
+        If retention has deleted that offset, reading fails with `is_certain=True`, and skips ahead with
+        False. With None, the copy inherits this cursor's setting.
         """
         may_begin_later = self.may_begin_later if is_certain is None else not is_certain
         moved = Cursor(self.topic, self.partition, next_offset, self.end, may_begin_later=may_begin_later)

@@ -1,13 +1,13 @@
 """Decides whether a closing auto-commit consumer may commit the last record or batch that it returned.
 
-Earlier records count as processed because the application asked for more. For the last ones:
+Earlier records count as processed because the application asked for more. The last result is treated thus:
 
-- After an exception, they are redelivered.
+- After an exception, it is never committed, and so is redelivered.
 - A batch is committed if it was iterated to its end.
 - A single record is committed if the consumer's `with` block ended normally, but not on a plain close().
 
-So that a program that reads once and closes still makes progress, the consumer's very first result is also
-committed if it is a record read outside a loop, or a batch whose records were all accessed by index.
+The last two rules are relaxed for a consumer that reads only once, which might otherwise never advance: it
+also commits a record that was read outside a loop, or a batch whose records were all accessed by index.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class Traversal:
 
     @property
     def progress(self) -> tuple[int, int]:
-        """A value that changes as the program goes through the records."""
+        """A value that changes whenever the application reads more of the batch, for stall detection."""
         return length_hint(self._items), len(self._indexed)
 
     @property
@@ -84,7 +84,10 @@ class Traversal:
         return self._is_finished is None and not self._indexed
 
     def is_complete(self, *, is_first: bool) -> bool:
-        """Return whether the batch was fully iterated or, if it is the consumer's first, fully indexed."""
+        """Return whether the application has iterated over the whole batch.
+
+        For a consumer's first batch (`is_first`), accessing every record by index also counts.
+        """
         if self._is_finished is None:
             return is_first and len(self._indexed) >= self._size
         return self._is_finished

@@ -54,7 +54,7 @@ class Handover(Generic[K, V]):
         return bool(self.records) or self.batch is not None
 
     def put(self, records: Iterable[Record[K, V]]) -> None:
-        """Add records for the user."""
+        """Queue records for the application's next read."""
         assert not self
         self.records = deque(records)
 
@@ -106,7 +106,7 @@ class Handover(Generic[K, V]):
         return len(self.records), None if self._traversal is None else self._traversal.progress
 
     def conclude(self, ending: Ending) -> None:
-        """On close, mark the last returned records as processed if the application provably read them."""
+        """On close, decide whether the last returned record or batch counts as processed, for auto-commit."""
         given, is_concluded, self._is_concluded = self.given, self._is_concluded, True
         if is_concluded or given is None or ending is Ending.FAILURE or not self.is_watched:
             return

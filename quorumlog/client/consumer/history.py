@@ -46,7 +46,10 @@ async def check_claim(connection: Connection, group: str, marks: Mapping[TopicPa
 
 
 async def check_refusal(connection: Connection, group: str, fences: Mapping[TopicPartition, int]) -> None:
-    """Raise WrongCluster if an offset store rejected up-to-date fences, which implies a log rollback."""
+    """Raise WrongCluster if a log rollback is why an offset store rejected this consumer's fencing tokens.
+
+    If the cluster has issued no newer tokens, the store's higher ones must date from before a rollback.
+    """
     topics = {each.topic for each in fences}
     request = pb.DescribeGroupRequest(group=group, topics=topics, consistency=pb.CONSISTENCY_LINEARIZABLE)
     newest = {
@@ -97,9 +100,9 @@ async def diverged(connection: Connection, topic: str, marks: Mapping[int, Mark]
 async def _is_in_log(
     connection: Connection, topic: str, partition: int, mark: Mark, after: pb.OffsetAnswer
 ) -> bool:
-    """Return whether the record before a stored position still has the stored append time.
+    """Return whether the log still matches a saved offset, by the append time of the record before it.
 
-    `after` is the first record with a later append time.
+    `after` locates the first record with a later append time. It is used if the record itself was deleted.
     """
     last = mark.offset - 1
     request = pb.FetchRequest(

@@ -25,14 +25,14 @@ class ReverseCursor:
     """Tracks how far back a partition has been fetched and decoded, for reading newest first.
 
     Nodes only read forwards, so each request starts `step` offsets before `fetched`, the lowest offset
-    fetched so far. A response that ends before `fetched` would leave a gap, so it is discarded and the
-    request is repeated with a smaller step. A step of 1 always succeeds, because batches are never split.
+    fetched so far. If the response does not reach `fetched`, it is discarded and the request is repeated with
+    a smaller `step`, down to 1, which always succeeds.
 
     Invariants:
 
-    - `fetched <= position`; the records between them are waiting to be decoded.
-    - `position` decreases batch by batch: no record is decoded twice, and none before `end`.
-    - The offset range from `fetched` to `bare` is known to be empty, for example after compaction.
+    - Decoding has come down to the offset `position`, which is never below `fetched`.
+    - No record is decoded twice, and none below `end`, the lowest requested offset.
+    - `bare` is the end of a range, starting at `fetched`, that is known to contain no records.
     """
 
     topic: str
@@ -121,7 +121,7 @@ class ReverseCursor:
             self.position = self.fetched
 
     def begin_later(self, earliest: int) -> bool:
-        """Stop at `earliest` because older records were deleted. Return False if that is not allowed."""
+        """Raise the lowest offset to read to `earliest`, after retention. Return False if it is unchanged."""
         if not self.may_begin_later or earliest <= self.end:
             return False
         self.end = earliest

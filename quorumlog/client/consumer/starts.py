@@ -41,7 +41,7 @@ class StartAt:
         return [earliest]
 
     def resolve(self, answers: list[int]) -> int:
-        """Compute this position's offset from the node's responses to queries()."""
+        """Compute this position's offset from the node's ListOffsets responses."""
         if self.offset is not None:
             return self.offset
         if self.from_end:

@@ -184,7 +184,7 @@ class GrpcLink:
 
 
 class GrpcStream(ProduceStream):
-    """A ResponseStream and ProduceStream over a gRPC call."""
+    """Adapts a streaming gRPC call to the client's transport-independent stream interfaces."""
 
     def __init__(self, link: GrpcLink, call: Any, address: str, dialled: str) -> None:
         self._link = link

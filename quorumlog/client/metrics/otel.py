@@ -13,10 +13,7 @@ from quorumlog.client.metrics.meter import Registration, registrations
 
 
 def register(provider: MeterProvider | None = None) -> Registration:
-    """Export the metrics of all current and future clients to a provider, by default the global one.
-
-    A second call with the same provider changes nothing.
-    """
+    """Export all current and future clients' metrics to a provider (default: the global one). Idempotent."""
     provider = provider or get_meter_provider()
     registration = _registration_of(provider)
     if registration is None:

@@ -30,7 +30,7 @@ _VALUES_MAX: Final = 131_072  # in a batch: a consumer takes 40 bytes for each w
 
 
 def buffered_size(size: int, headers: Headers) -> int:
-    """Return the buffer space that a record takes whose key, value and headers have `size` bytes."""
+    """Return the buffer space that a record needs. `size` is the bytes of its key, value and headers."""
     return size + RECORD_OVERHEAD_BYTES + (len(headers) * _HEADER_BYTES if headers else 0)
 
 
@@ -50,7 +50,7 @@ class Waiter(Protocol):
         """Return whether the caller has stopped waiting."""
 
     def set_result(self, outcome: RecordMetadata | Batch, /) -> None:
-        """Wake the caller with the record's finished batch, or its metadata if it was sent unbatched."""
+        """Wake the caller. The result is the finished Batch, or RecordMetadata if batching was skipped."""
 
 
 class Batch:
@@ -233,7 +233,7 @@ def split_values(
     """
     sizes = list(map(len, values))
     if max(sizes, default=0) > max_record_size:
-        raise RecordTooLarge(f"record too large: at most {max_record_size} bytes, got {max(sizes)}")
+        raise RecordTooLarge(f"record too large: expected at most {max_record_size} bytes, got {max(sizes)}")
     ends = list(accumulate(sizes))
     first, before = 0, 0
     while first < len(values):

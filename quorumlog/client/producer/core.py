@@ -318,7 +318,8 @@ class ProducerCore:
     ) -> bytes | None:
         """Encode a request for one record without building a Batch, and mark it as in flight.
 
-        Call this only if `has_single_caller` is true. Returns None if the record must go through add().
+        This is for an idle producer that is sending one record at a time (`has_single_caller`). Returns None
+        if the record must be batched with add() instead.
         """
         stream = self._streams.get((topic, partition))
         if self._active or now_s < self.not_before_s or self.fatal is not None or stream is None:
@@ -431,7 +432,7 @@ class ProducerCore:
             self._retire_if_done(stream)
 
     def take_undelivered(self) -> tuple[int, list[QuorumlogError]]:
-        """Return and reset the count of failed records not yet reported to a caller, and up to ten errors."""
+        """Return how many failed records no caller has seen, and up to ten errors; then reset both."""
         failed, self._failed = self._failed, deque()
         more, self._failed_more = self._failed_more, 0
         untold = [batch for batch in failed if batch.told < batch.count]

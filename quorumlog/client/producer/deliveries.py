@@ -44,10 +44,10 @@ class Undrained(Protocol):
 
 
 class Receipts:
-    """Lets a Delivery find its record's batch, once the event loop has batched a blocking submit().
+    """Maps the serial number of each record from a blocking submit() to the batch that the record joined.
 
-    The keys are serial numbers that submit() assigns. This object holds no references to the deliveries, so
-    that those the application discards are freed at once and cause no garbage collection work.
+    submit() returns a Delivery (a future) before the event loop has batched the record, so the Delivery looks
+    up its batch here later. The map does not refer to deliveries, so discarded ones are freed at once.
     """
 
     __slots__ = ("batches", "inbox", "positions")

@@ -150,7 +150,7 @@ class Inbox:
         record: CheckedRecord,
         tell: OnDelivery | None,
     ) -> _Entry | None:
-        """Validate a record and build its queue entry. Return None if it must be submitted on the loop."""
+        """Build a record's queue entry, or return None if the record cannot be accepted without waiting."""
         producer = self._producer
         if producer._inbox is not self or (admitted := producer._admit(topic, record, self._size)) is None:
             return None

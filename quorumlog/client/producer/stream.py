@@ -209,7 +209,7 @@ class PartitionStream:
             self._fail(batch, error)
 
     def _misplaced(self, batch: Batch, error: QuorumlogError) -> None:
-        """Handle a rejected producer id or sequence: resend under a new id, unless that could duplicate."""
+        """Resend an out-of-sequence batch under a new producer id, or fail it if it may have been written."""
         if batch.ambiguous:
             self._fail(batch, _unknown(batch, error.message, error.attempts))
         else:

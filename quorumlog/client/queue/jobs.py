@@ -99,7 +99,7 @@ class QueueJobs:
     # For the user.
 
     async def prepare(self) -> None:
-        """Tell the leader how many jobs to prefetch, and restart the timeouts of long-prefetched jobs."""
+        """Tell the leader how many jobs to prefetch, and extend the timeouts of jobs left waiting here."""
         with suppress(QuorumlogError):  # the next stream begins with it
             if not self.is_prepared:
                 self._asked = self._window
@@ -166,7 +166,8 @@ class QueueJobs:
     async def announce(self, job: _AnyJob) -> None:
         """Before delivering a job whose last worker died, tell the leader that work on it is starting.
 
-        If this worker dies too, the leader can blame this job. Cancelling this call requeues the job.
+        If this worker dies too, the leader then knows which job probably caused the crash. Cancelling this
+        call requeues the job.
         """
         held = self._held_of(job)
         if held is None or not held.is_suspect:
@@ -290,7 +291,7 @@ class QueueJobs:
             self.outcomes.answered(message.settled)
 
     async def heartbeat(self) -> None:
-        """Give long-prefetched jobs back to the leader, so that they do not wait behind a slow job."""
+        """Return prefetched jobs that have waited too long to the leader, so other workers can take them."""
         self._collect()  # if an interrupted thread did not wake the loop
         late_s = time.monotonic() - min(_KEEP_S, self.timeout_s / 3)
         late = [key for key in self._not_taken if self._held[key].came_s < late_s]
@@ -382,7 +383,10 @@ class QueueJobs:
         return following
 
     async def _read(self, place: JobPlace, given: service_pb2.JobRange, offset: int) -> int | None:
-        """Queue a cached batch's jobs and return the next offset; None if uncached or the buffer is full."""
+        """Make the jobs of the cached batch at `offset` ready for the application; return the next offset.
+
+        Returns None if the batch is not cached or the buffer is full.
+        """
         found = self._reader.read(given, offset) if self._ready_bytes < _READY_BYTES else None
         if found is None:
             return None
@@ -480,7 +484,7 @@ def _memory_bytes(record: Record) -> int:
 
 
 def _named(failed: Failed | None) -> str:
-    """Return the name of the AsyncJob method for this outcome."""
+    """Return "ack", "nack" or "term", according to a job's outcome."""
     if failed is None:
         return "ack"
     return "term" if failed.final else "nack"

@@ -44,7 +44,7 @@ class Failed(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class _Message:
-    """A batch of job results for the leader. `answered` yields the partitions that it rejected."""
+    """A batch of job results for the leader. The future `answered` gives the partitions that were refused."""
 
     done: dict[JobPlace, set[int]] = field(default_factory=dict)
     failed: dict[JobPlace, dict[int, Failed]] = field(default_factory=dict)

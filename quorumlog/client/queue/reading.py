@@ -146,8 +146,9 @@ def as_sent(record: Record[Any, Any]) -> Record[Any, Any]:
 def is_expired(record: Record[Any, Any], stored_in: str, now_ms: int) -> bool:
     """Return whether a job's expiry time has passed at `now_ms`, which is by the cluster's clock.
 
-    A delayed job, recognized by the topic it is `stored_in`, has its expiry in cluster time. Other jobs use
-    the sender's clock, whose skew is estimated as the record's timestamp minus its append time.
+    `stored_in` is the topic that holds the job. In the topic of delayed jobs, expiry times already use the
+    cluster's clock. Elsewhere they use the sender's clock, and are corrected by the difference between the
+    record's timestamp and its append time.
     """
     if not stored_in.startswith(PREFIX):
         now_ms += record.timestamp_ms - record.append_time_ms

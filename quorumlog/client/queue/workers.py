@@ -92,7 +92,7 @@ class Workers:
         return self._exit
 
     async def stop(self) -> bool:
-        """Stop taking jobs and wait for running handlers. If a handler calls this, just return False."""
+        """Stop taking jobs and wait for the handlers. Called from a handler, return False without waiting."""
         self._is_stopping = True
         if _works_for.get() is self:
             return False
@@ -144,7 +144,7 @@ class Workers:
             slot.thread.stop(slot.job._left_s if slot.job is not None and slot.is_in_thread else 0.0)
 
     async def _do(self, handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException | None:
-        """Call the handler, then ack or reject the job unless it did. Return the handler's exception."""
+        """Run the handler, and ack or reject the job if the handler has not. Return its exception, if any."""
         raised = await _call(handler, job, slot)
         if being_cancelled() and (raised is not None or slot.is_replaced):
             raise asyncio.CancelledError

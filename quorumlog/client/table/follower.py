@@ -32,9 +32,9 @@ _CLUSTER_ID_WAIT_MS: Final = 2000
 class TableFollower:
     """Consumes a topic to keep a table's local store up to date.
 
-    `positions` holds the next offset to apply in each partition. A gap in the offsets may mean that
-    compaction removed a key's value in favour of a later one, so the store then counts as caught up only at
-    the high watermark (`_whole_at`). If a tombstone may have been missed, the whole table is reloaded.
+    `positions` holds the next offset to apply in each partition. If compaction has removed unread records,
+    some keys may be out of date until their newer records arrive, so the table counts as caught up only at
+    the high watermark. If a tombstone may have been missed, the whole table is reloaded.
     """
 
     def __init__(self, connection: Connection, topic: str, store: Store) -> None:
@@ -64,7 +64,7 @@ class TableFollower:
             self._loaded = True
 
     def peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """Return a key's entry or None, from any thread; False if only the event loop can read it safely."""
+        """Return a key's entry (None if absent), or False if the lookup must run on the event loop."""
         before, task = self._changes, self._task
         if before % 2 or not self._loaded or task is None or task.done():
             return False
@@ -214,7 +214,7 @@ class TableFollower:
     async def _advance(
         self, consumer: AsyncConsumer[bytes, bytes], partitions: Iterable[int], counts: Mapping[int, int]
     ) -> None:
-        """Copy the consumer's positions, and detect compaction gaps from the received record `counts`."""
+        """Update the table's positions. Fewer records (`counts`) than offsets read indicate compaction."""
         for partition in partitions:
             before = self.positions.get(partition, 0)
             position = self.positions[partition] = await consumer.position(self._topic, partition)

@@ -143,7 +143,7 @@ class AsyncTable(Surface, Generic[K, V]):
         return self._store.get(key)
 
     def _peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """Return a key's entry or None, from any thread; False if only the event loop can read it safely."""
+        """Return a key's entry (None if absent), or False if the lookup must run on the event loop."""
         found = self._follower.peek(key)
         if self._is_closed or not self._connection.is_usable:  # afterwards: closing empties the store
             return False
@@ -232,7 +232,7 @@ class AsyncTable(Surface, Generic[K, V]):
                 await follower.reach({partition: error.actual})
 
     async def _send_guarded(self, key: bytes, value: bytes | None, partition: int) -> RecordMetadata:
-        """Write unless the key may have a record that this table has not read. Raises GuardFailed."""
+        """Write a value, or raise GuardFailed if the key may have changed since this table last read it."""
         position = self._follower.positions.get(partition, 0)
         if not self._follower.has_key_guards:
             return await self._producer().send(
@@ -250,8 +250,8 @@ class AsyncTable(Surface, Generic[K, V]):
     async def update(self, key: K, change: Callable[[V | None], Any]) -> V | None:
         """Atomically replace a key's value with `change(value)`, and return the new value.
 
-        None stands for a missing key, as argument and as result. `change` may be a coroutine function, and is
-        called again if another writer changes the key first.
+        `change` receives None if the key is missing, and may return None to delete it. It is called again if
+        another writer changes the key first. Only the asyncio client accepts a coroutine function here.
         """
         arguments.function("change", change)
         while True:

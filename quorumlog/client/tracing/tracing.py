@@ -81,7 +81,7 @@ class Tracing:
     ) -> ProcessSpan:
         """Start the span for processing records.
 
-        Its parent is the records' span if they share exactly one, and otherwise the caller's span.
+        If the records' trace headers name exactly one span, that is the parent; otherwise the active span is.
         """
         topics = _topics(records)
         attributes = self._about("process", "process", topics, group)

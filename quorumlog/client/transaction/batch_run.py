@@ -49,7 +49,7 @@ class Work(Protocol):
     """The interface for handling one input record, and for replacing output that the cluster rejects."""
 
     async def handle(self, record: Record[Any, Any], is_over: Callable[[], bool]) -> Outcome | None:
-        """Run a record's handler with retries and return its output, or None if `is_over()` stops them."""
+        """Run a record's handler with retries and return its output, or None once `is_over()` is true."""
 
     def refused(self, record: Record[Any, Any], outcome: Outcome, error: QuorumlogError) -> Outcome:
         """Return a dead letter to replace output that the cluster rejected, or raise the error."""
@@ -68,7 +68,7 @@ class BatchRun:
         self, processor: AsyncProcessor[Any, Any], records: Sequence[Record[Any, Any]], work: Work
     ) -> None:
         consumer = processor._consumer
-        assert consumer._membership is not None, "the processor has not joined its group"
+        assert consumer._membership is not None, "the processor must join its group before handling records"
         self._processor = processor
         self._membership = consumer._membership
         self._group = consumer._group
@@ -218,7 +218,10 @@ class BatchRun:
                     suspect = step[0][1]
 
     def _blame(self, position: int, outcome: Outcome, error: QuorumlogError | None) -> None:
-        """Dead-letter a record whose results were rejected; without `error`, just refresh topic metadata."""
+        """Replace an input record's output with a dead letter, because the cluster rejected it with `error`.
+
+        If `error` is None, keep the output, and only invalidate the cached metadata of its topics.
+        """
         if error is None:
             for topic in outcome.content.topics:
                 self._processor._consumer._forget_topic(topic)

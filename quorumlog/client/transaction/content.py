@@ -72,8 +72,8 @@ class Content:
     def extend(self, other: Content) -> None:
         """Add the records of another Content. Raises TransactionTooLarge with nothing changed."""
         if self.size + other.size > TRANSACTION_BYTES_MAX:
-            problem = f"at most {TRANSACTION_BYTES_MAX // MIB} MiB of records"
-            raise TransactionTooLarge(f"transaction: {problem}; cannot add {len(other.records)} more")
+            problem = f"the transaction would exceed its limit of {TRANSACTION_BYTES_MAX // MIB} MiB"
+            raise TransactionTooLarge(f"cannot add {len(other.records)} more records: {problem}")
         self.size += other.size
         self.records += other.records
 
@@ -106,8 +106,8 @@ class Content:
             for run in self._runs(positions)
         ]
         if len(placed) + len(self.guards) > TRANSACTION_BATCHES_MAX:
-            problem = f"at most {TRANSACTION_BATCHES_MAX} partitions and conditions"
-            raise TransactionTooLarge(f"transaction: {problem}, got {len(placed)} and {len(self.guards)}")
+            problem = f"the transaction has {len(placed)} partition batches and {len(self.guards)} conditions"
+            raise TransactionTooLarge(f"{problem}; at most {TRANSACTION_BATCHES_MAX} are allowed in total")
         return placed
 
     def _runs(self, positions: Sequence[int]) -> Iterator[list[int]]:

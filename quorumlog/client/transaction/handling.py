@@ -156,7 +156,7 @@ class _Calls:
         raise error
 
     def _dead(self, topic: str, record: _AnyRecord, attempts: int, reason: str, unread: str = "") -> Outcome:
-        """Build a record's dead letter. With a reason in `unread`, omit its key, value and headers."""
+        """Build a record's dead letter. If `unread` is set, it says why the record's content is left out."""
         about = dead_letter_headers(
             group=self._group,
             topic=record.topic,
@@ -193,7 +193,7 @@ def _place(record: _AnyRecord) -> str:
 
 
 def _spans_of(processor: AsyncProcessor[Any, Any]) -> _Processing | None:
-    """Return the function that creates per-record spans, which replace the processor's batch spans."""
+    """Switch a processor from tracing batches to tracing records; return the function that starts a span."""
     tracing, processor._tracing = processor._tracing, None
     if tracing is None:
         return None

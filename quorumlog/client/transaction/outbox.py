@@ -157,9 +157,11 @@ class AsyncOutbox(Surface, Generic[K, V]):
         return row, mark
 
     def _add(self, row: Content, mark: int) -> tuple[_Group, int] | None:
-        """Add a record to the pending transaction. Return that and the record's index, or None if unable.
+        """Add a record to the pending transaction, and return (transaction, the record's index in it).
 
-        This needs no lock: it calls no function, so Python cannot switch threads or handle a signal in it.
+        Returns None if no open transaction has space, or if `mark`, the row's position, does not increase. No
+        lock is needed: this method calls no function, so Python cannot switch threads or handle a signal in
+        it.
         """
         group = self._gathering
         if group is None or not self._is_open or mark <= self._last_mark:

@@ -224,7 +224,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
                 await self._pause(error)
 
     async def _after(self, received: ProcessorBatch[K, V] | None) -> ProcessorBatch[K, V] | None:
-        """Like next_batch(), but redeliver a batch that Ctrl-C kept from reaching the calling thread."""
+        """Return the next batch. If Ctrl-C kept the caller from receiving the last one, redeliver that."""
         if self._batch is not None and self._batch is not received:
             self.drop()
         return await self.next_batch()
@@ -264,7 +264,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
         self._failures = 0
 
     def _pace(self, count: int, took_s: float, *, is_lost: bool) -> None:
-        """Shrink the batch size after a slow batch lost its partitions; grow it again after fast ones."""
+        """Reduce the batch size if a rebalance interrupted a slow batch; raise it again after fast ones."""
         slow_s = min(self._consumer._options.session_timeout_ms / 3_000, _STEP_S_MAX)
         if is_lost and took_s > slow_s:
             self._paced_records = max(1, int(count * slow_s / took_s / 2))

@@ -240,7 +240,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
 
 
 class ClientStream(ProduceStream):
-    """A ResponseStream and ProduceStream over the fast wire."""
+    """The client's end of a streaming call over the fast wire."""
 
     def __init__(self, connection: ClientConnection, number: int, decode: Callable[[bytes], Any]) -> None:
         self.stream = Stream(connection, number)

@@ -198,7 +198,6 @@ class WireLink:
         decode: Callable[[bytes], Any],
         slow: Callable[[Target], ProduceStream],
     ) -> ProduceStream:
-        """Open a bidirectional stream."""
         return self._open(
             target,
             lambda wire: wire.open(method.number, b"", decode, no_forward=target.no_forward),

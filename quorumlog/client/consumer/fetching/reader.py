@@ -46,10 +46,11 @@ _TOLERATED_S = 2.0
 class Admission:
     """Limits the memory that a consumer's fetched data can use.
 
-    A fetch request reserves buffer space in advance, but a stream cannot, because the node pushes the data.
-    So a consumer of many partitions catches up with fetch requests and streams only at the end of the log. If
-    the buffer is full, it discards a response and fetches it again later. A consumer of few partitions always
-    streams, and stops reading its streams while the buffer is full.
+    A consumer of few partitions has the nodes stream records to it, and pauses while its buffer is full.
+
+    With many partitions, that many streams could overfill the buffer. So the consumer catches up with fetch
+    requests, which reserve buffer space first, and streams only partitions that have caught up. A response
+    that does not fit into the buffer is discarded and fetched again later.
     """
 
     def __init__(self, core: ConsumerCore[Any, Any], limit: int, fetch_bytes: int) -> None:

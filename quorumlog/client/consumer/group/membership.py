@@ -143,7 +143,7 @@ class Membership(Generic[H]):
             await self._stream.subscribe(self._join())
 
     def tolerates(self, topic: str, error: Exception) -> bool:
-        """Return whether a reader should ignore this error and wait for the leader to revoke the topic."""
+        """Return whether to ignore a topic's fetch error and wait for the leader to revoke its partitions."""
         return self._subscription.tolerates(topic, error)
 
     @property
@@ -210,7 +210,7 @@ class Membership(Generic[H]):
         leave = pb.MemberLeave(keep=bool(self._options.instance_id))
         await self.holdings.prepare_leave(leave)
         await self._stream.send(pb.MemberMessage(leave=leave))
-        assert self._staying is not None, "the stream is open, but start() was never called"
+        assert self._staying is not None, "start() must be called before the member leaves its group"
         await asyncio.wait([self._staying])  # the leader ends the stream
 
     # The stream.
@@ -386,5 +386,4 @@ class Membership(Generic[H]):
 
 
 def _drawn(connection: Connection) -> bytes:
-    """Return 16 random bytes."""
     return b"".join(int(connection.random() * 2**32).to_bytes(4, "little") for _ in range(4))

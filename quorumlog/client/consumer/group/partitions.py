@@ -41,7 +41,7 @@ _Value = TypeVar("_Value")
 
 
 class DetailedClaim(Claim):
-    """A newly assigned partition, plus any group seek or backup restore that overrides a stored offset."""
+    """A newly assigned partition for an offset store, with details of any offset reset or backup restore."""
 
     sought_at: int = 0  # a stored offset whose fence is lower is older than a seek
     restored_ends: tuple[tuple[int, int], ...] = ()  # fence and offset: see GroupOffset
@@ -133,7 +133,7 @@ class MemberPartitions:
 
     @property
     def _read(self) -> Collection[TopicPartition]:
-        """The partitions being read; none while the consumer recovers from a fenced offset store write."""
+        """The partitions being read. Empty from when the offset store rejects a save until the rejoin."""
         return () if self._is_undone else self._reading.partitions & self._assignments.keys()
 
     def _is_read(self, partition: TopicPartition) -> bool:
@@ -353,7 +353,7 @@ class MemberPartitions:
     def _settling(
         self, offsets: Mapping[TopicPartition, int], *, alone: bool = False
     ) -> AbstractContextManager[None]:
-        """Return the span of a commit, if tracing is enabled."""
+        """Return the tracing span for an offset commit, if tracing is enabled."""
         tracing = self._connection.tracing
         if tracing is None or not offsets:
             return nullcontext()
@@ -361,10 +361,7 @@ class MemberPartitions:
         return tracing.settling("commit", topics, self.options.group, alone=alone)
 
     async def on_seek(self, partition: TopicPartition, before: int) -> None:
-        """Commit the position after a seek. Raises GroupFenced, InvalidRequest, Unavailable.
-
-        If that fails, the consumer returns to the position `before`.
-        """
+        """Commit the new position after a seek. If that fails, seek back to the offset `before` and raise."""
         assignment = self._assignments.get(partition)
         self._reading.moved(partition)
         if assignment is not None:
@@ -377,7 +374,7 @@ class MemberPartitions:
             raise
 
     def positions(self) -> dict[TopicPartition, tuple[_Assignment, int]]:
-        """With commit="before", snapshot the positions to rewind to if a commit fails; else return {}."""
+        """Return the positions to rewind to if an at-most-once commit fails; {} in other commit modes."""
         if self.options.commit != "before":
             return {}
         return {
@@ -510,7 +507,11 @@ class MemberPartitions:
                 self._reading.rewind(partition, offset)  # it was lost and reassigned meanwhile
 
     def failed(self, outcome: Callable[[], Awaitable[bool]] | None) -> None:
-        """Rewind after a failed transaction. If it may have committed, `outcome` is awaited to find out."""
+        """Rewind to the committed offsets after a transaction has failed.
+
+        If the transaction may have committed, pass `outcome`, a function that finds out. The consumer then
+        keeps its positions, and awaits that function before it delivers more records.
+        """
         self._outcome = outcome
         if outcome is None:  # the records of lost partitions have failed with it: the next commit has none
             self._abandoned.clear()
@@ -519,12 +520,16 @@ class MemberPartitions:
             self._reading.rewind(partition, offset)
 
     def _undone(self) -> None:
-        """After a fenced offset store write, make the next read reload the stored offsets. Thread-safe."""
+        """Make the next read rejoin the group, because the offset store rejected a save. Thread-safe."""
         self._is_undone = True
         self._reading.withdraw()
 
     async def settle(self) -> None:
-        """Before delivering more records, recover from a fenced save or a transaction of unknown outcome."""
+        """Resolve any doubt about the committed offsets, before more records are delivered.
+
+        If the external offset store has rejected a save, drop the assignment and rejoin the group. If a
+        transaction with this consumer's offsets has an unknown outcome, find out whether it committed.
+        """
         if self._is_undone:
             self._is_undone = False
             self._stream.abort()  # the leader reassigns the partitions, and they are claimed again

@@ -15,10 +15,7 @@ from quorumlog.proto.token import Token
 
 
 class GroupReading:
-    """Tracks what a consumer reads for its group, and which records are processed.
-
-    A record counts as processed when the user requests the next one.
-    """
+    """Tracks a group consumer's partitions. A record counts as processed once the next one is requested."""
 
     def __init__(self, core: ConsumerCore[Any, Any], run_effects: Callable[[], None], on_gap: OnGap) -> None:
         self._core = core
@@ -75,7 +72,7 @@ class GroupReading:
             self._run_effects()
 
     def withdraw(self) -> None:
-        """Discard the records queued for the application thread, so its next read rechecks the group."""
+        """Discard the records queued for the application, so that its next read checks the assignment."""
         self._core.handover.records = deque()
 
     def moved(self, partition: TopicPartition) -> None:
@@ -94,7 +91,7 @@ class GroupReading:
     def done(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the offset in each partition up to which all records are processed.
 
-        The user may be on another thread. A concurrent change can only make the result lower, which is safe.
+        The application may be reading in another thread. The result can then be too low, but never too high.
         """
         offsets = self.positions(partitions)
         given = self._core.handover.given

@@ -110,7 +110,7 @@ class MemberStream:
     ) -> None:
         """Commit offsets. Raises GroupFenced, Unavailable, OutcomeUnknown.
 
-        `release` also gives up the partitions. With `keep`, they are given up without changing their offsets.
+        `release` also returns the partitions to the group. Adding `keep` returns them without committing.
         """
         number, self._next_number = self._next_number, self._next_number + 1
         commit = pb.MemberCommit(number=number, release=release, keep=keep, offsets=offsets)

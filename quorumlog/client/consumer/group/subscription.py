@@ -24,7 +24,7 @@ TopicChoice: TypeAlias = "str | re.Pattern[str]"
 
 
 def check_choice(value: object) -> None:
-    """Check a name, a pattern or a regular expression. Raises WrongType, InvalidRequest."""
+    """Validate a topic name, wildcard pattern or regular expression. Raises WrongType, InvalidRequest."""
     if not isinstance(value, re.Pattern):
         topic_name(value)
     elif not isinstance(value.pattern, str):
@@ -90,10 +90,11 @@ class Subscription:
         return True
 
     async def narrow(self, *, with_patterns: bool, is_new: bool) -> None:
-        """Drop the matched topics that this client may not read. Raises Unavailable.
+        """Remove the topics that this client may not read from the subscription. Raises Unavailable.
 
-        `with_patterns` also expands wildcard patterns on the client, so that their matches can be filtered.
-        On a first join (`is_new`) with no readable match, the patterns are kept, so the join is still denied.
+        This filters the matches of regular expressions and, if `with_patterns` is set, of wildcard patterns.
+        If a new member (`is_new`) may read none of the matches, its wildcard patterns are left unchanged, so
+        that joining fails with a permission error.
         """
         async with self._refreshing:
             patterns = self.patterns if with_patterns else []
@@ -111,7 +112,7 @@ class Subscription:
             return await self._match(self._matcher, check_all=False)
 
     async def _match(self, matcher: Expressions, *, check_all: bool) -> bool:
-        """Update the matching topics and return whether they changed. `check_all` checks access to all."""
+        """Update the matching topics and return whether they changed. `check_all` rechecks permissions."""
         if not matcher.expressions:
             return False
         # An older state could lack a topic, and its partitions would be given back.
@@ -125,7 +126,7 @@ class Subscription:
         self._denied = denied
         matching = [name for name in matching if name not in denied]
         if (size := sum(len(name) + _NAME_OVERHEAD for name in matching)) > _NAMES_MAX:
-            problem = f"{len(matching)} topics match, with {size} bytes of names; the limit is {_NAMES_MAX}"
+            problem = f"{len(matching)} topics match; their names take {size} bytes (limit: {_NAMES_MAX})"
             if not self._matching:
                 raise InvalidRequest(
                     f"subscription: {problem}", hint="use a pattern with *, such as 'orders.*'"
