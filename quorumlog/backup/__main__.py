@@ -64,7 +64,7 @@ def _outcome_of(job: Mapping[str, Any]) -> dict[str, object]:
     try:
         return {"result": _JOBS[job["do"]](job, open_target(job["target"]))}
     except KeyMissing as error:
-        return {"error": f"{error}: pass it with --key-file", "hint": ""}
+        return {"error": f"{error}: pass the key with --key-file", "hint": ""}
     except _EXPECTED as error:
         return {"error": str(error), "hint": getattr(error, "hint", "")}
 

@@ -30,7 +30,7 @@ def is_intact(file: BackupFile, pieces: Iterable[bytes]) -> bool:
 
 
 def check_topics(backup: Backup, state: entry_pb2.StateSnapshot) -> None:
-    """Raise BackupError if a backup's topic list differs from its snapshot. Old lists lack a checksum."""
+    """Raise BackupError if a topic in a backup's index does not match the backup's snapshot."""
     names = {topic.topic_id: topic.name for topic in state.topics}
     if any(names.get(topic.topic_id) != topic.name for topic in backup.topics):
         raise BackupError(f"the index of backup {backup.id} is corrupt: its topics do not match its snapshot")

@@ -45,7 +45,7 @@ class ClusterReader:
 
     @asynccontextmanager
     async def lease(self) -> AsyncIterator[None]:
-        """Make the leader postpone retention and compaction, from the next `state()` to the block's end."""
+        """Within the `with` block, make the leader postpone retention and compaction after a snapshot."""
         self._lease_id = 1 + secrets.randbits(63)
         renewing = asyncio.create_task(self._renew())
         try:
@@ -109,7 +109,7 @@ class ClusterReader:
         return cluster, state
 
     async def _state_of_leader(self) -> tuple[str, entry_pb2.StateSnapshot]:
-        """Read the snapshot. Retries through a failover, which the client does not do for streams."""
+        """Download the leader's snapshot, retrying if the leader changes."""
         deadline = self._connection.deadline()
         while True:
             try:

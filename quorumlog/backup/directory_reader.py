@@ -83,8 +83,9 @@ class DirectoryReader:
     def _after_lost_gap(self, place: TopicPartition, offset: int) -> int:
         """Return the offset to read from, skipping offsets that are in neither the archive nor the log.
 
-        Release 0.1.1 left such gaps by deleting empty archive files. Nothing is skipped if the node has not
-        applied the entry that advanced its log start, because archive files unknown to it may fill the gap.
+        Release 0.1.1 left such gaps by deleting empty archive files. Nothing is skipped if the replayed state
+        predates the last deletion of segments: the records may then be in archive files that it does not
+        list.
         """
         offset_indexes = self._machine.offset_indexes
         is_current = self._machine.log_start >= self._log.bases[0]
@@ -99,9 +100,9 @@ class DirectoryReader:
 
 @contextmanager
 def read_directory(path: Path, keyring: Keyring = NO_KEYS) -> Iterator[DirectoryReader]:
-    """Open a data directory. Keys are needed only to decrypt batches, or to filter records from one.
+    """Open a stopped node's data directory for a backup. `keyring` is used only if a batch must be decrypted.
 
-    Raises BackupError if a node is using it, DirectoryRefused, StorageError, UnknownEntry, OSError.
+    Raises BackupError if the node is running; also DirectoryRefused, StorageError, UnknownEntry or OSError.
     """
     identity = identity_of(path)
     group, files = path / "group-0", OsFiles()

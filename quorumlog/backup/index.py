@@ -48,7 +48,7 @@ class BackupTopic:
     starts: tuple[int, ...] = ()  # by partition: the files have no record before these offsets
 
     def files_with_ends(self) -> Iterator[tuple[BackupFile, tuple[int, ...]]]:
-        """Yield each file with the offset at which each partition ends in it."""
+        """Yield each of the topic's backup files, with the file's end offset for each partition."""
         return zip(self.files, [*(each.starts for each in self.files[1:]), self.ends], strict=False)
 
 

@@ -37,10 +37,10 @@ WAIT_S: Final = 1.0  # the longest pause between checks of a prune's lock
 
 
 class Rotation:
-    """Chooses which files of earlier backups an incremental backup verifies, so that all get checked.
+    """Chooses which reused files an incremental backup verifies, in round-robin order across backups.
 
-    Each backup verifies about 1/TURNS of the bytes, continuing where the previous one stopped; unused budget
-    carries over. That position has its own file, because older releases would reject it in a backup's index.
+    Each backup verifies a fixed fraction (1/TURNS) of the bytes, starting where the previous backup stopped.
+    That position is saved in a separate file, because older releases reject new fields in a backup's index.
     """
 
     def __init__(self, target: Target, birth_id: str) -> None:
@@ -174,7 +174,7 @@ class BackupMaker:
             backup = await self._attempt(backup_id, cluster, state)
             overtaken = [topic.name for topic in state.topics if topic.topic_id in self._source.overtaken]
             self._urgent |= self._source.overtaken
-            why = "" if self._source.is_leased else ", because the leader did not retain them"
+            why = "" if self._source.is_leased else ", because the leader did not postpone retention"
             _, later = await self._source.state()
             changed = overtaken or list(_compacted_or_deleted(state, later))
             if not changed:
@@ -241,7 +241,7 @@ class BackupMaker:
         return file
 
     def _prepare_reuse(self, backup: Backup) -> dict[int, BackupTopic]:
-        """Return the already backed-up topics, list their files, and choose which to verify again."""
+        """Return the topics of an earlier backup to build on, and choose which of its files to verify."""
         known = self._known_topics(backup)
         if known:
             self._sizes = self._target.sizes(FILES)
@@ -274,9 +274,9 @@ class BackupMaker:
     async def _topic(
         self, topic: entry_pb2.TopicState, state: entry_pb2.StateSnapshot, known: BackupTopic | None
     ) -> AsyncGenerator[BackupTopic, None]:
-        """Back up a topic; after a compaction or redaction, none of its earlier files are reused.
+        """Back up a topic, reusing the last backup's files unless it has since been compacted or redacted.
 
-        Yields the topic as copied so far after each new file, and finally the whole topic.
+        Yields a BackupTopic that describes the progress after each new file. The last one is complete.
         """
         ends = tuple(partition.next_offset for partition in topic.partitions)
         starts = clean = tuple(partition.start_offset for partition in topic.partitions)
@@ -300,7 +300,7 @@ class BackupMaker:
         yield replace(whole, files=tuple(files))
 
     async def _is_reusable(self, file: BackupFile) -> bool:
-        """Return whether an earlier backup's file has the right size and, if due for a check, checksum."""
+        """Return whether an earlier backup's file is intact, by its size and periodically its checksum."""
         is_good = file.name in self._intact or self._sizes.get(file.name) == file.size
         if is_good and file.name in self._to_reread:
             is_good = await asyncio.to_thread(self._is_stored, file)
@@ -315,7 +315,7 @@ class BackupMaker:
         ends: Sequence[int],
         state: entry_pb2.StateSnapshot,
     ) -> AsyncIterator[tuple[BackupFile, tuple[int, ...]]]:
-        """Copy the records between these offsets. Yields each file, and where the partitions end in it."""
+        """Copy records from offsets `firsts` to `ends` into files; yield each file and its end offsets."""
         starts = [partition.start_offset for partition in topic.partitions]
         extents = tuple(
             (min(max(start, first), end), end)

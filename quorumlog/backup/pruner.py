@@ -35,7 +35,7 @@ class Pruned:
 def prune(
     target: Target, *, keep_last: int = 0, keep_within: dt.timedelta | None = None, dry_run: bool = False
 ) -> Pruned:
-    """Delete the backups that neither rule keeps. The rules apply to each cluster name separately.
+    """Delete the backups that neither `keep_last` nor `keep_within` retains, separately per cluster name.
 
     `keep_last` keeps the N newest. `keep_within` is measured from the newest backup, not from now, so nothing
     expires while no backups are taken. Raises BackupError, OSError.
@@ -91,7 +91,9 @@ def _read(target: Target, backup_id: str) -> Backup:
     try:
         return read_index(target, index_name(backup_id))
     except BackupError as error:
-        advice = "nothing was deleted, since this backup's files are unknown. Delete its index if corrupt"
+        advice = (
+            "nothing was deleted, since this backup may need any file. If its index is corrupt, delete it"
+        )
         raise BackupError(f"{error}; {advice}") from error
 
 

@@ -1,7 +1,7 @@
 """Restores a backup as the data directory of a node in a new cluster.
 
-It works within the directory, which may be a mount point. `node-id` is written last. Until then a node
-rejects the directory, and another attempt resumes with the existing files.
+Files are written in place, because the directory may be a mount point. The `node-id` file is written last, so
+a node refuses to start on an unfinished restore. Repeating the restore reuses the files already written.
 """
 
 from __future__ import annotations

@@ -171,7 +171,7 @@ class S3Target:
 
 @contextmanager
 def _translated_errors(where: str) -> Iterator[None]:
-    """Turn boto3's errors into BackupError."""
+    """Convert boto3's errors to BackupError."""
     from boto3.exceptions import Boto3Error
     from botocore.exceptions import BotoCoreError, ClientError
 
@@ -191,7 +191,7 @@ class _MemoryFile:
         return bytes(memoryview(self._content)[position : position + size])
 
     def pwritev(self, buffers: Sequence[Buffer], position: int) -> int:
-        assert position == len(self._content), "archive files are written from start to end"
+        assert position == len(self._content), "archive files must be written sequentially"
         for buffer in buffers:
             self._content += buffer
         return len(self._content) - position

@@ -155,7 +155,7 @@ def _opened(target: Target, file: BackupFile) -> BatchFile:
 
 
 def _rows(file: BatchFile, topic: entry_pb2.TopicState) -> Iterator[tuple[int, BatchRow]]:
-    """Yield a file's batches from the start of each partition on, with the partition's number."""
+    """Yield (partition number, index entry) for a file's batches, from each partition's start offset on."""
     for number, partition in enumerate(topic.partitions):
         offset = max(partition.start_offset, file.offset_index.first_offset(topic.topic_id, number) or 0)
         while rows := file.offset_index.rows(topic.topic_id, number, offset, _BYTES_AT_ONCE, _ROWS_AT_ONCE):

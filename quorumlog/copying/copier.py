@@ -38,7 +38,7 @@ _OVERHEAD_BYTES: Final = 16  # of a record or a header in a body
 
 
 class Step:
-    """One transaction of a copy: up to STEP_BYTES of records (or one larger), and the offsets reached."""
+    """The records that `quorumlog copy` writes in one transaction, and the offsets at which to resume."""
 
     def __init__(self, before: Mapping[int, Position]) -> None:
         self.after: dict[int, Position] = {}
@@ -153,7 +153,9 @@ class Copier:
         # like foreign records.
         copy = await self._target.describe_topic(name, consistency="linearizable")
         if len(copy.partitions) > count:
-            problem = f"{name} has {len(copy.partitions)} partitions, the source only {count}"
+            problem = (
+                f"target topic {name} has {len(copy.partitions)} partitions, but the source only {count}"
+            )
             raise CopyRefused(problem, hint=OTHER_NAME)
         ledger = Ledger(self._target, copy, f"{cluster_id.hex()}/{topic.topic_id}")
         before, self.positions = self.positions, await ledger.open()
@@ -201,7 +203,9 @@ class Copier:
         for number, (offset, _) in self.positions.items():
             partition, place = topic.partitions[number], f"{topic.name}/{number}"
             if offset > partition.high_watermark:
-                problem = f"{place} ends at {partition.high_watermark}, but was copied up to {offset}"
+                problem = (
+                    f"{place} was copied up to offset {offset}, but now ends at {partition.high_watermark}"
+                )
                 raise CopyRefused(problem, hint=OTHER_NAME)
             if offset < partition.start_offset:
                 last = partition.start_offset - 1
@@ -255,5 +259,5 @@ def _shape(topic: Topic) -> tuple[int, int]:
 async def _cluster_id(client: AsyncClient, role: str) -> bytes:
     if cluster_id := await connection_of(client).cluster_id(_CLUSTER_ID_WAIT_MS):
         return cluster_id
-    hint = "check that it has a leader; if release 0.1.0 created it, run `quorumlog cluster upgrade` on it"
+    hint = "check that the cluster has a leader; if 0.1.0 created it, run `quorumlog cluster upgrade`"
     raise CopyRefused(f"the {role} cluster has no id", hint=hint)

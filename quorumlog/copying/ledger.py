@@ -26,7 +26,7 @@ OTHER_NAME: Final = "copy to another topic: --as NAME"
 
 
 class CopyRefused(QuorumlogError):
-    """Continuing would lose records, duplicate them, or mix them with others."""
+    """The copy has stopped, because continuing would lose or duplicate records, or mix in unrelated ones."""
 
     code = "COPY_REFUSED"
 
@@ -64,7 +64,11 @@ class Ledger:
     def record(
         self, kind: int, partition: int, positions: Sequence[Position], now_ms: int, last: records.Record
     ) -> Record:
-        """Encode a checkpoint of kind POSITIONS or GAPS. `last` is the partition's last copied record."""
+        """Encode source and target offsets as a record for the copy's checkpoint topic.
+
+        `kind` says whether they are where to resume (POSITIONS) or follow gaps in the source (GAPS). The
+        timestamps of `last`, the last copied record, are included to detect a rollback of the source.
+        """
         key = f"{self.copy.topic_id}/{partition}" + (f"/{positions[0].source}" if kind == GAPS else "")
         content = {"origin": self._origin, "positions": positions, "times": Mark.after(last)[1:]}
         value = json.dumps(content, separators=(",", ":"))
@@ -96,8 +100,8 @@ class Ledger:
                 if topic_id != self.copy.topic_id:
                     continue
                 if origin != self._origin:
-                    problem = "is a copy of another topic, or of an earlier one with the same name"
-                    raise CopyRefused(f"{self.copy.name} {problem}", hint=OTHER_NAME)
+                    problem = f"{self.copy.name} is a copy of another topic, or the source was recreated"
+                    raise CopyRefused(problem, hint=OTHER_NAME)
                 for position in positions:
                     if kind == POSITIONS:
                         self.marks[partition] = Mark(position.source, *times)

@@ -91,7 +91,7 @@ async def start(
             await node.stop()
             names = ", ".join(sorted(others))
             raise errors.DirectoryRefused(
-                f"{path}: the directory belongs to a cluster with {names}; start it with `quorumlog serve`"
+                f"{path}: the directory belongs to a cluster with nodes {names}; use `quorumlog serve`"
             )
         try:
             for directory, log in opened:
@@ -155,7 +155,9 @@ def _config(path: Path, node_id: str, cluster: str, settings: Mapping[str, objec
     source = "settings"
     for key in settings:
         if key.startswith(_NOT_HERE):
-            raise ConfigError(source, key, "applies only to `quorumlog serve`, not to an embedded log")
+            raise ConfigError(
+                source, key, "this setting applies only to `quorumlog serve`, not embedded logs"
+            )
     own = {
         "node_id": node_id,
         "cluster": cluster,

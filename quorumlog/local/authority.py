@@ -115,7 +115,7 @@ class Authority:
         uris = [identity.client_uri(self.cluster, name)]
         for role in sorted(set(roles)):
             if role not in identity.ROLES:
-                raise UnknownOption(f"role: expected {', '.join(identity.ROLES)}, got {role!r}")
+                raise UnknownOption(f"role: expected one of {', '.join(identity.ROLES)}, got {role!r}")
             uris.append(identity.role_uri(self.cluster, role))
         usages = (ExtendedKeyUsageOID.CLIENT_AUTH,)
         return self._make(f"client-{name}", name, map(_san, uris), usages, days, now)

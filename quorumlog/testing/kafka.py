@@ -91,5 +91,5 @@ def _sized(data: bytes, width: int) -> bytes:
 
 
 def _fields(response: BytesIO, *widths: int) -> list[bytes]:
-    """Read fields that each have a length prefix of the given width."""
+    """Parse consecutive length-prefixed fields of a Kafka response, given the width of each prefix."""
     return [response.read(int.from_bytes(response.read(width))) for width in widths]

@@ -100,7 +100,7 @@ async def test_a_backup_without_a_lease_says_why_it_moves_on(log, target, monkey
     await fill(log, "orders", 10)
     warnings = []
     await BackupMaker(Overtaken(log, 1), target, 0, silent, warn=warnings.append).make()
-    assert ["the leader did not retain them" in each for each in warnings] == [True]
+    assert ["the leader did not postpone retention" in each for each in warnings] == [True]
 
 
 @pytest.mark.integration

@@ -48,7 +48,7 @@ def test_a_key_is_retired_under_load_and_backups_follow(start_cluster: StartClus
             assert [record.value for record in consumer] == [each.value for each in promised]
     quorumlog("backup", "create", str(backups), *servers)
     restore = "restore", str(backups), "--topic", "quiet", "--as", "copy", *servers
-    with pytest.raises(AssertionError, match=f"key {new} is missing: pass it with --key-file"):
+    with pytest.raises(AssertionError, match=f"key {new} is missing: pass the key with --key-file"):
         quorumlog(*restore)
     assert quorumlog(*restore, "--key-file", str(keys))["records"] == 1
     with (

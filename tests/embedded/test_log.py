@@ -172,7 +172,7 @@ async def test_a_node_of_a_larger_cluster_is_refused(
     members = [Member(node_id=name, peer_address=f"{name}:1") for name in ("n1", "n2", "n3")]
     three = decode(1, encode(members))
     monkeypatch.setattr(membership, "decode", lambda index, payload: three)
-    with pytest.raises(DirectoryRefused, match="a cluster with n2, n3"):
+    with pytest.raises(DirectoryRefused, match="a cluster with nodes n2, n3"):
         async with open_log(path):
             pass
     monkeypatch.undo()
