@@ -51,8 +51,8 @@ async def assemble(
 ) -> Node:
     """Open the data directory and build a node. Its client port is bound, but does not serve yet.
 
-    `make` is a factory to use instead of make_consensus. `provider` creates listeners to use instead of the
-    network ones. Raises DirectoryRefused, StorageError, CorruptHardState, ConfigError, OSError.
+    `make` replaces make_consensus, the factory of the Raft implementation. `provider` replaces the factory of
+    the network listeners. Raises DirectoryRefused, StorageError, CorruptHardState, ConfigError, OSError.
     """
     keyring = await _load_keys(config)
     provider = provider or Network(config)

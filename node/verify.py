@@ -102,7 +102,7 @@ class _NoOffsetIndexes:
     archive = no_archive()
 
     def open_offset_index(self, base: int) -> SealedOffsetIndex:
-        raise AssertionError("a replay does not read offset indexes")
+        raise AssertionError("replaying the log for verification must not read offset indexes")
 
 
 class Verifier:
@@ -221,7 +221,7 @@ class Verifier:
     def _neighbours(
         self, base: int, after: int, headers: dict[int, SegmentHeader | None], manifest: Manifest
     ) -> Neighbours | None:
-        """Return the terms and checksums that a segment must link to, or None if it cannot be checked."""
+        """Return the Raft terms and checksums expected at a segment's start and end, or None if unknown."""
         own, following = headers[base], headers[after]
         if following is not None and following.previous_base != base:
             missing = following.previous_base

@@ -229,7 +229,7 @@ class _Term:
             logger.warning("cleaner: %s", self._failures[min(failures)][0])
 
     def _report(self, blockers: Sequence[str]) -> None:
-        """Raise an alarm that names the first of `blockers`, once the cleaner has been blocked for BLOCKED_S.
+        """Raise an alarm once cleaning has been blocked for BLOCKED_S. `blockers` lists the reasons.
 
         The time counted between two calls is capped, so that a suspended process raises no false alarm.
         """

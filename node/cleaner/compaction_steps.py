@@ -1,9 +1,8 @@
 """Divides the compaction of a topic into steps of bounded size. Used from feature level 4.
 
-The partitions are divided into *partition groups* of consecutive numbers. Each step compacts some groups,
-each into its own archive files, and commits those files with the list of partitions still to compact. The
-topic's `next_base` (the first log entry not yet archived) advances only in the last step, so until then the
-new files also hold records from later entries.
+A topic's partitions are divided into groups of consecutive numbers. Each step compacts some of these groups
+into new archive files, and commits the files together with the list of partitions still to compact. Only the
+last step advances the topic's `next_base`, the Raft index up to which the whole topic counts as archived.
 
 Groups that share an archive file must be compacted in the same step. If they are too large for one step, an
 earlier step splits the shared files by group.
@@ -81,7 +80,7 @@ def _start(topic: TopicFacts, files: Sequence[File], compaction: Compaction) -> 
 
 
 def _groups_by_file(topic: TopicFacts, files: Sequence[File], group_size: int) -> list[set[int]]:
-    """Return for each archive file the groups of `group_size` partitions whose offsets it covers."""
+    """Return which partitions each archive file covers, as a set of `partition // group_size` values."""
     groups, begins = [], topic.starts
     for file in files:
         held = layout.beyond(file.ends, begins) | {number for number, size in enumerate(file.sizes) if size}
@@ -109,7 +108,11 @@ def _linked(group: int, shared: Set[frozenset[int]]) -> set[int]:
 def _shared_run(
     files: Sequence[File], groups: Sequence[Set[int]], linked: Set[int], step_bytes: int
 ) -> tuple[int, int]:
-    """Return the index range of the first adjacent files that `linked` groups share, up to `step_bytes`."""
+    """Choose archive files to split by partition before a compaction; return their index range in `files`.
+
+    The result is the first adjacent files, up to `step_bytes`, that mix several of the partition groups in
+    `linked`. A partition group is a range of partitions that are compacted together.
+    """
     is_shared = [len(each) > 1 and each <= linked for each in groups]
     first = is_shared.index(True)
     end, size = first + 1, files[first].size

@@ -22,7 +22,7 @@ class Run(NamedTuple):
 
 
 class Segment(NamedTuple):
-    """A sealed segment."""
+    """The cleaner's summary of one log segment that is no longer written to."""
 
     base: int
     next_base: int
@@ -34,7 +34,7 @@ class Segment(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """The estimated live bytes of a sealed segment. It may be stale, so no deletion relies on it."""
+    """An estimate of how many bytes of a segment are still needed. No deletion relies on its accuracy."""
 
     next_base: int
     size: int
@@ -42,7 +42,7 @@ class Usage(NamedTuple):
 
 
 class File(NamedTuple):
-    """An archive file."""
+    """The cleaner's summary of one archive file, such as its size and the offsets that it covers."""
 
     sum: int
     size: int
@@ -82,7 +82,7 @@ class TopicFacts:
     sized_from: Sequence[int] = ()
 
     def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
-        """Return whether the records `run` in segment `base` are neither archived nor trimmed yet."""
+        """Return whether the segment `base` must be kept because of this topic's record range `run`."""
         return archived is not None and archived.next_base <= base and run.end > self.starts[run.partition]
 
 

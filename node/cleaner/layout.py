@@ -24,7 +24,7 @@ _EAGER_BYTES: Final = 1 << 20
 
 
 class LoggedRecords(NamedTuple):
-    """The size and end offsets of a topic's records to archive from segments before entry `next_base`."""
+    """Describes a topic's records that are to be copied from log segments to archive files."""
 
     next_base: int
     size: int
@@ -35,7 +35,7 @@ class LoggedRecords(NamedTuple):
 def has_gap(topic: TopicFacts, files: Mapping[int, File]) -> bool:
     """Return whether some offsets are covered by neither the archive files nor the log.
 
-    This can happen because release 35a39b7 deleted archive files that covered offsets but held no records.
+    This can happen because an early version (35a39b7) deleted archive files whose records were all removed.
     """
     last = files.get(topic.archived.files[-1]) if topic.archived.files else None
     if (last is None and topic.archived.files) or topic.archived.progress:  # a compaction closes gaps
@@ -65,10 +65,10 @@ def moved(
     logged: LoggedRecords | None,
     step_bytes: int,
 ) -> Layout | None:
-    """Plan a topic's archive files after adding the `logged` records and erasing the redacted ones.
+    """Plan new archive files for a topic that add records from the log (`logged`) and omit redacted ones.
 
-    `archived` is the topic's current files, or the files kept to undo a compaction. One plan rewrites only
-    about `step_bytes` of the files with redacted records. Return None if a corrupt file prevents the plan.
+    Return None if a corrupt file prevents that. `archived` describes the files to start from. About
+    `step_bytes` of the files with redacted records are rewritten; the rest are left to later calls.
     """
     kept = _kept(topic, archived, files)
     running = archived.running_compaction
@@ -117,7 +117,7 @@ def compacted(topic: TopicFacts, kept: Sequence[File], next_base: int) -> Layout
 
 
 def by_group(piece: Piece, ends: Sequence[int], progress: CompactionProgress) -> list[Piece]:
-    """Split the records to archive, which end at `ends`, into one Piece per group of partitions."""
+    """Split one planned archive write into several, one per range of partitions compacted together."""
     groups = {number // progress.group_size for number in beyond(ends, piece.starts)}
     return [piece._replace(partitions=progress.partitions_of(group)) for group in sorted(groups)]
 
@@ -149,9 +149,8 @@ def _unchanged(archived: ArchivedTopic, parts: Sequence[tuple[int, int] | Piece]
 def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File]) -> list[tuple[int, int]]:
     """Return the checksum and size of each archive file that still covers untrimmed offsets.
 
-    That includes files without records: they show that their offsets were removed on purpose. A corrupt
-    file's offsets are unknown, so it is kept until the whole archive, or a later file that covers all
-    partitions, has been trimmed.
+    A file whose records were all removed is included, as proof that they were not lost. A corrupt file is
+    included until a later file that covers all partitions, or the whole archive, has been trimmed.
     """
     if archived is topic.archived and topic.logged_from and _covers(topic.starts, topic.logged_from):
         return []
@@ -188,7 +187,10 @@ def _merge_count(kept: Sequence[File], clean: Sequence[int], size: int, *, is_ea
 def _cleaned(
     topic: TopicFacts, archived: ArchivedTopic, kept: Sequence[File], step_bytes: int
 ) -> tuple[list[tuple[int, int] | Piece], bool]:
-    """Plan to rewrite files with redacted records or an old encryption key. Also return if any remain."""
+    """Plan to rewrite the archive files that hold redacted records or use an old encryption key.
+
+    Return the planned file list, and whether `step_bytes` forced some files to be left for later.
+    """
     parts: list[tuple[int, int] | Piece] = [(file.sum, file.size) for file in kept]
     hidden = topic.hidden
     if hidden is None or archived.redacted_through >= hidden.raft_index:

@@ -11,7 +11,7 @@ from quorumlog.storage.archive.archived_topic import CompactionProgress
 
 
 class Piece(NamedTuple):
-    """Records that are written into new archive files."""
+    """Specifies which records to copy from old archive files or log segments into new archive files."""
 
     files: Sequence[File]
     starts: Sequence[int]  # by partition: the first offset to keep

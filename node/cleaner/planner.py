@@ -1,14 +1,12 @@
 """Decides what the cleaner deletes, archives and compacts. It does no I/O and keeps no state.
 
-- A record is deleted only by a trim, a retention limit of the whole log, or a compaction. Archiving (a
-  *move* of records from log segments to archive files) retains all records.
-- The retention limits of the whole log apply to both segments and archive files. They never apply to
-  compacted topics, or to an *undo*: the files kept so that a compaction can be reverted.
+- Only a trim, a retention limit or a compaction deletes records. Archiving (a *move*) copies them from log
+  segments to archive files, a few segments at a time, so that it needs little free disk space.
+- The age and size limits of the whole log apply to segments and archive files, but not to compacted topics.
 - To erase redacted records, the other records in their segments are archived and the segments are deleted.
-  At most one batch of compactions runs before that.
-- Archiving takes a few segments at a time, oldest first, so that it needs little free disk space.
-
-Below feature level 3, the segments that an undo needs are kept until it expires or a log limit deletes them.
+  At most one batch of compactions may delay that.
+- The files that a compaction replaced (its *undo*) are kept for a while, so that it can be reverted. They are
+  exempt from the log's limits, except for segments in a cluster below feature level 3.
 """
 
 from __future__ import annotations
@@ -110,7 +108,7 @@ def _after(facts: Facts, result: Plan) -> Facts:
 
 
 def uses_segments(facts: Facts) -> bool:
-    """Return whether a segment could be deleted, so planning needs `facts.oldest_segments` and `usage`."""
+    """Return whether any segment might be due for deletion. If not, segments need not be inspected."""
     return facts.limits.any or bool(facts.purges) or facts.log_bytes >= _replay_bytes(facts)
 
 
@@ -130,7 +128,7 @@ def _is_expired(facts: Facts, last_ms: int, newer_bytes: int) -> bool:
 
 
 def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
-    """Yield groups of segments that must be deleted together, as the log can start only at a snapshot."""
+    """Split the segments at each snapshot. The log must start at one, so each group is deleted as a whole."""
     first = 0
     for after, segment in enumerate(segments, start=1):
         if segment.is_boundary:
@@ -261,7 +259,7 @@ def _size_cutoff_ms(facts: Facts) -> float:
 
 
 def _tidy(facts: Facts, topic: TopicFacts, result: Plan) -> None:
-    """Plan to delete the files of a compaction that can no longer be undone, or fully trimmed files."""
+    """Plan to delete a topic's fully trimmed archive files, or its expired files from before a compaction."""
     undo, is_level_3 = topic.archived.before, facts.feature_level >= 3
     if undo is not None and (
         undo.archived_ms + facts.limits.clean_undo_s * 1000 <= facts.now_ms
@@ -466,7 +464,10 @@ def _fitting(facts: Facts, segments: Sequence[Segment], result: Plan) -> Sequenc
 def _logged(
     facts: Facts, segments: Sequence[Segment]
 ) -> tuple[dict[int, LoggedRecords], dict[int, LoggedRecords]]:
-    """Return two maps by topic id of the records to archive: live ones, and those to undo a compaction."""
+    """Find the records that must be archived before these segments can be deleted.
+
+    Return two maps by topic id: the topics' current records, and those kept to revert a compaction.
+    """
     logged, undo_logged = dict[int, LoggedRecords](), dict[int, LoggedRecords]()
     for segment in segments:
         for topic, run in facts.runs_of(segment):

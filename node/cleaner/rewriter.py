@@ -90,9 +90,10 @@ class Rewriter:
 
     @property
     def _can_abandon(self) -> bool:
-        """Whether uncommitted archive files can be discarded by committing the old file list again.
+        """Whether the feature level allows discarding archive files that were written but never committed.
 
-        Below feature level 3 that would make the last compaction irreversible, and reset the tombstones' age.
+        Discarding commits the topic's old file list again. Below level 3 that has side effects: the last
+        compaction can no longer be reverted, and the retention period of tombstones restarts.
         """
         return self._machine.feature_level >= 3
 
@@ -173,7 +174,7 @@ class Rewriter:
         return ends
 
     def _problem(self, outcomes: Iterable[Outcome]) -> str:
-        """Return a failed rewrite's error text. Report a corrupt input file now, ahead of the scrubber."""
+        """Return why writing archive files failed. If an input file is corrupt, report it for repair."""
         error = next(each for each in outcomes if not isinstance(each, RewriteResult))
         if isinstance(error, Corrupt) and (file := SealedFile.named(error.file)) is not None:
             if not self._log.has_file(file):  # retention has dropped it meanwhile

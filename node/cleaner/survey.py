@@ -106,7 +106,10 @@ class Survey:
         return facts
 
     def unremoved(self) -> dict[int, int]:
-        """Return by topic id the last redaction index that its replaced but undeleted files reflect."""
+        """Find the topics whose replaced archive files are still on disk, and may hold redacted records.
+
+        Map each topic id to the Raft index up to which redactions were applied to all of those files.
+        """
         through: dict[int, int] = {}
         for sum_ in self._log.archive.differences.unlisted & self._origins.keys():
             topic_id, index = self._origins[sum_]
@@ -121,10 +124,7 @@ class Survey:
             yield redactions.deleted_before
 
     def _times(self, offset_index: SealedOffsetIndex | FileSummary | SegmentTimes) -> tuple[int, int]:
-        """Return a file's first and last append time, corrected if the cluster's time was set back later.
-
-        If the time was set back between the file's first and last entry, the file counts as written after.
-        """
+        """Return a file's first and last append time, corrected for later rewinds of the cluster's clock."""
         first_ms, last_ms, index = (
             offset_index.first_append_time_ms,
             offset_index.last_append_time_ms,
@@ -208,7 +208,10 @@ class Survey:
         return usage
 
     def _copies_of(self, run: Run, base: int) -> int:
-        """Count the archives that lack these records: the topic's own, and one to undo a compaction."""
+        """Return how many copies of the records `run` must be archived before their segment is deleted.
+
+        A topic may need two: one for its readers, and one so that its last compaction can be reverted.
+        """
         topic = self._machine.topics.with_id(run.topic_id)
         if topic is None or run.end <= topic.partitions[run.partition].start_offset:
             return 0

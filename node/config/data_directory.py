@@ -147,7 +147,7 @@ class NodeDirectory:
         return self.identity.files in (COMPLETE, ADOPTED)
 
     def log_identity(self, cluster_id: bytes) -> LogIdentity:
-        """Return the identity that the directory's log must have."""
+        """Return the ids that the log's files must carry to belong to this cluster and data directory."""
         return LogIdentity(cluster_id, 0, self._expected_id)
 
     @property
@@ -173,7 +173,7 @@ class NodeDirectory:
         if said == NEW and (log.last_index or state.term):
             file = self.path / _NAME
             raise DirectoryCorrupt(
-                f"{file}: this file is an old copy: it says that the directory is new, but there is data"
+                f"{file}: this file is an old copy: it marks the directory as new, although data exists"
             )
         records = self.group / recorder.NAME
         self.copied = state.copied or log.recovery.copied or recorder.why_copied(self.files, records)
@@ -251,7 +251,7 @@ def why_copies_go_unnoticed(path: str | os.PathLike[str]) -> str:
         return f"the directory cannot be opened: {error}"
     try:
         if file_system_of(descriptor) is None:
-            return "its file system may not preserve inode numbers and creation times across a remount"
+            return "the file system may not preserve inode numbers and creation times across a remount"
     finally:
         os.close(descriptor)
     return ""

@@ -37,9 +37,9 @@ class BadTable(ValueError):
 class Grant:
     """Gives a client roles on the topics, consumer groups and named producers that match its patterns.
 
-    `topics=None` covers all topics and the cluster-wide calls. None for `groups` or `producers` covers all of
-    them if `topics` is None too, and otherwise none. A client may take over a named producer from another
-    client only if its grant covers that name.
+    If `topics` is None, the grant covers all topics and cluster-wide calls, and `groups` and `producers`
+    default to all. Otherwise those two default to none. A client needs a match in `producers` to take over a
+    producer name from another client.
     """
 
     roles: frozenset[str]

@@ -178,7 +178,7 @@ class Config:
 
 @dataclass(frozen=True, slots=True)
 class RawSetting:
-    """A value as it was written, and its source."""
+    """A setting's unparsed value, and the file, environment variable or flag that it came from."""
 
     value: object
     source: str
@@ -274,7 +274,7 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, RawSetting]:
 def _is_meant_for_a_node(variable: str) -> bool:
     """Return whether an unknown QUORUMLOG_ variable is a misspelt setting of the node.
 
-    It is if it has the form SECTION__NAME or resembles a top-level setting. Others may be for other programs.
+    That is assumed if it has the form SECTION__NAME, or resembles the name of a top-level setting.
     """
     plain = [key.upper() for key in SETTINGS if "." not in key]
     name = variable.removeprefix(ENVIRONMENT_PREFIX)
@@ -375,7 +375,7 @@ class _Builder:
             value = SETTINGS[key].parse(entry.value)
         except BadValue as error:
             raise ConfigError(entry.source, key, f"{error}, got {entry.value!r}") from error
-        assert isinstance(value, kind), f"{key}: its parser gives {type(value)}, not {kind}"
+        assert isinstance(value, kind), f"the parser of {key} must return {kind}, not {type(value)}"
         return value
 
     def _required(self, key: str, kind: type[_Value]) -> _Value:
@@ -389,7 +389,7 @@ class _Builder:
 
     def _wrong(self, key: str, expected: str) -> ConfigError:
         entry = _entry(self._given, SETTINGS[key])
-        assert entry is not None, f"{key} has a value"
+        assert entry is not None, f"setting {key} was reported as invalid, but is not set"
         return ConfigError(entry.source, key, f"expected {expected}, got {entry.value!r}")
 
     def _advertised(self, section: str, listen: Address) -> Address:
@@ -546,7 +546,7 @@ class _Builder:
         if self._tls() is None:
             raise self._wrong(
                 "authorization.grants",
-                "the tls settings as well, because clients are identified only over TLS",
+                "TLS to be configured, because clients are identified only over TLS",
             )
         if not Path(file).is_file():
             raise self._wrong("authorization.grants", "an existing file")
@@ -556,7 +556,7 @@ class _Builder:
         login = self._beside("login", client_advertised)
         if login is not None and self._tls() is None:
             raise self._wrong(
-                "login.listen", "the tls settings as well, because passwords are sent only over TLS"
+                "login.listen", "TLS to be configured, because passwords are sent only over TLS"
             )
         return login
 
@@ -596,7 +596,7 @@ class _Builder:
             raise self._wrong(key, "a size above zero")
         if size is not None and self._tls() is None:
             raise self._wrong(
-                key, "the tls settings as well, because without TLS anyone could forge audit events"
+                key, "TLS to be configured, because without TLS anyone could forge audit events"
             )
         return size
 

@@ -183,18 +183,15 @@ def parse_members(value: object) -> dict[str, Address]:
 
 @dataclass(frozen=True, slots=True)
 class PeerNames:
-    """The initial members of a cluster, given by DNS names that consist of `stem`, a number and `domain`.
+    """The initial members of a cluster, given as a pattern of numbered DNS names.
 
         dns:n{1..3}.example:9651       n1 at n1.example:9651, n2 at n2.example:9651, n3 at n3.example:9651
         dns:quorumlog-headless:9651    three pods of this node's StatefulSet: quorumlog-0 at
                                        quorumlog-0.quorumlog-headless:9651, and so on
 
-    A member's node id is the first label of its name. Every node therefore knows all names without DNS, which
-    only supplies a member's current address. If DNS defined the membership, nodes that start while some
-    records are missing could bootstrap two clusters.
-
-    Any other node joins later. It must not count itself as an initial member, or it could bootstrap a cluster
-    with nodes that do not know it.
+    A member's node id is the first label of its DNS name. The pattern alone defines the initial members, and
+    DNS only supplies their addresses. Otherwise, nodes that start while some DNS records are missing could
+    bootstrap two clusters. A node that is not among the initial members must be added to the cluster later.
     """
 
     stem: str | None  # None: the stem of this node's own id

@@ -32,7 +32,7 @@ class Health:
         health_pb2_grpc.add_HealthServicer_to_server(self._servicer, server)
 
     async def start(self) -> None:
-        """Report NOT_SERVING for reads, and keep the leader, voter and integrity statuses up to date."""
+        """Start updating the gRPC health statuses. The overall status is NOT_SERVING until `serving`."""
         await self._set_reads(_NOT_SERVING)
         consensus = self._consensus
         consensus.on_role.append(lambda role, term, leader_id: self._update(LEADER))
@@ -43,7 +43,7 @@ class Health:
             self._update(ability)
 
     async def serving(self) -> None:
-        """Report SERVING for reads."""
+        """Make gRPC health checks report SERVING, because the node now accepts reads."""
         await self._set_reads(_SERVING)
 
     async def stop(self) -> None:

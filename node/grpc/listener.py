@@ -89,7 +89,7 @@ def open_login_port(
 
     It has its own server, so that unauthenticated clients cannot exhaust the connections that nodes need.
     """
-    assert config.login is not None, "the port is optional"
+    assert config.login is not None, "the login port requires login.listen to be set"
     server = grpc.aio.server(
         interceptors=[interceptor],
         options=(*_options(config.limits.connections), *_UNAUTHENTICATED_OPTIONS),

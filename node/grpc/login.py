@@ -102,7 +102,7 @@ class LoginListener:
         self.port = open_login_port(config, LoginInterceptor(self.logins, grants), certificates)
 
     async def start(self) -> None:
-        """Do nothing: the port is already bound."""
+        """Do nothing at startup, because the constructor has already bound the port."""
 
     async def serve(self) -> None:
         await self.port.server.start()

@@ -32,9 +32,10 @@ Json = dict[str, Any]
 
 
 class GroupViews:
-    """Serves groups and queues with their lag.
+    """Serves the status page's data on consumer groups and queues, including their lag.
 
-    A viewer with access to a group sees its total lag, but only the names of topics that it may access.
+    A user with access to a group sees its total lag. The names of topics that the user may not see are
+    hidden.
     """
 
     def __init__(self, raft_group: RaftGroup, services: Services, history: History) -> None:

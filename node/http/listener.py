@@ -43,7 +43,7 @@ class HttpListener:
         grants: Grants,
         certificates: Certificates | None,
     ) -> None:
-        assert config.http is not None, "this listener exists only if it is configured"
+        assert config.http is not None, "the HTTP listener requires http.listen to be set"
         self._endpoint = config.http
         self._statuses = statuses
         self._tls = certificates is not None

@@ -51,7 +51,7 @@ class Unauthenticated:
         """Return None, because an unauthenticated caller has no grants."""
 
     def check_fresh(self) -> None:
-        """Do nothing, because there are no credentials."""
+        """Skip the check for expired credentials, because this caller has none."""
 
     def admit(self) -> None:
         self.require("")

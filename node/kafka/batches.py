@@ -122,7 +122,10 @@ def framed(batches: Batches, offset: int, next_offset: int, is_end: bool, max_by
 
 
 def _ending_at_last_record(row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]:
-    """Cut trailing deleted offsets off a batch's range, since librdkafka's position() stops before them."""
+    """Shrink the offset range of a batch whose final records were deleted, to end at its last record.
+
+    librdkafka's position() does not advance over deleted offsets at the end of a batch.
+    """
     last = decode_checked_batch(row.header(), body).offset_deltas[-1]
     body = (
         records.HEAD.pack(*records.head_of(body)._replace(last_offset_delta=last)) + body[records.HEAD.size :]

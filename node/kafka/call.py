@@ -45,7 +45,7 @@ class Positions:
         self._last: dict[tuple[str, int], tuple[int, int, int]] = {}
 
     def is_stale(self, place: TopicPartition, offset: int) -> bool:
-        """Return whether a fetch at this offset continues from a position in a deleted topic of that name."""
+        """Return whether the client's fetch offset is from before the topic was deleted and recreated."""
         last = self._last.get((place.topic.name, place.number))
         if last is None or offset == place.partition.start_offset:
             return False

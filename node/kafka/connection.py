@@ -73,7 +73,7 @@ class _Request:
 
 
 class KafkaConnection(asyncio.Protocol):
-    """Splits frames, starts their handlers, and responds in request order. It implements call.Client."""
+    """Reads one Kafka client's requests, runs their handlers, and sends the responses in request order."""
 
     transport: asyncio.Transport
     sasl: Sasl
@@ -220,7 +220,7 @@ class KafkaConnection(asyncio.Protocol):
             self._listener.record_buffered(self, held if self._is_holding else 0)
 
     def _begin_all(self) -> bool:
-        """Start buffered requests, and return whether a complete frame has to wait."""
+        """Start as many buffered requests as possible. Return True if a fully received one must wait."""
         buffer = self._buffer
         while len(buffer) >= _SIZE.size and (self._is_draining or not self.transport.is_closing()):
             (size,) = _SIZE.unpack_from(buffer)
@@ -341,7 +341,7 @@ class KafkaConnection(asyncio.Protocol):
         return await asyncio.get_running_loop().run_in_executor(executor, reader_of(kind), cursor)
 
     async def _handle(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
-        assert request.api.handler is not None, "only Produce has none"
+        assert request.api.handler is not None, "every Kafka API except Produce must have a handler"
         begin_request()
         start = cursor.at
         response = await request.api.handler(call, await self._parsed(kind, cursor))

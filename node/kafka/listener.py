@@ -46,7 +46,7 @@ class KafkaListener(TcpListener[KafkaConnection]):
         certificates: Certificates | None,
         unready_peers: Callable[[], Awaitable[set[str]]],
     ) -> None:
-        assert config.kafka is not None, "this listener exists only if it is configured"
+        assert config.kafka is not None, "the Kafka listener requires kafka.listen to be set"
         brokers = Brokers(raft_group, config.kafka, unready_peers)
         self.context = ListenerContext(
             config, config.kafka, raft_group, services, budget, brokers, TimeIndex(raft_group)
@@ -85,7 +85,7 @@ class KafkaListener(TcpListener[KafkaConnection]):
         self._held_bytes -= self._held.pop(connection, 0)
 
     def admit_call(self, connection: KafkaConnection) -> bool:
-        """Count a request against the concurrency limit. If full, return False and resume it later."""
+        """Reserve a slot for one request. If none is free, queue the connection and return False."""
         if not self._has_free_slot or (self._waiting and connection is not self._resumed):
             self._waiting[connection] = None
             return False
@@ -105,10 +105,10 @@ class KafkaListener(TcpListener[KafkaConnection]):
         self._resumed = None
 
     def record_buffered(self, connection: KafkaConnection, size: int) -> None:
-        """Record a connection's buffered request bytes. Above HELD_BYTES_MAX in all, close connections.
+        """Track a connection's buffered request bytes, and enforce HELD_BYTES_MAX across all connections.
 
-        Those that have buffered the longest are closed first. Only bytes that have arrived count, so
-        announcing a large frame blocks no other client.
+        Above that limit, the connections that have been buffering longest are closed. Only bytes that have
+        arrived count, so a client cannot block others by merely announcing a large request.
         """
         before = self._held.get(connection, 0)
         if size < before:  # it makes progress, so it is not the next to be closed

@@ -37,7 +37,7 @@ class Sasl:
     async def step(self, message: bytes) -> bytes:
         """Take the client's next message and return the server's. Raises Refusal."""
         logins = self._logins
-        assert logins is not None, "the handshake has found a mechanism"
+        assert logins is not None, "a SASL exchange requires password logins to be enabled"
         try:
             if self.mechanism == PLAIN:
                 return await self._plain(logins, message.decode())

@@ -58,7 +58,7 @@ def event_time(record: logging.LogRecord) -> str:
 
 
 def event_name(logger: str, template: str) -> str:
-    """Return an event's name: the logger's last component, and the first words of the message template."""
+    """Derive the `event` field of a JSON log line from the logger's name and the message's first words."""
     words = re.findall(r"[a-z0-9]+", _PLACEHOLDER.sub("", template).lower())
     return f"{logger.rpartition('.')[2]}.{'_'.join(words[:_NAME_WORDS])}"
 
@@ -154,7 +154,7 @@ class _Folding(logging.StreamHandler[TextIO]):
 
 
 class _Dropping(_Folding):
-    """Drops and counts lines while the stream is full or closed."""
+    """A log handler that drops and counts lines, instead of blocking, while its output is full or closed."""
 
     def __init__(self, stream: TextIO) -> None:
         super().__init__(stream)

@@ -56,7 +56,7 @@ class Request:
 
     @property
     def is_running(self) -> bool:
-        """Whether the call's own task is running. Other tasks inherit its context, and may outlive it."""
+        """Whether the current asyncio task is the request's handler, and not a task that it spawned."""
         try:
             task = asyncio.current_task()
         except RuntimeError:  # another thread

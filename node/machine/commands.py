@@ -115,7 +115,7 @@ def _check_positions(steps: Sequence[_Step], context: Context) -> None:
 
 
 def _first_results(steps: Sequence[_Step], context: Context) -> CommandResult | None:
-    """Return a retried command's original results, a transaction's refusal, or None for a new command."""
+    """Return the original results if the command is a retry, None if it is new, or an error if invalid."""
     results: list[Any] = [handler.first_result(operation, context) for handler, operation, _ in steps]
     for number, (handler, _, _) in enumerate(steps):
         if handler.place is _TRANSACTION:

@@ -38,7 +38,7 @@ class CurrentKey(Part):
     def encryptions(self) -> int:
         """Return an upper bound on how many batches the current key encrypted, in the log and archives.
 
-        If the key predates counting (COUNTING_LEVEL), assume one batch per offset of the existing topics.
+        For a key that was in use before the cluster began to count, each record is counted as one batch.
         """
         if not self.key_id:
             return 0
@@ -52,7 +52,7 @@ class CurrentKey(Part):
         return len(self._counts)
 
     def appended(self, key_id: int) -> None:
-        """Count an appended batch against its encryption key, which becomes current if no key is yet."""
+        """Count one more batch encrypted with this key. If no key is selected yet, select this one."""
         if self.key_id is None:
             self._choose(key_id)
         self._count(1)

@@ -37,7 +37,7 @@ MERGE_LEVEL: Final = 4  # archive files and backups may hold merged batches
 
 
 class FeatureLevel(Part):
-    """Holds the log's feature level. LogMachine saves it in snapshots, since it must be checked first."""
+    """Holds the cluster's feature level, and applies the operation that raises it."""
 
     def __init__(self, _parts: Parts) -> None:
         self.level = 0  # 0: the log has no command yet; the first one decides

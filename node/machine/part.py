@@ -124,7 +124,7 @@ class Part:
         """Cap the timestamps used for expiry at `context.time_ms`, after an operator set the time back."""
 
     def end_command(self) -> None:
-        """Evict state beyond the size limits. This runs between commands, so it cannot invalidate a check."""
+        """Evict state that exceeds its size limit. This hook runs after a command, never during one."""
 
     def save(self) -> Saved:
         """Capture the state for a snapshot. This runs on the event loop: copy little, encode nothing."""

@@ -52,13 +52,11 @@ def _encoded(frozen: _Frozen) -> bytes:
 class SnapshotInterval:
     """Decides at which segment rolls a snapshot is written.
 
-    A 100 MB snapshot for each 64 MiB segment would more than double the disk writes. So the log grows by four
-    times the snapshot's size before the next one is taken. A restart replays at most that much, plus one
-    segment.
+    A snapshot at every roll could more than double the disk writes. So the next snapshot is taken only once
+    the log has grown by four times the size of a snapshot.
 
-    All replicas must choose the same rolls. The rule uses the size of the second newest snapshot, because the
-    newest may not be serialized yet. Each snapshot stores the size of its predecessor, so a replica that
-    starts from a snapshot decides like the others.
+    The size used is that of the second newest snapshot, because the newest may not be serialized yet. Each
+    snapshot stores its predecessor's size, so all replicas choose the same rolls, even after a restart.
     """
 
     def __init__(self) -> None:
@@ -89,6 +87,6 @@ class SnapshotInterval:
         self._newest = capture
 
     def sealed(self) -> None:
-        """Free the newest snapshot's memory if it was just written to disk with a sealed segment."""
+        """After a segment roll, free the newest snapshot's in-memory copy if it has been serialized."""
         if isinstance(self._newest, SnapshotCapture) and self._newest.is_encoded:
             self._newest = self.newest_bytes

@@ -164,11 +164,11 @@ class Topics(Part):
         self._partition_count = 0
 
     def _check(self) -> None:
-        assert len(self._by_id) == len(self._by_name), f"{len(self._by_id)} ids, {len(self._by_name)} names"
+        assert len(self._by_id) == len(self._by_name), "the topic indexes by id and by name differ in size"
         if len(self._by_id) <= 100:  # it runs after every append
             counted = sum([len(topic.partitions) for topic in self._by_id.values()])
             assert self._partition_count == counted, (
-                f"partitions: {self._partition_count} noted, {counted} there"
+                f"the cached partition count is {self._partition_count}, but the topics have {counted}"
             )
 
     def __iter__(self) -> Iterator[Topic]:
@@ -281,7 +281,7 @@ class Topics(Part):
         return partial(_write, frozen)
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """Decode the topics. An existing topic keeps its object, because waiting readers refer to it."""
+        """Load the topics from a snapshot. Existing Topic objects are reused, because readers hold them."""
         return partial(self._adopt, snapshot.topics)
 
     def _check_creation(self, creation: entry_pb2.CreateTopic, context: Context) -> Refused | None:
@@ -343,13 +343,15 @@ class Topics(Part):
             topic = self._by_id.get(each.topic_id)
             if topic is not None:  # else it was deleted meanwhile
                 for partition, start in zip(topic.partitions, each.start_offsets, strict=False):
-                    assert start <= partition.next_offset, f"topic {each.topic_id}: {start} for {partition}"
+                    assert start <= partition.next_offset, (
+                        f"topic {each.topic_id}: start offset {start} is beyond the end of {partition}"
+                    )
                     partition.start_offset = max(partition.start_offset, start)
 
     def _add(self, topic: Topic) -> Topic:
         last = next(reversed(self._by_id), 0)
-        assert topic.topic_id > last, f"topic ids rise: {topic.topic_id} after {last}"
-        assert topic.name not in self._by_name, f"one topic per name: {topic.name}"
+        assert topic.topic_id > last, f"topic ids must increase, but got {topic.topic_id} after {last}"
+        assert topic.name not in self._by_name, f"duplicate topic name: {topic.name}"
         self._by_id[topic.topic_id] = topic
         self._by_name[topic.name] = topic
         self._partition_count += len(topic.partitions)
@@ -359,7 +361,7 @@ class Topics(Part):
 def _why_bad(settings: entry_pb2.TopicSettings) -> Refused | None:
     if len(settings.kafka_configs) > KAFKA_CONFIGS_BYTES:
         return Refused(
-            Reason.BAD_REQUEST, f"Kafka configs: at most {KAFKA_CONFIGS_BYTES} characters in total"
+            Reason.BAD_REQUEST, f"Kafka configs too long: at most {KAFKA_CONFIGS_BYTES} characters in total"
         )
     return None
 

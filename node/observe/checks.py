@@ -26,7 +26,7 @@ Check = Callable[[], str]  # returns the reason for a failure, or an empty strin
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The failure reason of each check by name; empty if it passed. Checks in `excluded` are ignored."""
+    """The results of health checks: each check's failure reason by name, or "" if it passed."""
 
     path: str
     results: Mapping[str, str]

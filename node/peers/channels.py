@@ -62,7 +62,7 @@ class ChannelLease:
 
     def release(self) -> None:
         """Give the channel back after the stream has ended or failed to start."""
-        assert self._lent[self.channel] > 0, "it was given back before"
+        assert self._lent[self.channel] > 0, "the channel lease was released twice"
         self._lent[self.channel] -= 1
         if not self._lent[self.channel]:
             del self._lent[self.channel]

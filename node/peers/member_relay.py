@@ -32,7 +32,7 @@ class MemberRelay:
         self._channels = channels
 
     def routed(self, method: Method, here: Handler) -> Handler:
-        """Return a handler that forwards requests for other members, and passes the rest to `here`."""
+        """Wrap the handler `here` so that a request addressed to another node is forwarded to that node."""
         request_type = getattr(service_pb2, f"{method.short_name}Request")
 
         async def handle(raw: bytes, call: StreamCall) -> bytes | None:

@@ -129,7 +129,7 @@ class Router:
             await self._changed.wait(seen, min(_PAUSE_S, deadline - loop.time()))
 
     async def _execute(self, apply: Apply, left_s: float) -> bytes:
-        """Run a write as leader. Confirm leadership before raising an error that stale state could cause."""
+        """Run a write on the leader. Before reporting "not found", confirm that this node still leads."""
         leadership = Leadership(self._consensus)
         try:
             return await apply(left_s)
@@ -182,7 +182,7 @@ class Router:
 
     def _leader_address(self) -> str:
         address = self._consensus.leader_client_address
-        assert address is not None, "_route found a leader"
+        assert address is not None, "cannot forward a request without the leader's address"
         return address
 
     def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:

@@ -17,11 +17,10 @@ LEASES_MAX: Final = 64
 
 
 class BackupLeases:
-    """Tracks the backups' leases, and limits how long they can pause retention and compaction.
+    """Tracks the leases with which running backups pause retention and compaction.
 
-    - Once a pause has lasted HOLD_S_MAX, new leases are refused.
-    - An existing lease can be renewed until HOLD_S_MAX after its backup last made progress.
-    - A pause counts as over only after REST_S without any lease.
+    After HOLD_S_MAX of pause, new leases are refused until no lease has been held for REST_S. A backup can
+    renew its existing lease as long as it has made progress within the last HOLD_S_MAX.
     """
 
     def __init__(self, now_s: Callable[[], float]) -> None:

@@ -48,7 +48,7 @@ def can_run_inline(batches: Sequence[_Batch]) -> bool:
 def as_columnar(batches: Sequence[_Batch], offset: int) -> tuple[list[_Batch], int]:
     """Translate Kafka batches to the native (columnar) format from `offset` on.
 
-    Also return the offset at which a size limit cut them off, or 0.
+    Return the batches, and the offset to continue from if a size limit was reached (otherwise 0).
     """
     translated: list[_Batch] = []
     size = 0
@@ -107,9 +107,9 @@ def _with_body(row: BatchRow, body: bytes) -> _Batch:
 def as_produced(
     batches: Sequence[Batch], offset: int, max_bytes: int, max_batches: int, keyring: Keyring
 ) -> tuple[list[Batch], int]:
-    """Split batches that were merged for storage back into the produced ones, from `offset` on.
+    """Split batches that were merged for storage back into the original batches, from `offset` on.
 
-    Also returns the offset at which a limit ended the list, or 0. Encrypted batches stay encrypted.
+    Return them, still encrypted if they were, and the offset to continue from if a limit was reached (or 0).
     """
     found: list[Batch] = []
     for stored in batches:
@@ -149,7 +149,7 @@ class AppendTimes:
         return self._base + self._starts[number], self._times_ms[number]
 
     def near(self, offset: int, *, backwards: bool) -> int:
-        """Return the append time at an offset; in a gap, that of the next batch in the given direction."""
+        """Return an offset's append time. For a deleted offset, use the next (or previous) batch's time."""
         if backwards:
             return self._times_ms[max(0, bisect_right(self._starts, offset - self._base) - 1)]
         return self._times_ms[min(bisect_right(self._ends, offset - self._base), len(self._ends) - 1)]

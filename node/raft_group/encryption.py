@@ -19,7 +19,7 @@ class Encryption:
     def __init__(
         self, machine: LogMachine, keyring: Keyring = NO_KEYS, is_alone: Callable[[], bool] = lambda: True
     ) -> None:
-        """`is_alone` returns whether this node is the only member."""
+        """Encrypt with the keys in `keyring`. `is_alone` returns whether the cluster has just this node."""
         self.keyring = keyring  # replaced when its source changes
         # Set by KeyService on the leader, while the log has no key yet.
         self.first_key_id: int | None = None  # 0: records stay unencrypted for now; None: appends are refused

@@ -31,7 +31,7 @@ def not_leader(consensus: Consensus) -> NotLeader:
 
 
 class Leadership:
-    """Confirms leadership around a read of the state. Create it, read the state, then call `confirm`."""
+    """Checks that this node was the leader during a read. Create it before the read; `confirm` afterwards."""
 
     def __init__(self, consensus: Consensus) -> None:
         self._consensus = consensus

@@ -87,7 +87,7 @@ class Lookups:
             return AppendTimes(*self._reader.read_batch(located))
 
         holder, row = located
-        assert not isinstance(holder, int), "only archive files hold merged batches"
+        assert not isinstance(holder, int), "a merged batch must be in an archive file, not in a segment"
         key, kept = (holder.name, row), self._append_times
         kept[key] = times = kept.pop(key, None) or await asyncio.get_running_loop().run_in_executor(
             self._executor, load
@@ -110,10 +110,7 @@ class Lookups:
         return measure
 
     async def size(self, place: TopicPartition) -> int:
-        """Return a partition's retained bytes on this node, without opening a file.
-
-        Raises Corrupt, NotReplicated.
-        """
+        """Return a partition's retained bytes on this node, without I/O. Raises Corrupt, NotReplicated."""
         await yield_now()
         offset_indexes = self._offset_indexes
         return await self._reader.look_up(
@@ -121,7 +118,7 @@ class Lookups:
         )
 
     def _measure(self, place: TopicPartition) -> tuple[service_pb2.PartitionMeasure, list[Located]]:
-        """Return a partition's sizes, first batch and last batch (unless its last record was removed)."""
+        """Return a partition's size statistics, and the locations of its first and last batch if present."""
         self._reader.check_topic(place)
         measure = service_pb2.PartitionMeasure(partition=place.number)
         offset_indexes, offset, end = (

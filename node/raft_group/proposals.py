@@ -36,9 +36,9 @@ def proposal_of(
     solo: bool = False,
     owner: str = "",
 ) -> Proposal:
-    """Return the proposal of one command. `bodies` are the unencrypted bodies of its appends, in order.
+    """Build a Raft proposal that applies `operations` atomically. `bodies` are their unencrypted batches.
 
-    Raises Refusal (UNSUPPORTED) if the log's feature level does not allow it yet; KeyMissing.
+    Raises Refusal (UNSUPPORTED) if the cluster's feature level is too low for an operation, or KeyMissing.
     """
     command = entry_pb2.Command(operations=operations)
     machine = raft_group.machine
@@ -88,5 +88,5 @@ def results_of(result: object) -> tuple[OperationResult, ...]:
     """Return the results of a command's operations. Raises Refusal if it was refused."""
     if isinstance(result, Refused):
         raise Refusal.of(result)
-    assert isinstance(result, tuple), f"the machine's results are tuples, not {result!r}"
+    assert isinstance(result, tuple), f"a command's result must be a tuple, got {result!r}"
     return result  # consensus treats results as opaque

@@ -29,10 +29,10 @@ _RETRY_S: Final = 0.02
 
 
 class ReadReadiness:
-    """Measures this node's staleness. Without start(), as in an embedded log, the node is always current."""
+    """Measures how far this node lags behind acknowledged writes, to decide whether it may serve reads."""
 
     def __init__(self, consensus: Consensus, leader_wait_s: float) -> None:
-        """`leader_wait_s` is how long an election may take. An election alone must not make a node stale."""
+        """Set the staleness limit so that an election of up to `leader_wait_s` does not exceed it."""
         self.is_stale = False
         self.on_stale: list[Callable[[], None]] = []
         self._consensus = consensus
@@ -45,13 +45,13 @@ class ReadReadiness:
         self._changed = Signal()
 
     def start(self) -> None:
-        """Start measuring staleness. The node becomes stale unless it catches up within the limit."""
+        """Start checking periodically that this node has applied all acknowledged writes."""
         loop = asyncio.get_running_loop()
         self._current_at_s, self._is_starting = loop.time(), True
         self._tasks = [loop.create_task(self._probe_repeatedly()), loop.create_task(self._watch())]
 
     def stop(self) -> None:
-        """Stop probing, and release the callers of confirm()."""
+        """Stop measuring this node's staleness, and wake the tasks that wait in confirm()."""
         while self._tasks:
             self._tasks.pop().cancel()
         self._changed.fire()
@@ -70,9 +70,9 @@ class ReadReadiness:
         if leader_id is None:
             cause = "no leader is known"
         elif leader_id == self._consensus.node_id:
-            cause = "a majority did not confirm its leadership in time"
+            cause = "a majority did not confirm this node's leadership in time"
         else:
-            cause = f"it lags behind the leader {leader_id}"
+            cause = f"the node lags behind the leader {leader_id}"
         return f"last up to date {self.staleness_s:.1f} s ago; {cause}"
 
     @property

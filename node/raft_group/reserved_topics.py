@@ -15,7 +15,7 @@ from quorumlog.proto.identity import AUDIT_TOPIC
 
 
 def is_audit_topic(topic: Topic) -> bool:
-    """Return True for the internal audit topic. An old user topic of the same name has no size limit."""
+    """Return whether this is the internal audit topic, and not an older user topic with the same name."""
     return topic.name == AUDIT_TOPIC and topic.settings.retention_bytes > 0
 
 
@@ -35,9 +35,9 @@ def visible_lag(group: Group, topic: Topic) -> list[int]:
 
 
 def unsubscribed_jobs(group: Group, topics: Topics) -> tuple[int, int]:
-    """Count the (ready, delayed) jobs in a queue's internal topic for delays, before its first worker.
+    """Count the delayed jobs of a queue that no worker has joined yet, as (now due, still waiting).
 
-    The queue's lag omits these jobs until a worker joins. After that, both counts are 0.
+    The queue's lag omits these jobs. Once a worker has joined, this returns (0, 0).
     """
     topic = topics.named(topic_of(group.group_id))
     if topic is None or topic.topic_id in group.topics or queue_id_of(topic) is None:

@@ -33,7 +33,9 @@ def raft_index_after(machine: LogMachine, tokens: Collection[bytes]) -> int:
     Raises Refusal (BAD_REQUEST, WRONG_CLUSTER).
     """
     if len(tokens) > TOKENS_MAX:
-        raise Refusal(Reason.BAD_REQUEST, f"after: expected at most {TOKENS_MAX} tokens, got {len(tokens)}")
+        raise Refusal(
+            Reason.BAD_REQUEST, f"after: expected at most {TOKENS_MAX} session tokens, got {len(tokens)}"
+        )
     return max((_raft_index(machine, Token(raw)) for raw in tokens), default=0)
 
 

@@ -41,7 +41,7 @@ class Signal:
                 waiter.set_result(None)
 
     async def wait(self, seen: int, timeout_s: float | None = None, serve: Serve | None = None) -> bool:
-        """Return True once `count` differs from `seen`, or False on timeout."""
+        """Wait until the signal has fired since its `count` was `seen`. Return False on timeout."""
         if self.count != seen:
             return True
         waiter = asyncio.get_running_loop().create_future()

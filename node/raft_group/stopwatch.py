@@ -24,10 +24,7 @@ _AGE_PARTS: Final = 100  # a merged run covers at most 1% of its age
 
 @dataclass(slots=True)
 class _Run:
-    """Consecutive entries with about the same clock offset.
-
-    The *offset* is an entry's append time minus the monotonic time at which it was applied.
-    """
+    """Consecutive entries with about the same difference between append time and the monotonic clock."""
 
     raft_index: int  # the index and both times are those of the run's last entry
     time_ms: int
@@ -50,7 +47,7 @@ class ApplyTimes:
 
     @property
     def offset_ms(self) -> float:
-        """The newest entries' append time minus their monotonic apply time; infinite if there are none."""
+        """The difference between append time and this node's monotonic clock; infinite if not known yet."""
         return self._runs[-1].offset_ms_max if self._runs else math.inf
 
     def add(self, raft_index: int, time_ms: int, now_ms: float) -> None:
@@ -98,7 +95,7 @@ def monotonic_ms() -> float:
 
 
 class Stopwatch:
-    """Measures the age of entries, and never overestimates it."""
+    """Measures how long ago a log entry was appended. The result may be too low, but never too high."""
 
     def __init__(self, consensus: Consensus, machine: LogMachine, is_current: Callable[[], bool]) -> None:
         self.apply_times = ApplyTimes()

@@ -18,9 +18,9 @@ _REST_S: Final = 0.001
 
 
 class YieldBudget:
-    """Yields after every SLICE_US of estimated work. A small request never yields.
+    """Makes a long-running task yield to the event loop after every SLICE_US microseconds of work.
 
-    Work is estimated instead of timed, which keeps simulated runs repeatable.
+    The task reports estimates of its work instead of reading a clock, which keeps simulations deterministic.
     """
 
     __slots__ = ("_spent_us",)
@@ -29,7 +29,7 @@ class YieldBudget:
         self._spent_us = 0
 
     async def spend(self, work_us: int) -> None:
-        """Count work, and yield to the event loop if the slice is used up."""
+        """Add `work_us` microseconds of work, and yield to the event loop once the total reaches SLICE_US."""
         self._spent_us += work_us
         if self._spent_us >= SLICE_US:
             self._spent_us = 0
@@ -37,30 +37,30 @@ class YieldBudget:
 
 
 class TimedYieldBudget:
-    """Pauses after every SLICE_US of measured time. For the status page, whose work cannot be estimated."""
+    """Makes a long-running task sleep briefly every SLICE_US microseconds, so that other tasks can run."""
 
     def __init__(self) -> None:
         self._until = time.monotonic() + SLICE_US / 1e6
 
     @property
     def is_due(self) -> bool:
-        """Whether the slice is used up."""
+        """Whether the task has run for SLICE_US microseconds, and should now let other tasks run."""
         return time.monotonic() >= self._until
 
     async def rest(self) -> None:
-        """Pause if the slice is used up."""
+        """Sleep briefly to let other tasks run, if SLICE_US microseconds have passed since the last sleep."""
         if self.is_due:
             await asyncio.sleep(_REST_S)
             self._until = time.monotonic() + SLICE_US / 1e6
 
 
 async def yield_now() -> None:
-    """Yield to the event loop. Use it around a step that may take a whole slice, such as an index lookup."""
+    """Let other tasks run. Call it before or after slow synchronous work, such as an index lookup."""
     await asyncio.sleep(0)
 
 
 async def sliced(items: Iterable[T], each_us: int) -> AsyncIterator[T]:
-    """Iterate over a copy of `items`, counting the same work for each."""
+    """Iterate over a copy of `items`, letting other tasks run at times. `each_us` is an item's CPU cost."""
     budget = YieldBudget()
     for item in list(items):
         await budget.spend(each_us)
@@ -68,7 +68,7 @@ async def sliced(items: Iterable[T], each_us: int) -> AsyncIterator[T]:
 
 
 async def paced(items: Iterable[T]) -> AsyncIterator[T]:
-    """Iterate over a copy of `items`, pausing for the event loop after every SLICE_US of measured time."""
+    """Iterate over a copy of `items`, sleeping briefly every SLICE_US microseconds to let other tasks run."""
     budget = TimedYieldBudget()
     for item in list(items):
         if budget.is_due:

@@ -66,7 +66,7 @@ class Principal:
 
 
 class Access:
-    """Implements Caller: the permissions of one request."""
+    """Checks what the authenticated caller of one request may do, and writes denials to the audit log."""
 
     __slots__ = ("_grants", "_method", "_peer", "_permission", "_principal", "_via", "identity")
 
@@ -106,12 +106,12 @@ class Access:
     def require(self, topic: str) -> None:
         self.check_fresh()
         if not self.sees(topic):
-            assert self._permission is not None, "admit comes first"
+            assert self._permission is not None, "admit() must be called before permissions are checked"
             self.deny(f"{' or '.join(sorted(self._permission.roles))} is not granted", topic)
         self._log_object(topic)
 
     def sees(self, topic: str) -> bool:
-        assert self._permission is not None, "admit comes first"
+        assert self._permission is not None, "admit() must be called before permissions are checked"
         roles = self._permission.roles
         return any(grant.roles & roles and grant.covers(topic) for grant in self._grants.of(self.identity))
 
@@ -122,7 +122,7 @@ class Access:
         self._log_object(group)
 
     def sees_group(self, group: str) -> bool:
-        assert self._permission is not None, "admit comes first"
+        assert self._permission is not None, "admit() must be called before permissions are checked"
         roles = self._permission.roles
         return any(
             grant.roles & roles and grant.covers_group(group) for grant in self._grants.of(self.identity)
@@ -130,7 +130,7 @@ class Access:
 
     def require_producer(self, name: str) -> bool:
         self.check_fresh()
-        assert self._permission is not None, "admit comes first"
+        assert self._permission is not None, "admit() must be called before permissions are checked"
         roles = self._permission.roles
         grants = [grant for grant in self._grants.of(self.identity) if grant.roles & roles]
         if not any(grant.covers_producer(name) for grant in grants):

@@ -50,7 +50,7 @@ class AccessService:
             async with self._changing:
                 self._check(call.caller, operation, may_open=request.may_open)
                 committed, result = await propose_one(self._raft_group, operation, left_s)
-            assert isinstance(result, AccessChanged), f"the result of a change is not {result!r}"
+            assert isinstance(result, AccessChanged), f"expected an AccessChanged result, got {result!r}"
             audit("access", caller=str(call.caller.identity or ""), change=_shown(operation))
             token = token_at(self._machine, committed.index)
             return pb.ChangeAccessResponse(
@@ -60,7 +60,11 @@ class AccessService:
         return await self._router.submit(Method.CHANGE_ACCESS, raw, call, apply)
 
     def _check(self, caller: Caller, operation: entry_pb2.Operation, *, may_open: bool) -> None:
-        """Raise Refusal if a change would lock the caller out, or remove the last grant unconfirmed."""
+        """Raise Refusal if an access control change would take away the caller's own admin rights.
+
+        Removing the last grant can give clients full access, so that is also refused unless `may_open` is
+        set.
+        """
         if caller.identity is None:
             return
         access, name, in_file = self._machine.access, caller.identity.name, caller.grants_in_file()

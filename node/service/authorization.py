@@ -94,9 +94,9 @@ def trusted_subscription(
 ) -> tuple[list[str], list[str]]:
     """Return the topic names and patterns that a joining group member may subscribe to.
 
-    A queue's creator can read failed jobs in the dead-letter topic that it chose. So such a queue may read
-    only topics that its creator has a grant for; any other raises Refusal. A pattern that the creator's
-    grants do not cover is expanded with `matching` to the current topics, so that each can be checked.
+    Raises Refusal if a worker subscribes a queue to a topic that the queue's creator may not read, because
+    the creator could then see that topic's records as dead letters. A pattern that is broader than the
+    creator's grants is replaced by the topics that it matches now (`matching`), and each of them is checked.
     """
     names, globs = list(join.topics), list(join.globs)
     grants = caller.grants_of(group.creator) if group.settings.dead_letters and group.creator else None

@@ -97,7 +97,7 @@ class Anyone:
         """Return None, because a node without authentication has no grants file."""
 
     def check_fresh(self) -> None:
-        """Do nothing, because there are no credentials."""
+        """Skip the check for expired credentials, because authentication is off."""
 
     def admit(self) -> None:
         """Allow every method."""
@@ -147,10 +147,7 @@ class StreamCall(Call, Protocol):
         """Send a response, and wait for buffer space for the next. Raises Refusal (SLOW_READER)."""
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        """Register a synchronous fast path: requests for which `take` returns True bypass `read`.
-
-        This is an optimization, which a transport may ignore.
-        """
+        """Offer a callback that the transport may pass requests to. Those that it accepts bypass `read`."""
 
     def try_write(self, message: bytes) -> bool:
         """Send a response without waiting, if possible. Return False if the caller must await `write`."""

@@ -39,14 +39,14 @@ class ClockMonitor:
         self._stopwatch = raft_group.stopwatch
 
     def lead(self) -> Coroutine[Any, Any, None]:
-        """Return the task that detects clock jumps, measured against the previous leader's append times."""
+        """Return the coroutine that watches for jumps of the cluster's clock while this node leads."""
         return self._watch(self._stopwatch.apply_times.offset_ms)
 
     def resign(self) -> None:
         self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, "")
 
     async def _watch(self, offset_ms: float) -> None:
-        """Check for clock jumps periodically. `offset_ms` is the expected cluster minus monotonic time."""
+        """Detect jumps of the cluster's clock, which should stay `offset_ms` ahead of the monotonic clock."""
         while True:
             if now_ms := self._consensus.cluster_time_ms:
                 ahead_ms = self._machine.time_ms - now_ms
@@ -85,7 +85,6 @@ async def rewind(raft_group: RaftGroup, timeout_s: float) -> Committed:
 
 
 def _proposal(header: entry_pb2.EntryHeader) -> Proposal:
-    """Return the proposal of an empty command, whose entry has these fields in its header."""
     header.commands.add()
     fragment = header.SerializeToString()
     return Proposal(fragment, solo=True, feature_level=CLOCK_LEVEL, rolls=header.rewinds, is_urgent=True)

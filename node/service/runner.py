@@ -1,4 +1,4 @@
-"""CallRunner: the life of a call, shared by gRPC, the fast wire and the embedded log.
+"""Runs each request from admission to response, for gRPC, the fast wire and the embedded log alike.
 
 A call is admitted, authorized and throttled. Then its handler runs, and the response or the refusal is sent.
 At the end its resources are released and it is counted.

@@ -167,7 +167,7 @@ class SettingsService:
             return 0
         parsed = SETTINGS[key].parse(value)
         limit = round(parsed * 1000) if isinstance(parsed, float) else parsed
-        assert isinstance(limit, int), f"{key} is a size or a duration"
+        assert isinstance(limit, int), f"setting {key} must parse to a size or a duration"
         segment_bytes = self._config.log.segment_bytes
         if key == "log.retention_bytes" and limit < segment_bytes:
             raise BadValue(f"at least log.segment_bytes ({size_text(segment_bytes)}), or {NONE}")

@@ -61,7 +61,7 @@ class Throttle:
         return self._held(owner, kind, began_s)
 
     async def allow(self, owner: str, kind: str, size: int) -> int:
-        """Wait for a client's quota and charge it; return the ms waited. Raises Refusal (BUSY) above 1 s."""
+        """Charge a client's quota, waiting up to 1 s for it. Return the ms waited, or raise Refusal."""
         began_s = asyncio.get_running_loop().time()
         while (left_s := self._charge(owner, kind, size)) > 0:
             if asyncio.get_running_loop().time() + left_s > began_s + _WAIT_S:

@@ -67,7 +67,7 @@ class TopicService:
             operation = entry_pb2.Operation(create_topic=creation)
             # Alone in its entry: the topic's id is the entry's raft index.
             committed, created = await propose_one(self._raft_group, operation, left_s, solo=True)
-            assert isinstance(created, TopicCreated), f"the result of a creation is not {created!r}"
+            assert isinstance(created, TopicCreated), f"expected a TopicCreated result, got {created!r}"
             topic = self._machine.topics.with_id(created.topic_id)
             described = describe(topic) if topic is not None else _empty(request, created.topic_id)
             return self._answer(described, committed.index)
@@ -188,7 +188,7 @@ class TopicService:
             described = describe(topic)
             operation = entry_pb2.Operation(delete_topic=entry_pb2.DeleteTopic(topic_id=topic.topic_id))
             committed, deleted = await propose_one(self._raft_group, operation, left_s)
-            assert isinstance(deleted, TopicDeleted), f"the result of a deletion is not {deleted!r}"
+            assert isinstance(deleted, TopicDeleted), f"expected a TopicDeleted result, got {deleted!r}"
             return self._answer(described, committed.index)
 
         return await self._router.submit(Method.DELETE_TOPIC, raw, call, apply)

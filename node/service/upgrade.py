@@ -51,10 +51,11 @@ class UpgradeService:
         return bool(machine.membership) and not machine.birth_id
 
     async def _birth_id(self, timeout_s: float) -> bytes:
-        """Return the cluster id that the upgrade entry makes all members adopt.
+        """Return the cluster's unique id (birth id), which all members adopt during an upgrade.
 
-        Snapshots of the first release lack the id. Nodes refuse peers with a different id, so a new one is
-        created only if it can neither be derived from the start of the log nor be obtained from a member.
+        A node that started from a snapshot of the first release lacks the id. It is then derived from the
+        start of the log, or obtained from another member. A new id is generated only as a last resort,
+        because nodes reject peers with a different id.
         """
         group = self._raft_group
         if not self._lacks_birth_id:
@@ -80,11 +81,11 @@ class UpgradeService:
         setting = entry_pb2.SetFeatureLevel(level=level, birth_id=birth_id)
         operation = entry_pb2.Operation(set_feature_level=setting)
         _, result = await propose_one(self._raft_group, operation, left_s)
-        assert isinstance(result, LevelSet), f"the result of an upgrade is not {result!r}"
+        assert isinstance(result, LevelSet), f"expected a LevelSet result, got {result!r}"
         return result.level
 
     def _common_level(self) -> int:
-        """Return the highest feature level that all members support. Raises Refusal if one is absent."""
+        """Return the highest feature level that all nodes support. Raises Refusal if any is disconnected."""
         levels = self._levels()
         self._check_present(levels)
         return max(min(levels.values()), self._raft_group.machine.feature_level)

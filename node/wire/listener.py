@@ -35,7 +35,7 @@ class WireListener(TcpListener[NodeConnection]):
         grants: Grants,
         certificates: Certificates | None,
     ) -> None:
-        assert config.wire is not None, "this listener exists only if it is configured"
+        assert config.wire is not None, "the fast wire listener requires wire.listen to be set"
         super().__init__("wire", config, grants, certificates)
         self.node_id = config.node_id
         self.address = ""  # the bound address
@@ -63,7 +63,7 @@ class WireListener(TcpListener[NodeConnection]):
             connection.abort()
 
     def admit_call(self) -> None:
-        """Count a call. `end_call` must follow, even if this raises Refusal."""
+        """Count a call against the concurrency limit. Call `end_call` later, even if this raises Refusal."""
         has_free_slot = self._has_free_slot
         self._calls_in_flight += 1
         if not self._is_open:

@@ -43,7 +43,7 @@ async def test_a_guard_sees_the_keys_of_any_producer(log: AsyncClient) -> None:
 async def test_without_hashes_any_write_fails_a_guard(log: AsyncClient) -> None:
     with patch.object(append_request, "KEY_HASHES_MAX", 0):
         await put_if_unchanged(log, "ada", 0)
-    with pytest.raises(GuardFailed, match="before offset 1: its history was evicted"):
+    with pytest.raises(GuardFailed, match="before offset 1: older keys are no longer tracked"):
         await put_if_unchanged(log, "bob", 0)
     await log.alter_topic("users", key_guards=False)
     await put_if_unchanged(log, "ada", 1)

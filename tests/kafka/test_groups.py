@@ -442,7 +442,7 @@ def test_a_group_keeps_its_offsets_between_kafka_and_native_consumers(scene):
     scene.split(member)
     for partition, offset in enumerate((3, 5, 5, 1_000)):
         member.commit(offset, partition)
-    with pytest.raises(QuorumlogError, match="Kafka consumers are using it"), native() as consumer:
+    with pytest.raises(QuorumlogError, match="in use by Kafka consumers"), native() as consumer:
         next(iter(consumer))
     member.close()
     eventually(lambda: not scene.client.describe_group(GROUP).members, "the member has left")

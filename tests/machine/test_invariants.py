@@ -15,7 +15,7 @@ def test_a_stream_that_is_not_counted_is_noticed() -> None:
     producers = Parts([Producers])[Producers]
     producer = producers.open(entry_pb2.OpenProducer(), None, 0)
     producer.streams[1, 0] = Stream(0)
-    with pytest.raises(AssertionError, match="0 noted, 1 there"):
+    with pytest.raises(AssertionError, match="stream count is 0, expected 1"):
         producers.use(producer.producer_id)
 
 
@@ -23,5 +23,5 @@ def test_a_topic_without_its_name_is_noticed() -> None:
     topics = Parts([Topics])[Topics]
     topics.create(1, "orders", 3, 0)
     topics._by_name.clear()
-    with pytest.raises(AssertionError, match="1 ids, 0 names"):
+    with pytest.raises(AssertionError, match="by id and by name differ"):
         topics.with_id(1)

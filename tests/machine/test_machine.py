@@ -219,7 +219,7 @@ def test_an_operation_beside_others_stops_the_node(node: MachineOnLog) -> None:
 def test_an_entry_whose_bodies_do_not_fill_it_is_a_bug(node: MachineOnLog) -> None:
     node.one(create("orders"))
     header, body = encode_values([b"value"], 1)
-    with pytest.raises(AssertionError, match="bodies end at"):
+    with pytest.raises(AssertionError, match="batches must end at"):
         node.one(((append_operation(1, 0, header),), (body + b"!",)))
 
 

@@ -38,8 +38,8 @@ class Series:
 class SeriesSet:
     """The time series of at most SERIES_MAX topics or consumer groups, by id.
 
-    A series starts with its first value unless the set is full, and is dropped after an hour of zeros. A
-    series that a viewer requests is always added, and evicts the least recently requested one.
+    An active topic or group gets a series if there is space, and loses it after an hour of zeros. One that a
+    user opens on the status page always gets a series, if necessary by evicting the least recently viewed.
     """
 
     def __init__(self, names: Sequence[str]) -> None:

@@ -47,7 +47,7 @@ class LiveTails:
         self._stopping = False
 
     def stop(self) -> None:
-        """Make all record streams end. Streams that wait for records end once Tails.end wakes them."""
+        """Tell all of the status page's live record streams to end when they next wake up."""
         self._stopping = True
 
     def open(
@@ -111,7 +111,7 @@ class LiveTails:
         return any(task.result() for task in done)
 
     async def _next(self, places: Sequence[TopicPartition], positions: list[int]) -> tuple[list[Json], int]:
-        """Return the newest records, oldest first, and the number skipped. Advance `positions`."""
+        """Read each partition's newest records for display. Also return how many older ones were skipped."""
         by_partition: list[list[Json]] = []
         skipped = 0
         share = max(1, EVENT_RECORDS // len(places))
@@ -186,7 +186,7 @@ def _event(name: str, data: Json, positions: Sequence[int]) -> bytes:
 
 
 def _resumed(event_id: str | None, count: int) -> list[tuple[int, int]]:
-    """Return the partitions and offsets in an event id; none if it is malformed."""
+    """Parse a server-sent event's id into the partitions and offsets to resume from; none if malformed."""
     offsets = (event_id or "").split(",")
     if len(offsets) != count or not all(offset.isdecimal() for offset in offsets):
         return []

@@ -58,7 +58,7 @@ class PartitionCursor:
 
     @property
     def left(self) -> int:
-        """The number of remaining offsets. Retention may reduce it at any time."""
+        """The number of offsets still to scan in this partition. Retention may reduce it at any time."""
         start = self.place.partition.start_offset
         return max(0, self.position - start if self.backwards else self._end - max(start, self.position))
 
@@ -142,7 +142,7 @@ class Scan:
         self._until = 0.0
 
     async def run(self, cursors: Sequence[PartitionCursor]) -> None:
-        """Collect matches until the count or time limit, advancing the cursors by at least one record."""
+        """Search until enough records match or time runs out. At least one record is always examined."""
         turns: list[tuple[int, int]] = []
 
         async def line_up(number: int) -> None:

@@ -33,7 +33,7 @@ class BadRequest(ValueError):
 
 
 class Cursor:
-    """A position in a frame. All methods raise BadRequest."""
+    """Reads the fields of a Kafka request in sequence. All methods raise BadRequest on malformed input."""
 
     __slots__ = ("at", "data", "elements", "elements_max")
 

@@ -34,7 +34,7 @@ def encode(kind: Any, fields: Fields) -> bytes:
 
 
 def encode_around(kind: Any, fields: Fields, name: str, count: int, items: bytes) -> bytes:
-    """Like `encode`, but the array `name` is given as `count` items that are already encoded."""
+    """Encode a Kafka message whose array field `name` is supplied as `count` already encoded items."""
     empty, one = encode(kind, fields | {name: []}), encode(kind, fields | {name: [{}]})
     # The end of the array's length field.
     end = next(at for at, byte in enumerate(empty) if byte != one[at]) + 1

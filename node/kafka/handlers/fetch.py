@@ -132,7 +132,7 @@ def _left_s(call: KafkaCall, wait_s: float) -> float:
 
 
 async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
-    """Look up a Fetch's partitions. Return those whose topic or offset this node may not know yet."""
+    """Look up a Fetch's partitions. Return those whose topic or offset was not found, perhaps due to lag."""
     redirect, doubtful, budget = _redirect_error(call), [], YieldBudget()
     for each in wanted:
         await budget.spend(_PARTITION_US)

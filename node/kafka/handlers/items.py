@@ -14,7 +14,7 @@ _ITEM_US = 20
 
 
 async def outcome(work: Awaitable[Fields | None], area: Area, /, **names: object) -> Fields:
-    """Await `work` for one topic, partition or group. Return `names` plus its result or error fields."""
+    """Build a response entry from the identifying fields `names`, plus the result or error of `work`."""
     try:
         return {**names, **(await work or {})}
     except Exception as error:  # noqa: BLE001 - the table knows each, or logs it
@@ -28,7 +28,10 @@ async def by_partition(
     /,
     **unknown: int,
 ) -> list[Fields]:
-    """Run `work` for each partition; return response entries by topic, with `unknown` as field defaults."""
+    """Call `work` for each partition of a request, and return the response entries grouped by topic.
+
+    `unknown` has default values for the fields that `work` does not return, for example when it fails.
+    """
     budget, entries = YieldBudget(), []
     for topic in topics:
         partitions = []

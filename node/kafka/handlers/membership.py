@@ -58,7 +58,7 @@ async def coordinating(call: KafkaCall, name: str) -> ClassicManager:
 
 
 def audit_operator(call: KafkaCall, name: str) -> None:
-    """Treat a caller that may not join the group as an admin: require and audit offset reset rights."""
+    """Require the audited permission to reset the group's offsets, unless the caller may join the group."""
     if not call.caller.calling(Method.JOIN_GROUP).sees_group(name):
         call.caller.calling(Method.SEEK_GROUP).require_group(name)
 

@@ -67,7 +67,9 @@ class ProduceHandler:
             (topic["name"], each) for topic in request["topic_data"] for each in topic["partition_data"]
         ]
         if len(self._given) > MAX_PARTITIONS:  # even their errors would stall the event loop
-            raise BadRequest(f"at most {MAX_PARTITIONS} partitions per request, got {len(self._given)}")
+            raise BadRequest(
+                f"expected at most {MAX_PARTITIONS} partitions per request, got {len(self._given)}"
+            )
         self._size = sum(len(each["records"]) for _, each in self._given)
         self._outcomes: list[_Outcome] = []
         self._left = 0
@@ -226,9 +228,9 @@ def _result(outcome: _Outcome) -> int | Fields:
             (appended,) = results_of(outcome.result)
         except Refusal as refusal:
             return failure(refusal, PARTITIONS)
-        assert isinstance(appended, Appended), f"the result of an append is not {appended!r}"
+        assert isinstance(appended, Appended), f"an append must return Appended, got {appended!r}"
         return appended.base_offset
-    assert isinstance(outcome, Exception), "every batch has its outcome"
+    assert isinstance(outcome, Exception), "a batch that was not committed must have an error"
     return failure(outcome, PARTITIONS) | {
         "invalid": outcome.positions if isinstance(outcome, MissingKeys) else ()
     }

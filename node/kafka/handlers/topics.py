@@ -34,7 +34,7 @@ async def create_topics(call: KafkaCall, request: Fields) -> Fields:
     async def create(topic: Fields) -> Fields:
         await yield_now()
         if len(request["topics"]) > _CREATIONS_MAX:
-            raise KafkaError(ErrorCode.policy_violation, f"at most {_CREATIONS_MAX} topics per request")
+            raise KafkaError(ErrorCode.policy_violation, f"create at most {_CREATIONS_MAX} topics at once")
         name, configs = topic["name"], given_configs(topic["configs"])
         call.caller.require(name)
         _check_once(name, repeated)
@@ -121,7 +121,7 @@ async def delete_topics(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def create_partitions(call: KafkaCall, request: Fields) -> Fields:
-    """Add partitions. As in Kafka this is allowed for compacted topics, but not for those with key guards."""
+    """Handle CreatePartitions. It is refused for topics that allow conditional writes by key (key_guards)."""
     repeated, barrier = _repeated(request["topics"]), ReadBarrier(call)
 
     async def grow(given: Fields) -> None:

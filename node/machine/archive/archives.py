@@ -118,7 +118,10 @@ class Archives(Part):
                 Reason.BAD_REQUEST, f"archive must end at entry {expected}, not {change.next_base}"
             )
         if len(change.files) != len(change.sizes):
-            return Refused(Reason.BAD_REQUEST, f"{len(change.files)} files, {len(change.sizes)} sizes")
+            return Refused(
+                Reason.BAD_REQUEST,
+                f"expected one size per archive file: {len(change.files)} files, {len(change.sizes)} sizes",
+            )
         others = self._file_count - len((present or NOT_ARCHIVED).files)
         if others + len(change.files) > MAX_FILES:
             return table_full(
@@ -180,7 +183,7 @@ class Archives(Part):
         if change.undo and present.before is not None:
             self._put(change.topic_id, present.before._replace(raft_index=context.raft_index))
             topic = self._topics.with_id(change.topic_id)
-            assert topic is not None, "it was checked"
+            assert topic is not None, "the topic disappeared after the operation was validated"
             topic.settings = topic.settings._replace(cleanup=entry_pb2.CLEANUP_DELETE)
             self._topics.mark_filtered(change.topic_id, context)
         else:
@@ -212,7 +215,7 @@ def _rewound(archived: ArchivedTopic, time_ms: int) -> ArchivedTopic:
 def _with_tombstones(
     archived: ArchivedTopic, present: ArchivedTopic | None, change: entry_pb2.ArchiveTopic, context: Context
 ) -> ArchivedTopic:
-    """After a compaction, record when its tombstones' retention starts, and which ones it removed."""
+    """After a compaction, record which tombstones it removed and when the others' retention period began."""
     last = present or NOT_ARCHIVED
     if change.progress.pending or (last.alone_before and not change.tombstones_before):
         archived = archived._replace(

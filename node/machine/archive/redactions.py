@@ -108,7 +108,7 @@ class Redactions(Part):
             self.deleted_before = self.deleted_ms = 0
 
     def needs_snapshot_after(self, base: int) -> bool:
-        """Return whether a snapshot must follow this segment, so that it can be deleted to erase records."""
+        """Return whether erasure needs this segment deleted, which requires a snapshot at its end."""
         oldest = 1 if self._level.level >= CLEANER_LEVEL else base
         return bool(self.topics) or self.deleted_before >= oldest
 
@@ -193,7 +193,7 @@ class Redactions(Part):
                 # Backups must not reuse files of an older key.
                 self._topics.mark_filtered(topic.topic_id, context)
             return RecordsRedacted(change.topic_id)
-        assert topic is not None, "it was checked"
+        assert topic is not None, "the topic disappeared after the redaction was validated"
         hidden = self._next_round(topic.topic_id, context)
         offsets = tuple(sorted({*hidden.offsets.get(change.partition, ()), *change.offsets}))
         self.topics[topic.topic_id] = hidden._replace(offsets={**hidden.offsets, change.partition: offsets})

@@ -74,7 +74,7 @@ class Assignments(Part):
         for moves in request.topics:
             ownership = group.topics[moves.topic_id]
             topic = self._topics.with_id(moves.topic_id)
-            assert topic is not None, f"topic {moves.topic_id} was checked"
+            assert topic is not None, f"topic {moves.topic_id} disappeared after validation"
             offsets = moves.offsets or [0] * len(moves.partitions)
             for partition, member_id, offset in zip(moves.partitions, moves.members, offsets, strict=True):
                 _move(ownership, partition, member_id, context.stamp)

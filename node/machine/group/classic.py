@@ -21,9 +21,8 @@ from quorumlog.proto.reason import Reason
 class Generations(Part):
     """Stores the members and assignments that result from each rebalance of a group of Kafka consumers.
 
-    The generation number never decreases, and stays the same when a static member is replaced. Member
-    metadata and assignments are opaque bytes. Partition owners are stored only for display, because commits
-    are checked by generation. The leader enforces the limits on members before it proposes the result.
+    The members' metadata and assignments are stored as opaque bytes. Partition owners are stored only for
+    display: an offset commit is validated by the group's generation number, which never decreases.
     """
 
     def __init__(self, parts: Parts) -> None:

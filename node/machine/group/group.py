@@ -142,7 +142,7 @@ class FrozenGroup:
 
 
 class PatchedGroup(NamedTuple):
-    """A consumer group's copy for snapshots, plus topic deletions and new partitions not yet applied."""
+    """A consumer group captured for a snapshot, with topic changes to apply when it is serialized."""
 
     base: FrozenGroup
     changes: tuple[TopicChange, ...]
@@ -165,9 +165,8 @@ class PatchedGroup(NamedTuple):
 class Group:
     """The replicated state of one consumer group or queue. Call Groups.change after modifying it.
 
-    The current and the next owner of each partition are always members. A group without members applies topic
-    deletions and new partitions lazily: when it is looked up, or when `topics` is read. Operations and
-    snapshots therefore never see the delay.
+    For speed, a group without members is not updated when a topic is deleted or gets more partitions. The
+    update is deferred until the group is looked up or its `topics` are read, so callers never see old state.
     """
 
     group_id: int  # the stamp of its creation
@@ -197,7 +196,7 @@ class Group:
 
     @topics.setter
     def topics(self, topics: dict[int, Ownership]) -> None:
-        assert not self.deferred, f"group {self.name}: topics replaced before catch_up()"
+        assert not self.deferred, f"group {self.name}: catch_up() must be called before its topics are set"
         self.stored_topics = topics
 
     @property
@@ -271,7 +270,7 @@ class Group:
         return lags
 
     def bump_epoch(self, context: Context | TopicChange) -> None:
-        """Record a change of members, subscriptions or assignment."""
+        """Advance the group's epoch, because its members, subscriptions or assignment changed."""
         self.epoch = context.stamp
         self.generation += 1
 

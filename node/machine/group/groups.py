@@ -76,7 +76,7 @@ class Totals:
         return Usage(**self._total)
 
     def users(self, name: str) -> KeysView[int]:
-        """Return the ids of the groups that used the resource `name` (a Usage field) when last counted."""
+        """Return the ids of the groups whose last counted usage of a resource, such as members, is not 0."""
         return self._counted[name].keys()
 
     def adjust(self, name: str, differences: Mapping[int, int]) -> None:
@@ -120,17 +120,19 @@ class Groups(Part):
         self.settles: list[entry_pb2.Settle] | None = None
 
     def _check(self) -> None:
-        assert {group.name for group in self._by_id.values()} == self._by_name.keys(), "groups: two tables"
+        assert {group.name for group in self._by_id.values()} == self._by_name.keys(), "group indexes differ"
         for group in self._by_id.values():
             if group.deferred:
-                assert group.is_idle, f"group {group.name}: active, with deferred changes"
+                assert group.is_idle, f"group {group.name} is active, so it must have no deferred changes"
                 continue
             for topic_id, ownership in group.topics.items():
-                assert self._topics.with_id(topic_id) is not None, f"group {group.name}: topic {topic_id}"
-                assert group.group_id in self._readers[topic_id], f"group {group.name}: not indexed"
+                assert self._topics.with_id(topic_id) is not None, f"{group.name} reads a deleted topic"
+                assert group.group_id in self._readers[topic_id], (
+                    f"group {group.name} is missing from the index of readers of topic {topic_id}"
+                )
                 named = {*ownership.owners, *ownership.pending} - {0, 2**64 - 1}
-                assert named <= group.members.keys(), f"group {group.name}: {named} are no members"
-            assert list(group.topics) == sorted(group.topics), f"group {group.name}: topics in any order"
+                assert named <= group.members.keys(), f"{group.name}: owners {named} must be group members"
+            assert list(group.topics) == sorted(group.topics), f"group {group.name}: topics must be sorted"
 
     def __iter__(self) -> Iterator[Group]:
         return iter(self._by_id.values())
@@ -159,7 +161,7 @@ class Groups(Part):
         return [self._by_id[group_id] for group_id in sorted(self._active)]
 
     def encode_idle(self) -> bool:
-        """Serialize one changed empty group now, to speed up the next snapshot. Return False if none."""
+        """Pre-serialize one group without members for the next snapshot. Return False if none needs it."""
         if not self._unencoded:
             return False
         group_id, group = self._unencoded.popitem()
@@ -224,7 +226,7 @@ class Groups(Part):
         for topic_id in topic_ids:
             if topic_id not in group.topics:
                 topic = self._topics.with_id(topic_id)
-                assert topic is not None, f"topic {topic_id} was checked"
+                assert topic is not None, f"topic {topic_id} disappeared after validation"
                 added[topic_id] = Ownership(len(topic.partitions))
         if added:  # ascending, as in a snapshot: iteration order must be the same on every node
             group.topics = dict(sorted((group.topics | added).items()))
@@ -267,7 +269,7 @@ class Groups(Part):
     def _why_full(self, added: int, what: str) -> Refused | None:
         if not added or self.usage.partitions + added <= self.max_partitions:
             return None
-        problem = f"adding {added} would exceed the limit of {self.max_partitions} partitions in all groups"
+        problem = f"{added} more partitions exceed the limit of {self.max_partitions} for all groups"
         return table_full("group_partitions", f"{what}: {problem}: delete a group")
 
     # Hooks ------------------------------------------------------------------------------------
@@ -309,10 +311,10 @@ class Groups(Part):
                 self._unencoded[group.group_id] = group
 
     def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
-        """Advance committed offsets that point to trimmed records. Groups with GAP_STOP also stop reading.
+        """After a trim, advance the committed offsets that point to deleted records.
 
-        With very many groups this would make every trim slow, so groups without members are then updated only
-        when they are next used (see `wake`).
+        A group with the setting GAP_STOP also stops reading such a partition. In a cluster with very many
+        groups, those without members are updated only at their next use, to keep trims fast.
         """
         is_large = self._level.level >= CAPACITY_LEVEL and (
             len(self) > LEVEL_3_GROUPS or self.usage.partitions > LEVEL_3_PARTITIONS

@@ -118,7 +118,7 @@ class JobAcks(Part):
         return RecordsSettled(offset)
 
     def _count(self, settle: entry_pb2.Settle, found: _Finding, count: int, context: Context) -> None:
-        """Count the jobs that no worker completed, as dead letters or as expired."""
+        """Add abandoned jobs to the queue's count of dead letters or expired jobs, and record an event."""
         if settle.given_up == entry_pb2.EXPIRED:
             found.ownership.expired += count
         else:

@@ -48,7 +48,7 @@ class Memberships(Part):
         group = self._groups.find(join.group_id)
         if isinstance(group, Refused):
             return group
-        problem = "Kafka consumers are using it" if group.is_classic and group.members else _why_bad(join)
+        problem = "in use by Kafka consumers" if group.is_classic and group.members else _why_bad(join)
         if problem is not None:
             return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
         if join.ByteSize() > FAIR_JOIN_BYTES:  # small joins always fit
@@ -143,7 +143,7 @@ def _why_bad(join: entry_pb2.JoinGroup) -> str | None:
     if len(join.uuid) != _UUID_BYTES:
         return f"uuid: expected {_UUID_BYTES} bytes, got {len(join.uuid)}"
     if join.ByteSize() > MAX_JOIN_BYTES:
-        return f"subscription and member names: at most {MAX_JOIN_BYTES} bytes, got {join.ByteSize()}"
+        return f"join request too large: at most {MAX_JOIN_BYTES} bytes, got {join.ByteSize()}"
     if len(join.globs) > MAX_GLOBS:
         return f"too many topic patterns: at most {MAX_GLOBS}, got {len(join.globs)}"
     bad = next((glob for glob in join.globs if not _GLOB.fullmatch(glob)), None)

@@ -39,10 +39,10 @@ class GroupOffsets(Part):
     """Applies offset commits (commit_offsets) and offset resets (seek_group).
 
     - A native consumer may commit only partitions that it owns, with their current assignment generation.
+    - A Kafka consumer of the current generation may commit any partition, even beyond the end offset.
     - The last commit wins, even with a lower offset, so a consumer can rewind.
-    - A reset starts a new assignment generation, which fences commits for records fetched before it.
-    - A Kafka consumer of the current generation may commit any partition, even beyond its end. If its
-      metadata exceeds the cluster-wide limit the commit is refused; a native consumer's metadata is dropped.
+    - A reset starts a new assignment generation, which fences commits for records fetched before the reset.
+    - At the cluster's limit on offset metadata, Kafka commits fail, and native commits lose their metadata.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -109,7 +109,7 @@ class GroupOffsets(Part):
         context: Context,
         why_not: Callable[[Topic, _Step], Refused | None] = lambda topic, step: None,
     ) -> Group | Refused:
-        """Validate the offsets of a commit or reset, also with `why_not`. Return the group or an error."""
+        """Validate offsets to commit or reset; return the group or an error. `why_not` is an extra check."""
         if any(len(each.partitions) != len(each.offsets) for each in topics):
             return Refused(Reason.BAD_REQUEST, "offsets: expected one for each partition")
         for step in _steps(topics):
@@ -187,7 +187,7 @@ class GroupOffsets(Part):
     def _readable(self, step: _Step) -> int:
         """Return the offset, or the partition's start offset if that is higher."""
         topic = self._topics.with_id(step.topic_id)
-        assert topic is not None, f"topic {step.topic_id} was checked"
+        assert topic is not None, f"topic {step.topic_id} disappeared after validation"
         return max(step.offset, topic.partitions[step.partition].start_offset)
 
 
@@ -213,7 +213,7 @@ def _why_bad(topic: Topic, step: _Step, is_classic: bool) -> Refused | None:
 
 
 def _why_not_current(group: Group, commit: entry_pb2.CommitOffsets) -> Refused | None:
-    """Return why a commit to a Kafka group is refused: it needs a current member or an empty group."""
+    """Return an error unless the committer is a current member of the Kafka group, or the group is empty."""
     if not commit.member_id:
         if group.members and not commit.deletes:
             return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name} has Kafka consumers: stop them first")

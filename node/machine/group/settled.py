@@ -125,13 +125,19 @@ class Settled:
 
 
 def runs_of(first: int, lengths: Sequence[int]) -> Iterator[Run]:
-    """Yield the offset ranges of done jobs from run lengths that alternate done, not done from `first`."""
+    """Decode run lengths into the offset ranges of completed jobs.
+
+    Starting at offset `first`, `lengths` alternately counts completed and uncompleted jobs.
+    """
     bounds = list(accumulate(lengths, initial=first))
     return (run for number, run in enumerate(pairwise(bounds)) if number % 2 == 0 and run[0] < run[1])
 
 
 def lengths_of(offset: int, runs: Iterable[Run]) -> list[int]:
-    """Run-length encode offset ranges of done jobs: lengths alternate not done, done from `offset`."""
+    """Encode the offset ranges of completed jobs as run lengths.
+
+    Starting at `offset`, the result alternately counts uncompleted and completed jobs.
+    """
     lengths = []
     for first, end in runs:
         lengths += [first - offset, end - first]

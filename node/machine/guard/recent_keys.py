@@ -28,7 +28,7 @@ def key_hash(key: bytes | None, secret: bytes) -> int:
 
 @dataclass(slots=True)
 class Window:
-    """The keys of all records of a partition from `start` up to `end`."""
+    """The last offset of each record key written to a partition between the offsets `start` and `end`."""
 
     start: int
     end: int
@@ -49,7 +49,7 @@ class RecentKeys(Part):
         return self._count
 
     def window(self, partition: PartitionKey, end: int, key_id: int, context: Context) -> Window:
-        """Return the remembered record keys of a partition; none unless they reach its end offset `end`."""
+        """Return a partition's recently written keys, or an empty Window if they are not up to date."""
         window = self._windows.get(partition) if self._scope == (context.offset_index.base, key_id) else None
         return window if window is not None and window.end == end else Window(end, end)
 

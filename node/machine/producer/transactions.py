@@ -64,11 +64,9 @@ class Transactions(Part):
             return Refused(Reason.BAD_REQUEST, "mark: only a named producer can store an outbox position")
         if transaction.mark > producer.mark:
             return producer
-        problem = f"producer {producer.name!r}: outbox row {transaction.mark} must exceed {producer.mark}"
+        problem = f"producer {producer.name!r}: outbox row {transaction.mark} was already written"
         metadata = (("mark", str(producer.mark)),)
-        return Refused(
-            Reason.ALREADY_DONE, f"{problem}: an earlier transaction already wrote this outbox row", metadata
-        )
+        return Refused(Reason.ALREADY_DONE, f"{problem}; the last written row is {producer.mark}", metadata)
 
     def _apply(self, transaction: entry_pb2.Transaction, producer: Producer, context: Context) -> Transacted:
         last = LastTransaction(

@@ -87,13 +87,16 @@ class AppendRequest:
         """Check a batch's size limits without decoding its records. Raises Refusal, BatchError."""
         packed = header.SerializeToString()
         if len(packed) > _HEADER_BYTES_MAX:
-            raise Refusal(Reason.BAD_BATCH, f"header: at most {_HEADER_BYTES_MAX} bytes, got {len(packed)}")
+            raise Refusal(
+                Reason.BAD_BATCH,
+                f"batch header too large: at most {_HEADER_BYTES_MAX} bytes, got {len(packed)}",
+            )
         # If the body is larger than `count` records of the maximum size, one of its records is too large.
         largest = header.count * (limits.record_bytes + _RECORD_OVERHEAD_BYTES)
         if header.body_size > largest and not is_compressed:
             raise BatchTooLarge(
-                f"record: at most {limits.record_bytes} bytes, but a batch of {header.count}"
-                f" has {header.body_size} bytes; see limits.record_bytes"
+                f"record too large: at most {limits.record_bytes} bytes, but a batch of {header.count}"
+                f" records has {header.body_size} bytes; see limits.record_bytes"
             )
         return cls(topic, partition, header, packed, body, is_compressed, requires_keys)
 
@@ -131,7 +134,7 @@ class AppendRequest:
     ) -> None:
         """Decode and check the records if necessary. Raises Refusal, BatchError, KeyMissing.
 
-        `request_records` counts the whole request's records; above KEY_HASHES_MAX, their keys are not hashed.
+        If the topic has `key_guards`, also hash the keys, unless `request_records` exceeds KEY_HASHES_MAX.
         """
         header, settings = self.header, self.topic.settings
         if is_restricted_in(caller, self.topic):

@@ -192,11 +192,11 @@ def _check_size(request: service_pb2.TransactRequest) -> None:
         raise Refusal(Reason.BAD_REQUEST, "batches: expected at least one")
     others = len(request.guards) + len(request.commit.offsets) + len(request.settles)
     if len(batches) + others > TRANSACTION_BATCHES_MAX:
-        problem = f"at most {TRANSACTION_BATCHES_MAX} batches, guards, offsets and job acknowledgements"
+        problem = f"expected at most {TRANSACTION_BATCHES_MAX} batches, guards, offsets and job acks in total"
         raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"transaction: {problem}, got {len(batches) + others}")
     size = sum(batch.header.body_size for batch in batches)
     if size > TRANSACTION_BYTES_MAX:
-        problem = f"at most {TRANSACTION_BYTES_MAX // _MIB} MiB of batches, got {size} bytes"
+        problem = f"expected at most {TRANSACTION_BYTES_MAX // _MIB} MiB of batches, got {size} bytes"
         raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"transaction: {problem}")
     ((topic, partition), most), *_ = Counter((each.topic, each.partition) for each in batches).most_common(1)
     if most > RECENT_BATCHES:

@@ -121,7 +121,7 @@ class Coordinator:
             self._due_s[group_id] = now_s
 
     def topics_changed(self, now_s: float) -> None:
-        """Retry pending rebalances after topics changed, since the partition limit may now allow them."""
+        """Retry pending rebalances now, because a topic deletion may have freed the capacity they need."""
         self._due_s.update(dict.fromkeys(self._unsettled, now_s))
 
     @property
@@ -259,9 +259,9 @@ class Coordinator:
                     yield topic_id, partition
 
     def _readable(self, group: Group, topic_id: int) -> list[int]:
-        """Return a topic's partitions, except those where the group stopped at deleted, unread records."""
+        """Return a topic's partitions, except any that the group halted on after losing unread records."""
         topic = self._topics.with_id(topic_id)
-        assert topic is not None, f"topic {topic_id} is there"
+        assert topic is not None, f"cannot assign partitions of topic {topic_id}: it does not exist"
         stopped = group.topics[topic_id].stopped_at if topic_id in group.topics else {}
         return [number for number in range(len(topic.partitions)) if number not in stopped]
 
@@ -285,7 +285,10 @@ def _take(
 
 
 def _eligible(group: Group, topic_id: int, members: list[int], stalled: Collection[int]) -> list[int]:
-    """Return the subscribers that still poll. If none does, return the topic's current owners, or all."""
+    """Return the members that may be assigned a topic's partitions: those that are still polling.
+
+    If all have stalled, fall back to the current owners of its partitions, and then to all `members`.
+    """
     owners = group.topics[topic_id].owners if topic_id in group.topics else ()
     able = [member for member in members if member not in stalled]
     return able or [member for member in members if member in owners] or members

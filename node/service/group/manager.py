@@ -232,7 +232,10 @@ class GroupManager:
             logger.exception("group %d: the coordinator failed", group_id)
 
     async def _add_start_offsets(self, assignment: entry_pb2.AssignPartitions) -> bool:
-        """Add the offsets at a group's start time to an assignment. Return False if that setting changed."""
+        """If the group is set to start at a timestamp, add the offsets at that time to the assignment.
+
+        Return False if the timestamp was changed during the lookup.
+        """
         if not assignment.topics:
             return True
         group = group_of(self._machine.groups.find(assignment.group_id))

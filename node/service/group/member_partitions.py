@@ -121,7 +121,7 @@ class MemberPartitions:
         self, into: service_pb2.PartitionsGiven, group: Group, topic_id: int, partition: int
     ) -> None:
         topic, ownership = self._machine.topics.with_id(topic_id), group.topics[topic_id]
-        assert topic is not None, f"topic {topic_id} is in group {group.name}"
+        assert topic is not None, f"group {group.name} refers to the deleted topic {topic_id}"
         self._names[topic_id] = topic.name
         described = into.partitions.add(
             topic=topic.name,

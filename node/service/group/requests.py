@@ -35,7 +35,7 @@ async def group_named(
         require_quota(raft_group, wanted.creator, "max_groups", made, "consumer groups")
     try:
         _, created = await propose_one(raft_group, entry_pb2.Operation(create_group=wanted), timeout_s)
-        assert isinstance(created, GroupCreated), f"the result of a creation is not {created!r}"
+        assert isinstance(created, GroupCreated), f"expected a GroupCreated result, got {created!r}"
     except Refusal as refusal:
         if refusal.refused.reason is not Reason.GROUP_EXISTS:
             raise

@@ -62,9 +62,9 @@ class GroupService:
     async def seek(self, raw: bytes, call: Call) -> bytes:
         """Reset a consumer group's offsets, even for partitions that are assigned to members.
 
-        A consumer that stores its offsets in its own database must be able to tell a reset from an outdated
-        commit. So the reset also writes a marker to the offset metadata. The marker is a generation number
-        that is higher than those of all assignments before the reset, and not higher than any later one.
+        The reset is also recorded in the offset metadata, with a generation number. A consumer that keeps its
+        offsets in its own database uses that number to tell whether the reset is newer than its stored
+        offsets.
         """
         request = parse(pb.SeekGroupRequest, raw)
         self._check_offsets(request.group, request.offsets, call)
@@ -188,10 +188,10 @@ class GroupService:
     # Internal.
 
     async def _seek_once(self, request: service_pb2.SeekGroupRequest, left_s: float, owner: str) -> bool:
-        """Reset a group's offsets and flag the reset in their metadata. Return False if a flag is missing.
+        """Try once to reset a group's offsets. Return False if the caller must try again.
 
-        This takes two proposals, because only a commit can write metadata. A consumer's commit between them
-        can overwrite the flag, and then the caller must retry.
+        A separate proposal records the reset in the offsets' metadata, for consumers that store offsets
+        themselves. The attempt fails if a concurrent commit or rebalance interferes with that proposal.
         """
         offsets, group = await self._with_ids(request.offsets), self._named(request.group)
         mark = f"{SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
@@ -264,10 +264,7 @@ class GroupService:
     def _copied_topics(
         self, group: Group, names: Collection[str]
     ) -> Sequence[tuple[Topic, Ownership, Sequence[tuple[int, int]]]]:
-        """Return a group's topics by name, with copies of its offsets and of each partition's start and end.
-
-        If `names` is not empty, return only those topics.
-        """
+        """Copy a group's offsets and its partitions' bounds, for the topics in `names` (all if empty)."""
         topics = filter(None, map(self._machine.topics.with_id, group.topics))
         return [
             (
@@ -306,7 +303,7 @@ class GroupService:
 def _marking(
     group: Group, offsets: Iterable[service_pb2.GroupOffset], mark: str
 ) -> list[entry_pb2.Operation]:
-    """Return the offset commits that store `mark`, the sign of an offset reset, as partitions' metadata.
+    """Build the commits that record an offset reset, by writing the string `mark` to the offset metadata.
 
     Each commit is made in the name of the partition's owner. An application's own metadata is not replaced.
     """

@@ -170,7 +170,7 @@ class MemberSession:
             _, joined = await propose_one(
                 self._raft_group, entry_pb2.Operation(join_group=request), PROPOSAL_S, owner=self._call.owner
             )
-            assert isinstance(joined, MemberJoined), f"the result of a join is not {joined!r}"
+            assert isinstance(joined, MemberJoined), f"expected a MemberJoined result, got {joined!r}"
             self._member_id = joined.member_id
 
     def _check_rights(self) -> None:

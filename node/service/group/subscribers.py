@@ -45,10 +45,7 @@ class Subscribers:
         return sorted(found)
 
     def of(self, group: Group) -> dict[int, list[int]]:
-        """Return the ids of the subscribed members, by topic.
-
-        All members of a queue subscribe to the topic of its delayed jobs.
-        """
+        """Return the ids of the subscribed members by topic, including a queue's topic of delayed jobs."""
         subscribers: dict[int, list[int]] = {}
         for member in group.members.values():
             named = (self._topics.named(name) for name in member.topics)

@@ -147,7 +147,7 @@ class Rebalancer:
         self._offered[member.kafka_id] = self._by(now_s + member.session_ms / 1000)
 
     def join(self, member: ClassicMember, protocol_type: str, now_s: float, *, is_new: bool) -> None:
-        """Handle a JoinGroup; its outcome goes to `member.on_join`. Set `is_new` if it had no member id."""
+        """Handle a JoinGroup, and pass its result to `member.on_join`. `is_new` marks a first-time member."""
         if is_new:
             before = self._instance(member.instance_id)
         elif member.kafka_id in self._offered and not member.instance_id:
@@ -229,7 +229,7 @@ class Rebalancer:
     # Events.
 
     def saved(self, change: int, now_s: float) -> None:
-        """Send members their assignments now that version `change` is replicated, unless it is outdated."""
+        """Send members their assignments after replication, unless the group has changed again meanwhile."""
         if change != self.unsaved:
             return
         self.unsaved, self.state = 0, State.STABLE
@@ -323,7 +323,7 @@ class Rebalancer:
         self, member: ClassicMember, now_s: float, *, keeps_assignment: bool = False
     ) -> None:
         on_join, member.on_join = member.on_join, None
-        assert on_join is not None, "it has a join that waits"
+        assert on_join is not None, "the member must have a pending JoinGroup request"
         listed = self.members.values() if member.kafka_id == self.leader else ()
         members = [(each.kafka_id, each.instance_id, each.protocols[self.protocol]) for each in listed]
         self._renew_session(member, now_s)

@@ -20,7 +20,7 @@ from quorumlog.raft.base.errors import OutcomeUnknown
 
 
 class AckTarget(NamedTuple):
-    """The queue, partition and generation of an acknowledgement. An offset reset invalidates it."""
+    """The queue and partition of a job acknowledgement, and a generation number to detect offset resets."""
 
     group_id: int
     place: PartitionKey
@@ -109,7 +109,7 @@ class AckBatcher:
             gathered.proposed.set_result(None)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """Restart the proposing task if acknowledgements are waiting, or fail them if it was cancelled."""
+        """When a replication task ends, start one for the waiting acks; if it was cancelled, fail them."""
         self._task = None
         if not task.cancelled() and self._gathered:  # it arrived after the last check
             self._begin()

@@ -62,14 +62,14 @@ class Backlog:
             del self._ready[topic_id]
 
     def begin_round(self) -> None:
-        """Rebase the topics' fair-share counters before dispatching, so idle topics build up no credit."""
+        """Normalize the counts of jobs delivered per topic, so that an idle topic builds up no priority."""
         served = {topic_id: self._served.get(topic_id, 0.0) for topic_id in self._ready}
         least = min(served.values(), default=0.0)
         self._served = {topic_id: records - least for topic_id, records in served.items()}
         self._turns.clear()
 
     def serve(self, place: PartitionKey, share: float) -> None:
-        """Move a served partition to the back, and charge its topic `share`: jobs divided by weight."""
+        """Record a delivery for fair scheduling. `share` is the job count divided by the topic's weight."""
         topic_id, partition = place
         counts = self._ready.get(topic_id, {})
         if partition in counts:
@@ -235,7 +235,7 @@ class Dispatcher:
     # The log.
 
     def changed(self, now_s: float) -> Iterable[Job]:
-        """Adopt changes to the queue's workers, settings and offsets. Return jobs revoked by a reset."""
+        """Apply changes of the queue's workers and settings. Return the jobs revoked by an offset reset."""
         group, lost = self.group, list[Job]()
         self._silent &= group.members.keys()
         self._wants = {member: count for member, count in self._wants.items() if member in group.members}
@@ -348,7 +348,7 @@ class Dispatcher:
                 yield self.take_over(place, Range(offset, 1, attempt), now_s)
 
     def take_over(self, place: PartitionKey, records: Range, now_s: float) -> Job:
-        """Withhold jobs from workers while the leader records their failure, which is retried on timeout."""
+        """Reserve jobs for a limited time, so that no worker gets them while their failure is replicated."""
         partition = self._active[place] = self._partitions[place]
         partition.take(0, records, now_s + _SETTLE_S)
         return Job(0, place, partition.granted_at, records)
@@ -389,7 +389,7 @@ class Dispatcher:
         return self._partitions
 
     def is_source(self, place: PartitionKey) -> bool:
-        """Return False for an internal partition whose delayed jobs are not due yet; True for any other."""
+        """Return whether workers get jobs from this partition; they do not if delayed jobs wait in it."""
         topic = self._topics.with_id(place[0])
         return topic is not None and (place[1] == READY or not topic.name.startswith(PREFIX))
 
@@ -407,7 +407,7 @@ class Dispatcher:
             for place in places:
                 partition = self._active[place] = self._partitions[place]
                 topic, end = self._topics.with_id(place[0]), self._end(place)
-                assert topic is not None, f"topic {place[0]} is in group {self.group.name}"
+                assert topic is not None, f"queue {self.group.name} refers to the deleted topic {place[0]}"
                 isolated = partition.has_isolated and not any(
                     member_id in each.isolating for each in self._active.values()
                 )
@@ -431,7 +431,7 @@ class Dispatcher:
                 del self._active[place]
 
     def _follow_pause(self, now_s: float) -> None:
-        """Start a queue's pause timer when this leader learns of it, so a wrong clock cannot prolong it."""
+        """If the queue's pause setting has changed, compute when the pause ends, counting from now."""
         settings = self.group.settings
         pause = settings.paused_for_ms, settings.pause_reason
         if pause != self._pause:

@@ -57,7 +57,7 @@ class Gaps:
                 position = bisect_left(deltas, offset - row.base_offset)
                 present = row.base_offset + deltas[position] if position < len(deltas) else row.next_offset
                 following = min(present + 1, row.next_offset)
-            assert following > offset, f"offset {offset} was given out, and is beyond the end"
+            assert following > offset, f"the dispatched job at offset {offset} is beyond the partition's end"
             if present > offset:
                 gaps.add((offset, present))
             offset = following

@@ -51,7 +51,7 @@ class Lanes:
         self._moving: dict[AckTarget, asyncio.Task[None]] = {}
 
     def forward_due(self, dispatcher: Dispatcher) -> None:
-        """Start moving a queue's delayed jobs out of the partitions in which they have waited long enough."""
+        """Start moving a queue's delayed jobs to the partition for ready jobs, or for a shorter delay."""
         topic = self._machine.topics.named(topic_of(dispatcher.group.group_id))
         if topic is None:
             return
@@ -78,7 +78,7 @@ class Lanes:
             task.add_done_callback(lambda _: self._moving.pop(where))
 
     def _left_ms(self, where: AckTarget, row: BatchRow) -> int | None:
-        """Return a delayed job's remaining delay, or None if it is too early to move the job on."""
+        """Return a job's remaining delay, or None if the job must still wait in its current partition."""
         waited_ms = self._raft_group.stopwatch.since_entry_ms(row.raft_index, row.append_time_ms)
         wait_ms = row.last_timestamp_ms - row.first_timestamp_ms
         if waited_ms < stay_ms(where.place[1], wait_ms):
@@ -86,7 +86,7 @@ class Lanes:
         return max(0, wait_ms - waited_ms)
 
     async def _move(self, where: AckTarget, topic: Topic, offset: int) -> None:
-        """Move delayed jobs that have waited long enough to the partition for their remaining delay.
+        """Move delayed jobs to the partition for their remaining delay, or for ready jobs if they are due.
 
         Raises Refusal, Corrupt, raft.errors.
         """

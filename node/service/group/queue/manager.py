@@ -259,7 +259,7 @@ class QueueManager:
         ranges = list(islice(dispatcher.dispatch(now_s), _RANGES_MAX))
         for job in ranges:
             topic, first = self._machine.topics.with_id(job.place[0]), job.records.first
-            assert topic is not None, f"topic {job.place[0]} has jobs"
+            assert topic is not None, f"a job was dispatched from the deleted topic {job.place[0]}"
             place, member = TopicPartition(topic, job.place[1]), self._members.get(job.member_id)
             if member is not None and self._gaps.are_possible(place, first, first + job.records.count):
                 task = self._spawn(self._give_without_gaps(dispatcher, member, job, place))
@@ -283,7 +283,7 @@ class QueueManager:
             gaps = await self._gaps.find(place, offsets.start, offsets.stop)
         except Exception:  # the member reads from any replica, and reports what it cannot read
             logger.debug(
-                "queue %s: cannot detect compacted or redacted jobs, so none is skipped",
+                "queue %s: the check for compacted or redacted jobs failed; delivering the jobs unchecked",
                 dispatcher.group.name,
                 exc_info=True,
             )

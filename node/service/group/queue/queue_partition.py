@@ -57,7 +57,7 @@ class QueuePartition:
     """
 
     def __init__(self, ownership: Ownership, partition: int, loads: Counter[int], now_s: float) -> None:
-        """Start from the replicated state. All partitions share `loads`, the jobs in flight by worker."""
+        """Load a partition's job state. `loads` counts each worker's in-flight jobs in the whole queue."""
         self.granted_at = ownership.granted_at[partition]
         self.next_offset = ownership.offset(partition) or 0
         self.in_flight: dict[int, InFlight] = {}  # changed by _hold() and _release() alone
@@ -155,7 +155,7 @@ class QueuePartition:
         found = self._take_ready(most, isolated=isolated) or self._take_new(most, end)
         if found is not None:
             offsets = range(found.first, found.first + found.count)
-            assert self.in_flight.keys().isdisjoint(offsets), f"{found} is given out twice"
+            assert self.in_flight.keys().isdisjoint(offsets), f"jobs {found} are already in flight"
             self.take(member_id, found, until_s)
         return found
 
@@ -230,7 +230,7 @@ class QueuePartition:
         self._clear(0, start)
 
     def withdraw(self, end: int) -> list[Run]:
-        """Expire the jobs before offset `end`: return their ranges, except completed and in-flight jobs."""
+        """Return the offset ranges of the jobs before `end` to expire: those neither done nor in flight."""
         self.next_offset = max(self.next_offset, end)
         taken = Settled(self._settled.runs)
         for offset in self.in_flight:
@@ -349,7 +349,7 @@ class QueuePartition:
 
 
 def _among(first: int, end: int, offsets: Collection[int]) -> Iterable[int]:
-    """Return the offsets from `first` up to `end`. To save time, those not in `offsets` may be omitted."""
+    """Return range(first, end), or only its elements that are in `offsets` if that collection is smaller."""
     if end - first <= len(offsets):
         return range(first, end)
     return [offset for offset in offsets if first <= offset < end]
