@@ -32,7 +32,7 @@ class Applier:
         seal: Callable[[Sealable], None],
         configured: Callable[[int], None],
     ) -> None:
-        """`seal` is called with each full segment, and `configured` with each membership entry's index."""
+        """Set two callbacks: `seal` gets each full segment, `configured` each membership entry's index."""
         self.on_applied: list[Callable[[], None]] = []
         self.on_replayed: Callable[[int], None] = lambda time_ms: None  # the log's time at this node's start
         self.waits_for_repair = False
@@ -59,13 +59,13 @@ class Applier:
         return self._apply_by if self.is_behind else math.inf
 
     def postpone(self) -> None:
-        """Defer applying, so that the reply to the leader goes first."""
+        """Delay applying committed entries by up to APPLY_S, so that the leader gets its reply first."""
         self._apply_by = min(self._apply_by, self._clock() + APPLY_S)
 
     def apply(self, *, notifies: bool = True) -> bool:
         """Apply a bounded number of committed entries. Return whether there were any.
 
-        Without `notifies`, the listeners are notified by a later call.
+        If `notifies` is false, the `on_applied` listeners are not called until a later call.
         """
         applied = commands = 0
         raft_log = self._raft_log

@@ -48,13 +48,13 @@ class Callers:
             check()
 
     def begin(self, ask: Callable[[Callable[[Any], None]], object]) -> asyncio.Future[Any]:
-        """Submit a request, and return a future for its outcome. An immediate failure is raised."""
+        """Call `ask(callback)` to start a replica operation, and return a future for its outcome."""
         future = self._loop.create_future()
         self.submit(ask, partial(settle, future))
         return future
 
     def submit(self, ask: Callable[[Callable[[Any], None]], object], resolve: Callable[[Any], None]) -> None:
-        """As `begin`, with a callback for the outcome."""
+        """Call `ask(callback)` to start a replica operation, and pass its outcome to `resolve`."""
         if self.is_stopped:
             why = self._fail_stop.why_failed
             raise Stopping("this node has stopped" if why is None else f"this log has failed: {why}")

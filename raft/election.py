@@ -83,7 +83,7 @@ class Election:
         self._engine.hasten_election(*LOST_S)
 
     def majority_found(self) -> None:
-        """Shorten the election timeout once a majority is connected: a live leader would be heard at once."""
+        """Shorten the election timeout if a majority is connected but no leader has been heard."""
         if self._heard_leader_at == -math.inf and not self._engine.is_leader:
             self._engine.hasten_election(*FOUND_S)
 
@@ -319,9 +319,9 @@ PREPARE_S: Final = 1.0  # how often to retry while the disk is full
 
 
 class HardStateReserve:
-    """Reserves disk space for the term and vote, and checks it before an election message is handled.
+    """Ensures that the term and vote can be saved before an election message is handled.
 
-    They are written on the event loop, where a full disk would end the process and a hung one would block it.
+    The event loop itself saves them, so a full disk would end the process, and a hung disk would freeze it.
     """
 
     def __init__(self, context: ReplicaContext, leader: Leader, would_block: Callable[[], bool]) -> None:

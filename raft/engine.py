@@ -290,8 +290,8 @@ class Engine(SyncObj):  # type: ignore[misc]
     def heard_leader(self, peer_id: str, term: int, now: float, redraws: bool) -> bool:
         """Accept the sender as the leader, persist a new term, and restart the election timeout (§5.2).
 
-        If leader and term are unchanged and `redraws` is false, it reuses the last random timeout instead of
-        calling pysyncobj, and returns False.
+        Returns whether pysyncobj was called. For speed, it is skipped if leader and term are unchanged. Set
+        `redraws` to call it anyway, so that it picks a new random timeout.
         """
         leader: Any = self._SyncObj__raftLeader
         if redraws or term != self.term or leader is not self._peers.get(peer_id, 0) or self._may_campaign:
@@ -329,7 +329,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         self.doTick()
 
     def postpone_election(self, part: float = 1.0) -> None:
-        """Restart the election timer with that fraction of a random timeout."""
+        """Restart the election timer, with a random timeout multiplied by the fraction `part`."""
         self._may_campaign = False
         delay = part * super()._SyncObj__generateRaftTimeout()
         self._SyncObj__raftElectionDeadline = syncobj_module.monotonicTime() + delay
@@ -418,7 +418,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         return False
 
     def _SyncObj__deleteEntriesFrom(self, fromIDx: int) -> None:
-        raise AssertionError(f"the engine wants to truncate from {fromIDx}: only RaftLog may")
+        raise AssertionError(f"pysyncobj tried to truncate from entry {fromIDx}, which only RaftLog may do")
 
     def _SyncObj__doApplyCommand(self, command: Any) -> None:
         raise AssertionError("pysyncobj tried to apply an entry, which only Applier may do")

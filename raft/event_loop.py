@@ -33,13 +33,13 @@ class Ticker:
         self._timer_at = math.inf
 
     def wake(self) -> None:
-        """Call the function in the event loop's next iteration."""
+        """Schedule the ticker's callback for the event loop's next iteration."""
         if not self.is_scheduled and not self.is_stopped:
             self.is_scheduled = True
             self._loop.call_soon(self._begin)
 
     def wake_from_a_thread(self) -> None:
-        """As `wake`, from any thread."""
+        """Schedule the ticker's callback for the event loop's next iteration, from any thread."""
         # The loop is closed: a reader of a closed log found corruption.
         with contextlib.suppress(RuntimeError):
             self._loop.call_soon_threadsafe(self.wake)
@@ -151,7 +151,7 @@ class LoopWatch:
         self._late_at: float | None = None  # when it was late last, while the alarm is raised
 
     def start(self) -> None:
-        """Measure from now on."""
+        """Start measuring the event loop's delay."""
         self._poll_at(self._loop.time() + POLL_S)
 
     def stop(self) -> None:

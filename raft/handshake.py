@@ -74,11 +74,11 @@ class Handshake:
         )
 
     def _logged_birth_id(self) -> bytes:
-        """Return the cluster id (birth id) by this node's log, applied or not; empty if there is none.
+        """Return the birth id of the cluster that this node's log belongs to, or empty if unknown.
 
-        The id derives from the log's first membership entry. A voter that has entries but not that one cannot
-        prove which cluster it belongs to. It gets an id that matches no cluster, so that a foreign cluster
-        cannot add the node and overwrite its records.
+        The id derives from the log's first membership entry, even before that is applied. If a voter's log
+        has data but no membership entry, the result is an id that matches no cluster. This keeps a foreign
+        cluster from adding the node and overwriting its records.
         """
         context, machine = self._context, self._context.machine
         if machine.birth_id:
@@ -111,10 +111,10 @@ class Handshake:
         return is_known and not may_be_same(theirs, self._logged_birth_id())
 
     def _is_unproved_voter(self, peer_id: str, identity: PeerIdentity) -> bool:
-        """Return whether a joining node might be a voter of another cluster, when a cluster id is missing.
+        """Return whether a joining node may be another cluster's voter, and no birth id rules that out.
 
-        A cluster created by release 0.1.0 may have no id below feature level 4. The joining node is then
-        trusted only if it says that it is not a voter, or (older releases cannot say) was seen without data.
+        Clusters created by release 0.1.0 may lack a birth id below feature level 4. Without ids to compare,
+        the node must report that it is not a voter or, if too old to report that, have been seen empty.
         """
         context = self._context
         if not (context.engine.is_leader and context.members.is_learner(peer_id)):

@@ -143,8 +143,8 @@ class HardState:
 
     def save(self, term: int, vote: str | None) -> None:
         """Make term and vote durable, then adopt them. Raises NoSpace, SyncFailed."""
-        assert term >= self.term, f"the term would fall from {self.term} to {term}"
-        assert term > self.term or self.vote in (None, vote), f"second vote in term {term}"
+        assert term >= self.term, f"the term must not decrease, but would go from {self.term} to {term}"
+        assert term > self.term or self.vote in (None, vote), f"second vote in term {term} is forbidden"
         assert vote is None or self.voter, f"this node voted in term {term} before it became a voter"
         if (term, vote) != (self.term, self.vote):
             self._write(term, vote, self.voter)

@@ -78,12 +78,14 @@ class Leader:
 
     def _check(self) -> None:
         commit_index = self._raft_log.commit_index
-        assert self._strict_commit <= commit_index, "the durable commit index exceeds the commit index"
+        assert self._strict_commit <= commit_index, "the durable commit index must not exceed commitIndex"
         if self._engine.is_leader:
             last_index = self._raft_log.last_index
             for peer_id, progress in self.progress.items():
                 held = progress.match, progress.counted
-                assert max(held) <= last_index, f"{peer_id} matched {held}, but the log ends at {last_index}"
+                assert max(held) <= last_index, (
+                    f"{peer_id}: matchIndex {held} exceeds last index {last_index}"
+                )
 
     @property
     def leads_others(self) -> bool:
@@ -183,7 +185,7 @@ class Leader:
         return quorum.is_majority(holders, self._members.current.voters)
 
     def mark_catch_up_target(self) -> None:
-        """Set the commit index as the entry that each peer should hold by the next heartbeat."""
+        """Remember the commit index: a peer that reaches it by the next heartbeat counts as caught up."""
         for progress in self.progress.values():
             progress.catch_up_target = self._raft_log.commit_index
 
@@ -196,7 +198,7 @@ class Leader:
         return [name for name, progress in self.progress.items() if self.counts(name) and condition(progress)]
 
     def policy_applied(self, index: int, policy: int) -> None:
-        """Record the fsync policy in effect after entry `index`, to know which commits are durable."""
+        """Record the sync policy in effect after entry `index`, to track which commits were fsynced."""
         if index < self._engine.no_op_index:
             return
         is_strict = policy == entry_pb2.SYNC_ALWAYS

@@ -216,10 +216,10 @@ class RaftLog:
     def check_append(
         self, previous_index: int, previous_term: int, frames: Sequence[Frame]
     ) -> Accepted | Rejected:
-        """Run the consistency check of AppendEntries (§5.3), and find the new entries. It changes nothing.
+        """Run the AppendEntries consistency check (§5.3) and find the new entries, without writing any.
 
-        The leader has every entry that is committed here (§5.4.3), so those need no check. Entries that
-        match are kept, even if the message ends before them.
+        Committed entries always match the leader's (§5.4.3). Only a conflict causes a truncation, so a
+        delayed message never removes the local entries that follow its last one.
         """
         verified = previous_index + len(frames)
         if previous_index == self.last_index and previous_term == self.last_term:
@@ -246,7 +246,9 @@ class RaftLog:
 
     def truncate_from(self, index: int) -> None:
         """Delete a conflicting entry and all that follow it (§5.3)."""
-        assert index > self.commit_index, f"truncating {index}, but {self.commit_index} is committed"
+        assert index > self.commit_index, (
+            f"cannot truncate entry {index}: entry {self.commit_index} is committed"
+        )
         self.log.truncate_from(index)
         self._recent.truncate_from(index)
         self.members.truncated_from(index)
@@ -281,7 +283,7 @@ class RaftLog:
         self.commit_to(min(leader_commit, verified_index))
 
     def advance_applied(self, index: int) -> Sequence[tuple[int, AppliedCallback]]:
-        """Mark the next entry as applied. Return the callbacks for its index, each with its entry's term."""
+        """Mark entry `index` as applied. Return the callbacks that await it, with the term each expects."""
         applied, committed = self.applied_index, self.commit_index
         assert index == applied + 1 <= committed, (index, applied, committed)
         self.applied_index = index
@@ -289,7 +291,7 @@ class RaftLog:
 
     def _term_or_fail(self, index: int) -> int:
         term = self.term_at(index)
-        assert term is not None, f"no term for index {index} in {self.first_index}..{self.last_index}"
+        assert term is not None, f"entry {index} is outside the log ({self.first_index}..{self.last_index})"
         return term
 
     def _follow_log(self) -> None:

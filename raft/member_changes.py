@@ -87,7 +87,7 @@ class MemberChanges:
         self._check_free()
         known = self._current.members.get(node_id)
         if known is not None and known.peer_address != peer_address:
-            advice = f"if it has moved, run `quorumlog cluster set-address {node_id} {peer_address}`"
+            advice = f"if the node has moved, run `quorumlog cluster set-address {node_id} {peer_address}`"
             problem = f"{node_id} is a member at {known.peer_address}"
             raise MembershipRefused(f"{problem}: {advice}; to replace it, remove it first")
         self._check_address_free(node_id, peer_address)
@@ -220,7 +220,7 @@ class MemberChanges:
         changed = sum(members.get(name) is None for name in self._current.voters) + sum(
             name not in self._current.voters for name, member in members.items() if not member.learner
         )
-        assert changed <= 1, "more than one voter would change at once"
+        assert changed <= 1, "a membership change must add or remove at most one voter"
         payload = encode(members.values(), self._current.next_number)
         rolls = self._raft_log.next_rolls(len(payload))
         index, term = self._raft_log.last_index + 1, self._engine.term

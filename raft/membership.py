@@ -35,7 +35,7 @@ class Configuration:
 
     @cached_property
     def voters(self) -> frozenset[str]:
-        """The members whose majority decides."""
+        """The ids of the voting members."""
         return frozenset(name for name, member in self.members.items() if not member.learner)
 
     @property
@@ -99,7 +99,7 @@ class Members:
 
     def appended(self, index: int, payload: bytes) -> None:
         """Put the membership in a new entry into effect."""
-        assert index > self.current.index, f"configuration {index} after {self.current.index}"
+        assert index > self.current.index, f"membership entry {index} must come after {self.current.index}"
         if self.current is self._initial:
             self.first = payload
         self.current = decode(index, payload)
@@ -155,9 +155,8 @@ class Members:
     ) -> str | None:
         """Return why a peer's connection must be rejected because it is not a member, or None.
 
-        This node's membership may be outdated or may still be rolled back. So a peer is accepted if it is in
-        the committed membership or any later one. A follower also accepts a peer with a newer membership than
-        its own commit index. A leader does not: such a peer belongs to another cluster.
+        A peer is accepted if the committed membership or any later one lists it. A follower may be out of
+        date, so it also accepts a peer whose membership entry is beyond the follower's commit index.
         """
         if identity.configuration > commit_index and not leads:
             return None

@@ -103,12 +103,14 @@ class Progress:
     def _check(self) -> None:
         assert 0 <= self.match < self.next, f"nextIndex {self.next} must exceed matchIndex {self.match}"
         in_flight = self._in_flight
-        assert self.state is State.REPLICATE or not in_flight, f"entries are in flight in state {self.state}"
-        assert self.state is State.SNAPSHOT or self.snapshot is None, f"a snapshot in state {self.state}"
+        assert self.state is State.REPLICATE or not in_flight, f"{self.state} forbids entries in flight"
+        assert self.state is State.SNAPSHOT or self.snapshot is None, (
+            f"{self.state} forbids sending a snapshot"
+        )
         assert self._in_flight_bytes == sum(size for _, size in in_flight), "bytes in flight are miscounted"
         if in_flight:
             last_index, last_size = in_flight[-1]
-            assert last_index < self.next, f"entry {last_index} is in flight, the next one is {self.next}"
+            assert last_index < self.next, f"in-flight entry {last_index} must be below nextIndex {self.next}"
             assert self._in_flight_bytes - last_size < WINDOW_BYTES_MAX, (
                 "a message was sent although the flow control window was full"
             )
@@ -139,14 +141,14 @@ class Progress:
         self._awaiting_probe = False
 
     def sent(self, last_index: int, size: int) -> None:
-        """Entries up to `last_index` have been handed to the network."""
+        """Record that the entries up to `last_index`, of `size` bytes, were sent to the peer."""
         assert last_index >= self.next
         self.next = last_index + 1
         self._in_flight.append((last_index, size))
         self._in_flight_bytes += size
 
     def matched(self, index: int) -> None:
-        """The peer holds, durably, the leader's entries up to `index`."""
+        """Record that the peer has acknowledged the entries up to `index`."""
         if index > self.match:
             self.match = index
             self._window = WINDOW_BYTES_MAX
@@ -165,7 +167,7 @@ class Progress:
         self.state = State.REPLICATE
 
     def refused(self) -> None:
-        """Back off from a full disk: probe with the next heartbeat, then send one message at a time."""
+        """Slow down after the peer reports a full disk: retry at the next heartbeat, without pipelining."""
         self._become_probe(self.match + 1)
         self._awaiting_probe = True
         self._window = 1

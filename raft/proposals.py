@@ -91,8 +91,8 @@ class ProposalSet:
         self._order = itertools.count()
 
     def _check(self) -> None:
-        assert len(self._queue) <= QUEUE_COUNT_MAX, f"{len(self._queue)} commands are queued"
-        assert 0 <= self._queue.size <= QUEUE_BYTES_MAX, f"{self._queue.size} bytes are queued"
+        assert len(self._queue) <= QUEUE_COUNT_MAX, f"too many commands are queued: {len(self._queue)}"
+        assert 0 <= self._queue.size <= QUEUE_BYTES_MAX, f"queue size out of bounds: {self._queue.size} bytes"
         if len(self._queue) <= CHECKED_MAX:
             assert self._queue.size == sum(each.size for each in self._queue), "queued bytes are miscounted"
             assert not any(each.proposed for each in self._queue), "a queued command is already in the log"
@@ -183,7 +183,9 @@ class ProposalSet:
         """Resolve the commands of an applied entry with their results."""
         group, proposed_under = self._take_in_flight(index, term)
         weaker = max(proposed_under, sync_policy)  # the setting may have changed on the way
-        assert len(results) == len(group), f"entry {index}: {len(group)} commands, {len(results)} results"
+        assert len(results) == len(group), (
+            f"entry {index} must have one result per command: got {len(results)} for {len(group)}"
+        )
         for number, pending in enumerate(group):
             pending.resolve(Committed(index, term, results[number], weaker, times))
 
@@ -302,9 +304,9 @@ class Proposer:
     def append(self, draft: Draft, on_applied: AppliedCallback) -> Frame | None:
         """Append an entry in the current term (§5.3). Return None, with nothing changed, if the disk is full.
 
-        A copy-on-write file system can refuse a write even into allocated space.
+        Despite preallocation, a full disk can fail the write on a copy-on-write file system.
         """
-        assert self._engine.is_leader, "only a leader appends entries of its own"
+        assert self._engine.is_leader, "only the leader may create new entries"
         try:
             return self._raft_log.append_new(draft, self._engine.term, on_applied)
         except NoSpace as error:
@@ -384,7 +386,7 @@ class Proposer:
 def _refuse_for_space(
     group: Sequence[PendingProposal], alarms: Alarms, *, keeps_urgent: bool
 ) -> list[PendingProposal]:
-    """Refuse proposals because the disk is full. Return those that are kept."""
+    """Fail proposals because the disk is full. With `keeps_urgent`, spare and return the urgent ones."""
     kept = []
     for pending in group:
         if keeps_urgent and pending.proposal.is_urgent:
@@ -405,6 +407,6 @@ def _refuse_above(level: int, group: Sequence[PendingProposal]) -> list[PendingP
         if needed <= level:
             supported.append(pending)
         else:
-            problem = f"the cluster is at feature level {level}, and this needs {needed}"
+            problem = f"the cluster is at feature level {level}, and this request needs level {needed}"
             pending.resolve(Unsupported(f"{problem}: upgrade every node first"))
     return supported

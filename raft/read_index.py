@@ -26,7 +26,7 @@ ReadOutcome = int | RaftError
 
 @dataclass(slots=True, eq=False)
 class Read:
-    """One waiting read. `resolve` takes effect once."""
+    """A linearizable read that waits for its read index. Only the first `resolve` has an effect."""
 
     deadline: float
     resolve_with: Callable[[ReadOutcome], None]

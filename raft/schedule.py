@@ -18,7 +18,7 @@ class Part(Protocol):
     """
 
     def deadline(self) -> float:
-        """Return when `tick` is due; math.inf: there is nothing to wait for."""
+        """Return when `tick` must next be called, or math.inf if no work is pending."""
 
     def tick(self, now: float) -> None:
         """Do the work that is due."""

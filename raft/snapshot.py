@@ -226,9 +226,9 @@ class SnapshotReceiver:
             self._finish()
 
     def _keep_log(self, incoming: Incoming) -> None:
-        """Install the snapshot, but keep this log's later entries, because they may have been acknowledged.
+        """Replace this node's lost snapshot with the leader's, and keep the log entries after it.
 
-        It blocks the event loop, which is acceptable: a node without a snapshot serves no requests.
+        Those entries may have been acknowledged. Blocking is harmless here, as the node serves no requests.
         """
         base = incoming.header.base
         try:
@@ -332,7 +332,7 @@ class SnapshotReceiver:
 
 
 def _incoming_of(peer_id: str, session: int, term: int, message: InstallSnapshot) -> Incoming:
-    """Return the snapshot that a message announces, without data. Raises BadFrame."""
+    """Create the empty receive state for the snapshot in an InstallSnapshot message. Raises BadFrame."""
     if message.size > SNAPSHOT_BYTES_MAX:
         raise BadFrame(0, "snapshot size", SNAPSHOT_BYTES_MAX, message.size)
     if not 0 < message.previous_base < message.base:

@@ -21,7 +21,7 @@ from quorumlog.storage.format import KIND_MEMBERSHIP
 
 logger = logging.getLogger(__name__)
 
-WHY_NOT_VOTING: Final = "its snapshots are lost: waiting for a copy from a peer"
+WHY_NOT_VOTING: Final = "this node's snapshots are lost: waiting for a copy from a peer"
 SEARCHED_SEGMENTS: Final = 2  # searched for a membership, newest first; a whole log can take minutes
 
 
@@ -81,7 +81,7 @@ class SnapshotLoader:
         logger.error("%s: this node is inactive until it gets a copy from %s", self._lost, ", ".join(peers))
 
     def _find_members(self) -> None:
-        """Add the members in the log's last segments to the configured ones, to learn their addresses."""
+        """Load the membership entries in the log's last segments, to learn the peers' addresses."""
         log = self._log
         try:
             for index in log.indexes_of_kind(log.bases[-SEARCHED_SEGMENTS:][0], KIND_MEMBERSHIP):

@@ -64,7 +64,8 @@ class Alarms:
     def ensure_follower_space(self, payload_size: int, count: int, *, rolls: bool) -> bool:
         """Reserve disk space for replicated entries, using up to half of the emergency reserve.
 
-        With equal disks the leader then fills up first, and can still commit the deletions that free space.
+        A follower thus has more usable space than a leader with an equal disk. When the leader is full, its
+        followers can still store the commands that delete data.
         """
         if self.ensure_space(payload_size, count, rolls=rolls):
             return True
@@ -93,7 +94,7 @@ class Alarms:
             self._changed()
 
     def refusal(self) -> errors.NotProposed:
-        """Return the error for a proposal that could not be written. Clients retry Busy."""
+        """Return the error for a failed log write: Busy if file descriptors ran out, otherwise NoSpace."""
         if self._lacks_descriptors:
             return errors.Busy("the leader has no file descriptor left for its log")
         return errors.NoSpace("the leader's disk is full")
@@ -128,16 +129,16 @@ class Alarms:
             self.lower(alarm, "the cause is resolved")
 
     def report_corruption(self, error: Corrupt) -> None:
-        """Record that the leader found a corrupt entry while reading it for a follower.
+        """Remember a corrupt entry in the active segment, to be repaired once the segment is sealed.
 
-        Closed segments are reported by the log itself. The active segment is repaired only once it is closed.
+        Corruption in other files is ignored here, because the storage layer reports it.
         """
         file = None if isinstance(error, Unreadable) else SealedFile.named(error.file)
         if file is not None and file.suffix == "log" and not self._log.is_sealed(file.base):
             self._unsealed.setdefault(error.file, error)
 
     def deadline(self) -> float:
-        """Return when to check again: at once after new corruption."""
+        """Return when to update the alarms next, which is at once if new corruption was found."""
         if self._log.quarantined is not self._quarantined or self._unsealed.keys() != self._unsealed_seen:
             return -math.inf
         if any(self._is_sealed(name) for name in self._unsealed):

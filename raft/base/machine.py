@@ -58,7 +58,10 @@ class Machine(Protocol):
         """The first index of the oldest segment that retention keeps; 0 keeps all. Replicated."""
 
     def may_archive(self, origin: tuple[int, int]) -> bool:
-        """Return whether an unreferenced archive file with this origin can still be added to its topic."""
+        """Return whether a future log entry could still add an unused archive file to its topic.
+
+        `origin` is the file's topic id, and the Raft index of the file list that it was written to replace.
+        """
 
     @property
     def membership(self) -> bytes:
@@ -70,4 +73,4 @@ class Machine(Protocol):
 
     @property
     def origin(self) -> bytes:
-        """After a restore from a backup, the prefix of the cluster id until the full id is known."""
+        """The prefix of the cluster id that a restore from backup sets, used until the id is complete."""

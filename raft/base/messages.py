@@ -24,7 +24,7 @@ _MATCHED: Final = AppendReply.MATCHED
 
 
 def short_append(term: int, previous_index: int, commit_index: int) -> Short:
-    """Return a compact AppendEntries. It implies at most one entry, one term, and fsync before the reply."""
+    """Build the compact AppendEntries: at most one entry, no term change, fsync before the reply."""
     return True, False, term, previous_index, commit_index, 0
 
 

@@ -61,13 +61,13 @@ class Stages:
 
     @property
     def histograms(self) -> dict[Stage, Histogram]:
-        """The durations of each stage."""
+        """The latency histogram of each stage of a write: queue, sync, replicate and apply."""
         self._measure()
         return self._histograms
 
     @property
     def total(self) -> Histogram:
-        """The durations from the append of this node's entries to their apply."""
+        """The histogram of the time from appending an entry on this leader to applying it."""
         self._measure()
         return self._total
 
@@ -95,7 +95,7 @@ class Stages:
             times.committed_s = times.committed_s or self._clock()
 
     def applied(self, index: int) -> EntryTimes:
-        """Return the times of an entry that was applied or replaced."""
+        """Stop tracking an entry that was applied or replaced, and return when it reached each stage."""
         times = self._appended.pop(index, None) or EntryTimes()
         times.applied_s = self._clock()
         return times

@@ -1,9 +1,9 @@
-"""Keeps exactly the archive files that the log refers to. The Repairer fetches the missing ones.
+"""Deletes the archive files that the log no longer refers to, and has the Repairer fetch missing ones.
 
-A new archive file is *unpublished* until an entry refers to it. It is kept while such an entry can still
-come, that is, until the files that it was written to replace are replaced by others. Nodes report their
-unpublished files to the leader. If the rewrite that produced them was abandoned, the leader proposes another
-replacement, so that they can be deleted.
+A new archive file is *unpublished* until a log entry adds it to its topic's file list. It must be kept until
+that list next changes, because such an entry may still arrive. Nodes report their unpublished files to the
+leader. If the files come from an abandoned rewrite, the leader proposes a new version of the list, after
+which they can be deleted.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class ArchiveKeeper:
     def take_unpublished(self) -> dict[int, int]:
         """Return and clear the ids of the topics with archive files that no log entry refers to yet.
 
-        Each id maps to the Raft index of the file list that those files were written to replace.
+        The result maps each topic id to the version (a Raft index) of the file list that was being rewritten.
         """
         taken, self._unpublished = self._unpublished, {}
         return taken

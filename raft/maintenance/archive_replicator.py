@@ -1,7 +1,4 @@
-"""Replicates new archive files to a majority before an entry refers to them.
-
-From that entry on, all nodes read the files instead of the log.
-"""
+"""Copies new archive files to a majority, before the log entry that switches reads to them is proposed."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ class Record:
     weak_index: int = 0  # synced there and committed, under any policy
 
     def is_copy(self, identity: PeerIdentity) -> bool:
-        """Return whether a peer runs on a copied directory: a new process without a higher start count."""
+        """Return whether a peer seems to run on a copy: it restarted, but its start count did not rise."""
         return identity.incarnation != self.incarnation and _starts(identity.incarnation) <= _starts(
             self.incarnation
         )
@@ -44,11 +44,12 @@ class Record:
             return None
         if identity.term < self.term:
             return _stale_message(
-                self.node_id, f"it was in term {self.term}, but reports term {identity.term}"
+                self.node_id, f"the node was in term {self.term}, but now reports term {identity.term}"
             )
         if identity.durable_index < self.index:
             return _stale_message(
-                self.node_id, f"it had entry {self.index}, but its log ends at {identity.durable_index}"
+                self.node_id,
+                f"the node had acknowledged entry {self.index}, but its log ends at {identity.durable_index}",
             )
         return None
 
@@ -76,10 +77,9 @@ class Verdict:
 class Confirmations:
     """The highest term and entry that each peer has acknowledged, by the id of its data directory.
 
-    - The values never decrease, except for `weak_index` after a peer has lost entries in a power failure.
-    - `forgotten` holds, per directory, the last process that was found to run on rolled-back data. An old
-      disk image may run beside the original with the same directory id; only that clone is refused.
-    - A member has one directory here, or several until the membership records its directory id.
+    These values never decrease, except for `weak_index`, which covers commits that a power failure can undo.
+    `forgotten` maps a directory id to the last process that was caught running on rolled-back data. It names
+    a process because a clone from an old disk image has the same directory id as the healthy original.
     """
 
     def __init__(self, own_directory_id: bytes) -> None:
@@ -115,16 +115,16 @@ class Confirmations:
             # It may be a late Hello, so the verdict is not kept against later processes on the directory.
             starts = _starts(identity.incarnation), _starts(known.incarnation)
             return _stale_message(
-                known.node_id, "it was started {} times, but reports {}".format(*starts[::-1])
+                known.node_id,
+                "the node was started {} times, but now reports {} starts".format(*starts[::-1]),
             )
         return None
 
     def why_refuse(self, identity: PeerIdentity) -> str | None:
         """Return the error message if this peer was earlier found to have rolled-back data, or None.
 
-        The refusal outlasts a restart of the peer, which can fetch lost entries but not lost votes. There is
-        one exception: if the refused process was a clone and the original is also known, a restarted peer may
-        be the original, so it does not inherit the refusal.
+        A restart does not lift the refusal, because lost votes cannot be recovered. The exception is a
+        refused clone of a known healthy node: the restarted process may be that healthy node.
         """
         verdict, known = self.forgotten.get(identity.directory_id), self._records.get(identity.directory_id)
         if verdict is None or identity.incarnation == verdict.incarnation:

@@ -120,7 +120,7 @@ class DiskHandover:
 
     @property
     def is_redirecting(self) -> bool:
-        """Whether clients are still switching to the new leader, so this node must not block on disk."""
+        """Whether this node just gave up leadership, and must stay responsive to redirect its clients."""
         return self._clock() < self._redirects_until
 
     def on_heartbeat(self) -> None:

@@ -1,14 +1,11 @@
-"""Detects an fsync that does not return.
+"""Detects a hung fsync, and moves leadership away from the affected node.
 
-A leader with a hung disk still exchanges heartbeats, so no election would replace it, yet it acknowledges
-nothing. Each node therefore times its own fsync:
+A leader with a hung disk commits nothing, but its heartbeats prevent an election. So each node times its own
+fsyncs. At half the stall timeout it raises the alarm DISK_STALLED. After the full timeout it does not
+campaign until the fsync returns, and a leader transfers leadership, or else stops sending heartbeats.
 
-    half the limit   it raises the alarm DISK_STALLED
-    the limit        a leader transfers leadership if a majority of the others has the entries; if that fails,
-                     it stops its heartbeats to force an election
-    until it ends    the node does not campaign
-
-Without that majority the leader stays, since no other could acknowledge more.
+A leader steps down only if a majority without it has stored its entries. Otherwise a new leader could not
+commit them either.
 """
 
 from __future__ import annotations

@@ -58,5 +58,5 @@ class LeaderWatch:
             self.leaderless_s,
             quorum.majority(voters),
             len(voters),
-            f"not connected to {', '.join(missing)}" if missing else "all are connected, check their alarms",
+            f"not connected to {', '.join(missing)}" if missing else "all voters are connected: see alarms",
         )

@@ -118,7 +118,7 @@ class Retention:
     def _is_archive_safe(self) -> bool:
         """Return whether a majority has fsynced the entries that refer to archive files.
 
-        Under a weak sync policy, a power failure could otherwise lose them after their segments are deleted.
+        Until then, archived segments must be kept: a power failure could erase the references to the archive.
         """
         named = self._log.archive.differences.named_index
         if not named:

@@ -1,8 +1,8 @@
 """Serves chunks of sealed files to peers that repair or copy them.
 
-Corruption must not spread, so a chunk is sent only after the file has just been verified up to its end, and a
-quarantined file is never sent. A peer may request several chunks of one file; a request for another file
-cancels them. Segments and archive files have separate queues, since a peer copies both at once.
+Each chunk's checksums are verified before it is sent, and a file known to be corrupt is never sent. A peer
+can download one segment file and one archive file at a time. Requesting another file of the same kind cancels
+the pending chunks of the previous one.
 
 Chunks wait while the connection is full, so that heartbeats and entries get through.
 """

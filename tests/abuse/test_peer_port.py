@@ -226,7 +226,7 @@ def test_a_member_cannot_speak_under_another_name(guarded: Abused) -> None:
         for name in ("n1", "n2", "n3"):
             with member(guarded) as connection:
                 answer = sent(connection, hello(name, cluster_id))
-            expected = b"both nodes have" if name == guarded.leader else b"its certificate names node 'n9'"
+            expected = b"both nodes have" if name == guarded.leader else b"the certificate names node 'n9'"
             assert expected in answer
         with member(guarded) as connection:
             assert b"is not a" in sent(connection, hello("n9", cluster_id))

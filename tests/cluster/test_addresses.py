@@ -63,7 +63,7 @@ def test_adding_a_voters_address_under_another_name_does_not_disturb_it(cluster:
         with pytest.raises((errors.MembershipRefused, errors.OutcomeUnknown)):
             client.add_member("n4", voter.peer_address.replace("127.0.0.1", "localhost"), timeout_ms=1500)
         refused = eventually(lambda: (peer := client.status().peer("n4")) and peer.refused, "n4 is refused")
-        assert refused == f"'n4' was dialled, {voter.node_id!r} answers"
+        assert refused == f"'n4' was dialled, but node {voter.node_id!r} answered"
     assert "refuses this node" not in voter.log_text()
 
 

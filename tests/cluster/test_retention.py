@@ -78,7 +78,7 @@ def test_a_node_that_lost_its_states_gets_one_from_a_peer(start_cluster: StartCl
         path.unlink()
     cluster.start("n1")
     status = eventually(lambda: cluster.status("n1"), "n1 answers")
-    assert "its snapshots are lost" in status.not_voting
+    assert "this node's snapshots are lost" in status.not_voting
     with pytest.raises(grpc.RpcError) as refused:
         cluster.replica("n1").read_all(TOPIC, 0)
     assert refused.value.code() is grpc.StatusCode.UNAVAILABLE, refused.value

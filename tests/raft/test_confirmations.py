@@ -53,10 +53,10 @@ class TestRecords:
     @pytest.mark.parametrize(
         ("identity", "why"),
         [
-            (said(4, durable_index=49), "it had entry 50, but its log ends at 49"),
-            (said(4, term=3), "it was in term 4, but reports term 3"),
-            (said(2), "it was started 3 times, but reports 2"),
-            (said(3, drawn=8), "it was started 3 times, but reports 3"),
+            (said(4, durable_index=49), "had acknowledged entry 50, but its log ends at 49"),
+            (said(4, term=3), "was in term 4, but now reports term 3"),
+            (said(2), "was started 3 times, but now reports 2"),
+            (said(3, drawn=8), "was started 3 times, but now reports 3"),
         ],
     )
     def test_who_knows_less_has(self, known: Confirmations, identity: PeerIdentity, why: str) -> None:
@@ -106,7 +106,7 @@ class TestRecords:
         known.add(D2, Record("n2", life(4), 9))
         assert not known.take([encode(D2, Record("n2", life(4), 9, 80))], [there]), "its own, of just now"
         assert known.take([encode(D2, Record("n2", life(3), 4, 56))], [there])
-        assert "it had entry 56" in known.forgotten[D2].why
+        assert "had acknowledged entry 56" in known.forgotten[D2].why
 
     def test_a_loss_under_a_weak_policy_is_logged_once_and_is_no_reason_to_refuse(
         self, known: Confirmations

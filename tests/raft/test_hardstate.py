@@ -113,7 +113,7 @@ def test_the_term_never_falls_and_a_vote_is_given_once(tmp_path: Path) -> None:
     state = opened(tmp_path / "term", is_new=True)
     state.become_voter()
     state.save(5, "n1")
-    with pytest.raises(AssertionError, match="fall"):
+    with pytest.raises(AssertionError, match="must not decrease"):
         state.save(4, None)
     with pytest.raises(AssertionError, match="second vote"):
         state.save(5, "n2")

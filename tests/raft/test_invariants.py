@@ -20,7 +20,7 @@ def test_progress_that_forgets_messages_in_flight(monkeypatch: pytest.MonkeyPatc
     progress.matched(0)
     progress.sent(5, 100)
     monkeypatch.setattr(Progress, "_become_probe", become_probe)
-    with pytest.raises(AssertionError, match="entry 5 is in flight, the next one is 1"):
+    with pytest.raises(AssertionError, match="entry 5 must be below nextIndex 1"):
         progress.reset(1, last_index=5)
 
 
@@ -42,5 +42,5 @@ def test_a_leader_that_counts_entries_that_no_node_has(monkeypatch: pytest.Monke
     cluster.start()
     cluster.await_leader()
     monkeypatch.setattr(Leader, "_count", count)
-    with pytest.raises(Violation, match="the log ends at"):
+    with pytest.raises(Violation, match="exceeds last index"):
         cluster.run(1.0)

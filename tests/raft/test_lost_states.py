@@ -87,7 +87,7 @@ class TestLostStates:
         newest = up(node).log.bases[-1]
         assert set(up(node).log.quarantined) == {SealedFile(first, "state"), SealedFile(newest, "state")}
         assert (up(node).log.first_index, up(node).log.last_index) == (first, last)
-        assert "its snapshots are lost" in str(up(node).handshake.why_not_voting())
+        assert "this node's snapshots are lost" in str(up(node).handshake.why_not_voting())
         cluster.run_until(lambda: bool(up(node).alarms.raised))
         assert f"DAMAGE {SealedFile(first, 'state').name}" in up(node).alarms.raised
         cluster.run_until(lambda: takes_part(node))

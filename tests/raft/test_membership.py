@@ -43,7 +43,7 @@ class TestConfigurations:
         members = Members({"n1": "n1:1"})
         members.appended(5, encode([member("n1"), member("n2", learner=True)]))
         members.forget_before(5)
-        with pytest.raises(AssertionError, match="was committed"):
+        with pytest.raises(AssertionError, match="committed membership"):
             members.truncated_from(5)
 
     def test_one_from_a_state_replaces_the_configuration_files(self) -> None:

@@ -119,7 +119,7 @@ async def test_a_member_under_another_members_name_is_refused(
 ) -> None:
     """Row 62: n3's certificate is good, but not for n1 or n2."""
     pair.configs[number] = replace(pair.configs[number], tls=AnyTls(authority.node("n3")))
-    await refused(pair, caplog, "its certificate names node")
+    await refused(pair, caplog, "certificate names node")
 
 
 async def test_a_clients_certificate_opens_no_session(
@@ -153,7 +153,7 @@ async def test_a_hello_under_another_name_ends_the_connection(pair: Pair, author
     async with asyncio.timeout(20):
         answer = await reader.read()
     writer.transport.abort()
-    assert first_message(answer).hello_refused.reason == "its certificate names node 'n3'"
+    assert first_message(answer).hello_refused.reason == "the certificate names node 'n3'"
     assert pair.listeners[0].opened == []
 
 
