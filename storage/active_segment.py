@@ -76,8 +76,8 @@ class ActiveSegment(Segment):
     def cut_after(self, index: int, term: int, chain: int) -> None:
         """Durably truncate the entries after `index`. Raises SyncFailed or OSError.
 
-        `term` and `chain` (its hash) describe entry `index`, which is in this segment or directly before it.
-        The durable position in the header is lowered first, or a power loss could look like corruption.
+        `term` and `chain` are the term and hash of entry `index`. The fsynced position in the header is
+        lowered first, so that recovery after a power loss does not take the shorter file for corruption.
         """
         end = self.end_of(index)
         if end < self.watermark.position:

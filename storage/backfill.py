@@ -87,7 +87,7 @@ class Backfill:
         return _LogCopy(self._directory, file, self._identity, neighbours)
 
     def begin_check(self, copy: Copy) -> FileCheck:
-        """Return the checker for a downloaded file. A log file's has already begun, during the download."""
+        """Return the FileCheck that verifies a downloaded file. For a log file it is already running."""
         if isinstance(copy, _LogCopy):
             return copy.check
         file = copy.file

@@ -58,7 +58,7 @@ class Copy:
         try:
             self._directory.sync()
         except OSError as error:
-            raise SyncFailed(f"{self.file.name}: fsync of its directory: {error}") from error
+            raise SyncFailed(f"{self.file.name}: fsync of its directory failed: {error}") from error
 
     def discard(self) -> None:
         """Delete the copy. Raises SyncFailed."""

@@ -61,10 +61,7 @@ class SnapshotLost(Corrupt):
 
 
 class Unreadable(Corrupt):
-    """A file cannot be opened for lack of descriptors or memory.
-
-    Readers wait as they do for a repair, but nothing is known to be wrong with the file.
-    """
+    """A file cannot be opened for lack of descriptors or memory. It may be intact, so retry later."""
 
 
 class SyncFailed(StorageError):

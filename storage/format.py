@@ -165,7 +165,7 @@ from hashlib import blake2b
 from quorumlog.proto.protocol import ENTRY_BYTES_MAX
 
 # Row numbers are read directly from the memory map, without byte order conversion.
-assert sys.byteorder == "little", "the formats are little-endian"
+assert sys.byteorder == "little", "the storage formats require a little-endian machine"
 
 VERSION = 1
 

@@ -102,7 +102,7 @@ class Installation:
 
         Raises NoSpace (call it again) or SyncFailed.
         """
-        assert self.files is not None, "finish before prepare"
+        assert self.files is not None, "prepare() must be called before finish()"
         try:
             finish_install(self._directory, self._identity, self.manifest)
         except OSError as error:

@@ -41,7 +41,7 @@ class Loader:
 
     @property
     def reads(self) -> int:
-        """How many reads the running lookup has waited for."""
+        """The number of disk reads that the current lookup has needed so far."""
         return len(self._results or ())
 
     def attempt(self, lookup: Callable[[], _T], results: Mapping[Hashable, object]) -> _T:

@@ -69,7 +69,9 @@ class Drop:
                 self._derived.forget(base)
             self._directory.sync()
         except OSError as error:
-            raise SyncFailed(f"removing segments {self.bases[0]} to {self.bases[-1]}: {error}") from error
+            raise SyncFailed(
+                f"cannot remove segments {self.bases[0]} to {self.bases[-1]}: {error}"
+            ) from error
 
 
 class Log(LogWriter):
@@ -115,7 +117,7 @@ class Log(LogWriter):
         bases = self._bases
         number = bisect_right(bases, base)
         assert bases[number - 1] == base, f"no segment starts at entry {base}"
-        assert number < len(bases), f"segment {base} is the active one"
+        assert number < len(bases), f"cannot seal segment {base}: it is still active"
         next_base = bases[number]
         assert self.durable_index >= next_base - 1, f"cannot seal: fsynced only to entry {self.durable_index}"
         data = (
@@ -139,11 +141,10 @@ class Log(LogWriter):
         self._quarantine.release(SealedFile(base, "state"))
 
     def load_snapshot(self) -> tuple[int, bytes | None]:
-        """Return the index at which replay starts and the newest usable snapshot, or (1, None).
+        """Return (first index to replay, newest usable snapshot), or (1, None) to replay the whole log.
 
-        Snapshots that are corrupt, or whose earlier segments lack an offset index, are skipped: replay
-        rebuilds them. Raises SnapshotLost if none is usable and the log starts after entry 1. The oldest and
-        the newest expected snapshot are then marked as corrupt, so that a repair fetches them from a peer.
+        A snapshot is usable if it is intact and all earlier segments have offset indexes. If there is none
+        and entry 1 has been deleted, this marks the missing snapshots for repair and raises SnapshotLost.
         """
         for base in self._derived.usable_snapshots(self._bases):
             if SealedFile(base, "state") in self.quarantined:
@@ -169,10 +170,9 @@ class Log(LogWriter):
         return self.first_index
 
     def report_missing_snapshot(self, base: int) -> None:
-        """Quarantine the snapshot as of entry `base - 1` if it is lost, so that it is repaired.
+        """Mark the snapshot of segment `base` for repair, if it is missing although a newer one exists.
 
-        A snapshot counts as lost only if a newer one exists; otherwise it may not be written yet. Note that
-        not every segment has a snapshot.
+        Call this only for a segment that is supposed to have a snapshot.
         """
         if base < self._derived.newest_snapshot and not self._derived.has_snapshot(base):
             self.report(Corrupt(file_name(base, "state"), 0, None, "the file is missing"))
@@ -183,7 +183,7 @@ class Log(LogWriter):
         This recovers a log whose own snapshots are lost. Raises NoSpace with the log unchanged, or
         SyncFailed.
         """
-        assert self.holds_segment(header), f"{header} is no segment of this log"
+        assert self.holds_segment(header), f"{header} does not match any segment of this log"
         self.write_snapshot(header.base, snapshot)
         self.drop_before(header.base)
 
@@ -208,7 +208,7 @@ class Log(LogWriter):
         number = number_of(self._bases, base)
         assert number is not None, f"no segment starts at entry {base}"
         assert number > 0, f"there is no segment to delete before entry {base}"
-        assert self._derived.has_snapshot(base), f"segment {base} has no snapshot"
+        assert self._derived.has_snapshot(base), f"the log cannot start at segment {base}: it has no snapshot"
         header = self.header_of(base)
         manifest = replace(
             self._manifest,
@@ -242,7 +242,7 @@ class Log(LogWriter):
         Raises OutOfLog if the log start has moved, NoSpace with nothing changed, or SyncFailed.
         """
         self._check_usable()
-        assert backfill.is_whole, f"segment {backfill.oldest.base} has no snapshot"
+        assert backfill.is_whole, f"the log cannot start at segment {backfill.oldest.base}: no snapshot"
         if backfill.joins != self.first_index:
             raise OutOfLog(backfill.joins, self.first_index, self.last_index)
         manifest = backfill.manifest(self._manifest)
@@ -285,7 +285,7 @@ class Log(LogWriter):
         """Switch reads to the empty log that follows the snapshot being installed."""
         self._check_usable()
         assert not self._syncs, "cannot install a snapshot during an fsync"
-        assert installation.files is not None, "switch_to before prepare"
+        assert installation.files is not None, "prepare() must be called before switch_to()"
         header = installation.header
         self._is_installing = True
         self._manifest = installation.manifest.installed()
@@ -303,7 +303,7 @@ class Log(LogWriter):
 
     def end_install(self, installation: Installation) -> None:
         """Resume normal operation once the installed files have their final names."""
-        assert installation.is_finished, "end_install before finish"
+        assert installation.is_finished, "finish() must be called before end_install()"
         self._is_installing = False
 
     # Repair
@@ -329,9 +329,8 @@ class Log(LogWriter):
     def install_copy(self, copy: Copy, checked: Neighbours | None) -> None:
         """Replace a corrupt sealed file with a verified, fsynced copy, and allow reads of it again.
 
-        For a `.log` file, `checked` holds the index range, terms and hashes that the copy was verified
-        against. Raises OutOfLog if the log no longer expects those values, for example after a truncation.
-        Also raises NoSpace with nothing changed, or SyncFailed.
+        For a `.log` file, `checked` describes the adjacent segments at the time of verification. Raises
+        OutOfLog if they have changed since, NoSpace with nothing changed, or SyncFailed.
         """
         file = copy.file
         is_busy = self._is_installing or any(pending.segment.base == file.base for pending in self._syncs)

@@ -310,8 +310,8 @@ class LogReader:
     def neighbours_of(self, base: int, *, whole: bool = True) -> Neighbours:
         """Return the index range, terms and hashes that a segment must have to fit the adjacent ones.
 
-        Raises OutOfLog if no sealed segment starts at `base`. If the next segment's header is unreadable,
-        raises Corrupt, or with `whole=False` sets the values that depend on that header to None.
+        Raises OutOfLog if no sealed segment starts at `base`. An unreadable header in the next segment raises
+        Corrupt if `whole` is true; otherwise the values from that header are returned as None.
         """
         active, bases = self._active, self._bases
         number = self._number_of(bases, base)
@@ -361,7 +361,7 @@ class LogReader:
                 check = LogCheck(source, self._identity, neighbours, with_index=with_index)
                 return FileCheck(source, check.steps(), check)
             case "index":
-                assert log is not None, "verifying an index needs the check of its log file"
+                assert log is not None, "a segment's log file must be verified before its index"
                 return FileCheck(source, check_index(source, log))
             case "view":
                 return FileCheck(source, check_offset_index(source, file.base, self._base_after(file.base)))

@@ -95,7 +95,7 @@ class BatchRow(NamedTuple):
         return tuple.__new__(cls, fields)
 
     def header(self) -> batch_pb2.BatchHeader:
-        """Rebuild the batch's protobuf header: the producer's, unless the batch was rewritten since."""
+        """Build the batch's protobuf header from the fields stored in the offset index."""
         return batch_pb2.BatchHeader(
             encoding=self.encoding,
             codec=self.codec,  # type: ignore[arg-type]
@@ -159,7 +159,7 @@ class Tables:
         return selected
 
     def spans(self, offset: int) -> list[Span]:
-        """Divide a limited number of batches from `offset` on into ranges with their largest timestamps."""
+        """Return offset ranges from `offset` on, each with its largest timestamp, for a search by time."""
         first = self._number_at(offset)
         end = min(first + _SCAN_ROWS, len(self.rows) // OFFSET_INDEX_ROW.size)
         self._require_rows(first - 1, end)

@@ -76,13 +76,13 @@ class OffsetIndexSet:
 
     def _check(self) -> None:
         bases = list(self._in_memory)
-        assert bases == sorted(bases), f"offset indexes in memory: {bases}"
+        assert bases == sorted(bases), f"in-memory offset indexes must be in segment order, got {bases}"
         assert len(self._open) <= OPEN_OFFSET_INDEXES
         for before, offset_index in pairwise(self._in_memory.values()):
             for key, end in islice(before.partitions(), 3):  # a few: this runs after every read
                 begins = offset_index.first_offset(*key)
                 assert begins in (None, end), (
-                    f"{key}: segment {offset_index.base} begins at {begins}, not {end}"
+                    f"partition {key}: segment {offset_index.base} must begin at offset {end}, not {begins}"
                 )
 
     @property
@@ -114,8 +114,8 @@ class OffsetIndexSet:
 
     def sealed(self, base: int) -> None:
         """Drop segment `base`'s in-memory offset index, once its file and all earlier ones are durable."""
-        assert base != self.active.base, f"segment {base} is the active one"
-        assert base == next(iter(self._in_memory)), f"segment {base} is not the oldest in memory"
+        assert base != self.active.base, f"cannot seal segment {base}: it is still active"
+        assert base == next(iter(self._in_memory)), f"segment {base} must not be sealed before older ones"
         del self._in_memory[base]
 
     def forget_before(self, base: int) -> None:
@@ -216,10 +216,9 @@ class OffsetIndexSet:
         return [each for each in located if each[1].base_offset < end_offset]
 
     def _check_joined(self, topic_id: int, partition: int, offset: int) -> None:
-        """Raise NotReplicated if the local log starts after an offset that it should have.
+        """Raise NotReplicated if `offset` precedes the partition's first offset in the local segments.
 
-        This happens briefly on a node whose snapshot is older than its segments, until it learns of the
-        archive files that hold the records in between.
+        Such a gap is temporary: it closes when this node learns which archive files hold those records.
         """
         first = self.first_logged_offset(topic_id, partition)
         if offset < first:
@@ -308,9 +307,9 @@ class OffsetIndexSet:
     # Record timestamps are in no order, so a search narrows spans: first files, then blocks of rows.
 
     def file_spans(self, topic_id: int, partition: int, offset: int, timestamp_ms: int) -> Iterator[Span]:
-        """Yield the files from `offset` on that may contain this timestamp or a larger one.
+        """Yield the offset range of each file from `offset` on that may hold `timestamp_ms` or later.
 
-        Consume the iterator immediately.
+        The iterator reads live state, so consume it before the log changes.
         """
         self._require_all(topic_id)
         for extents, first in self._tiers((topic_id, partition), offset, with_sizes=False):
@@ -328,7 +327,7 @@ class OffsetIndexSet:
         return spans or [Span(NO_TIMESTAMP, offset, offset_index.next_offset(*key) or 0)]
 
     def refine(self, topic_id: int, partition: int, start: int, span: Span) -> None:
-        """Remember the largest timestamp that a scan found in a file, since older files do not store it."""
+        """Cache the largest timestamp that a scan found in a file. Old file formats do not store it."""
         for extents, first in self._tiers((topic_id, partition), start, with_sizes=False):
             if span.end > first:
                 extents.refine(span, first)

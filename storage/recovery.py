@@ -87,7 +87,7 @@ class LastSegment:
         return active
 
     def _as_closed(self) -> ActiveSegment | None:
-        """Use the index on disk, if the log was closed and nothing was written since."""
+        """Open the segment from its saved index after a clean shutdown; return None if it needs a scan."""
         if not self._slots.is_clean or self._size != self._slots.position:
             return None
         path = self._directory.file(self._base, "index")

@@ -145,8 +145,8 @@ def _require(holds: bool, name: str, position: int, reason: str) -> None:
 class SealedOffsetIndex:
     """The memory-mapped offset index of a sealed segment. Checksums are verified before content is used.
 
-    The header and partition list are verified on open and kept in memory, because retention uses them to
-    decide what all nodes delete. The metadata of a partition's batches is verified at each use.
+    The header and partition list are verified once and copied to memory, so later disk corruption cannot make
+    retention delete the wrong records. Batch metadata stays in the file, and is verified at each use.
     """
 
     def __init__(

@@ -52,11 +52,10 @@ class SealedSegments:
         active: ActiveSegment,
         is_whole: Callable[[], bool] = lambda: True,
     ) -> Segment:
-        """Return the sealed segment `bases[number]`.
+        """Return the sealed segment that starts at entry `bases[number]`, opening it if necessary.
 
-        `is_whole` returns False if a truncation may have shortened it, in which case missing entries are not
-        corruption. Raises Corrupt, or FileNotFoundError if the file is missing or was just deleted by
-        retention.
+        Missing entries raise Corrupt, unless the callback `is_whole` returns False to signal a concurrent
+        truncation. Raises FileNotFoundError if the file is missing, as when retention has just deleted it.
         """
         base = bases[number]
         with self._lock:
@@ -107,7 +106,7 @@ class SealedSegments:
     def reopen(
         self, bases: tuple[int, ...], number: int, active: ActiveSegment, last_term: int, last_chain: int
     ) -> ActiveSegment:
-        """Reopen the segment `bases[number]` for appending after one of its entries. Raises Corrupt."""
+        """Make the sealed segment `bases[number]` writable again, for a truncation. Raises Corrupt."""
         segment = self.get(bases, number, active)
         self.drop(segment.base)
         if isinstance(segment, ActiveSegment):
@@ -233,7 +232,7 @@ class SegmentSizes:
         self.total = sum(self._sizes.values())
 
     def _check(self) -> None:
-        assert self.total == sum(self._sizes.values()), "the total is not the sum of the sizes"
+        assert self.total == sum(self._sizes.values()), "the cached total must equal the sum of segment sizes"
 
     def __getitem__(self, base: int) -> int:
         return self._sizes[base]

@@ -34,7 +34,7 @@ def number_of(bases: Sequence[int], base: int) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class SegmentInfo:
-    """A segment in a listing."""
+    """The summary of one segment, as `Log.segments` returns it."""
 
     base: int
     last_index: int  # base - 1: it is empty

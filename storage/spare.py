@@ -112,7 +112,7 @@ class Spare:
         try:
             self._directory.sync()
         except OSError as error:  # the log cannot stay in the old segment: the new one has its name
-            raise SyncFailed(f"new segment {header.base}: fsync of its directory: {error}") from error
+            raise SyncFailed(f"new segment {header.base}: fsync of its directory failed: {error}") from error
         return empty_segment(self._directory, header, spare)
 
     def discard(self) -> None:

@@ -173,9 +173,9 @@ class Archive:
         return file
 
     def read_origins(self, sums: Iterable[int]) -> None:
-        """Read each file's topic id, and the Raft index of the file list that it replaces, into `origins`.
+        """Read the headers of the archive files with these content hashes into `origins`. Thread-safe.
 
-        `sums` are the content hashes that name the files. Corrupt files are quarantined. Thread-safe.
+        An origin is the topic id and the version of its file list that was rewritten to produce the file.
         """
         for each in sums:
             with suppress(Corrupt, NotReplicated):
@@ -246,7 +246,7 @@ class Archive:
                 self.directory.unlink_if_there(each, SUFFIX)
             self.directory.sync()
         except OSError as error:
-            raise SyncFailed(f"removing archive files: {error}") from error
+            raise SyncFailed(f"cannot remove archive files: {error}") from error
 
     # Checks and copies, with the same interface as Log has for segment files
 

@@ -19,12 +19,12 @@ class CompactionProgress(NamedTuple):
     tombstones: tuple[int, ...] = ()
 
     def partitions_of(self, group: int) -> range:
-        """Return the `group`th range of partitions that are compacted together. Some may not exist."""
+        """Return the partition numbers in compaction batch `group`. The range may exceed the topic's."""
         return range(group * self.group_size, (group + 1) * self.group_size)
 
 
 class ArchivedTopic(NamedTuple):
-    """A topic's archive files. Each partition's records ascend in the order of the files."""
+    """The list of a topic's archive files. Within a partition, later files hold higher offsets."""
 
     next_base: int  # records in segments before this one are in the files
     files: tuple[int, ...]  # content hashes, which are also the files' names

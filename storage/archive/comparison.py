@@ -69,7 +69,7 @@ class _Products:
         row, body = self._ready.popleft()
         if (row.append_time_ms, row.raft_index) != (source.append_time_ms, source.raft_index):
             raise RewriteMismatch(
-                f"the batch at offset {row.base_offset} has a different append time or Raft index"
+                f"the batch at offset {row.base_offset} changed its append time or Raft index"
             )
         return row, body
 
@@ -141,7 +141,7 @@ class Comparison:
     def _follow(
         self, row: BatchRow, columns: BatchColumns, there: Collection[int], unwanted: Set[int]
     ) -> None:
-        """Track the newest record of each sampled key. No older record of that key may remain."""
+        """Check a batch's sampled keys: raise RewriteMismatch if compaction kept a superseded record."""
         tombstones_go = row.raft_index < self._request.tombstones_before
         keys = columns.keys if columns.keys is not None else [None] * len(columns)
         chosen, share = self._dice % self._share, self._share
@@ -184,7 +184,7 @@ def _positions(row: BatchRow, columns: BatchColumns, found: Batch | None) -> Col
             f"the batch at offset {row.base_offset} has an extra record at offset delta {error}"
         ) from error
     if _columns(kept, range(len(kept))) != _columns(columns, positions):
-        raise RewriteMismatch(f"the batch at offset {row.base_offset} has different records")
+        raise RewriteMismatch(f"the rewrite changed records of the batch at offset {row.base_offset}")
     return set(positions)
 
 

@@ -1,4 +1,4 @@
-"""Removes records from a batch, which keeps its offset range and lists the remaining offsets."""
+"""Removes records from a batch, without changing the offsets of the remaining records."""
 
 from __future__ import annotations
 

@@ -53,11 +53,10 @@ class NewestRecords:
     def add(
         self, partition: int, columns: BatchColumns, *, tombstones_go: bool, keeps_last: bool = False
     ) -> None:
-        """Register the keys of the next batch. Partitions must come in order. Keyless records are retained.
+        """Register the keys of the next batch for compaction. Batches must come in partition order.
 
-        With `tombstones_go`, the batch's tombstones have expired and are deleted. `keeps_last` exempts the
-        last record. That record is then not counted as a tombstone either, because a topic with remaining
-        tombstones is scheduled for another compaction.
+        If `tombstones_go` is true, the batch's tombstones are marked for deletion. If `keeps_last` is true, a
+        tombstone at the end of the batch counts as a normal record, so it triggers no further compaction.
         """
         while len(self._first_numbers) <= partition:
             self._first_numbers.append(self.count)
@@ -130,7 +129,10 @@ class NewestRecords:
         self.last_gone[partition] = max(number, self.last_gone.get(partition, 0))
 
     def kept(self, first: int, count: int) -> list[int]:
-        """Return which of `count` records from number `first` are retained, relative to `first`."""
+        """Return the positions that survive compaction in a batch of `count` records.
+
+        `first` is the number of records that were added before that batch.
+        """
         data = self._stays[first >> 3 : (first + count + 7) >> 3]
         bits = int.from_bytes(data, "little") >> (first & 7)
         if bits & ((1 << count) - 1) == (1 << count) - 1:

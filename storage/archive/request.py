@@ -37,7 +37,7 @@ class RewriteRequest:
     with_timestamps: bool = False  # the files store each partition's largest timestamp: feature level 4
 
     def compacts(self, row: BatchRow) -> bool:
-        """Return whether a batch is compacted. If not, its records all stay and supersede no others."""
+        """Return whether compaction applies to a batch: it was requested, and the batch is old enough."""
         time_ms = rewound_ms(self.rewinds, row.raft_index, row.append_time_ms)
         return self.newest_only and not 0 < self.young_after_ms < time_ms
 

@@ -45,7 +45,7 @@ class ArchiveWriter:
     """Writes a topic's batches, ordered by partition and offset, to archive files of bounded size.
 
     After `finish`, the files are durable, but keep temporary names until `name_files`. Each file records an
-    end offset for every partition, even one without records in it, so these never decrease from file to file.
+    end offset for every partition of the topic, including the partitions that have no records in that file.
     """
 
     def __init__(
@@ -106,7 +106,7 @@ class ArchiveWriter:
         tables = self._tables.get(partition)
         if tables is None:
             tables = self._tables[partition] = Tables(self._reached[partition], bytearray(), None)
-        assert row.next_offset > self._reached[partition], "offsets rise"
+        assert row.next_offset > self._reached[partition], "batches must be added in offset order"
         tables.rows += OFFSET_INDEX_ROW.pack(*row._replace(position=position))  # type: ignore[operator]
         self._reached[partition] = row.next_offset
         first, last = self._times

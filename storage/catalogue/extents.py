@@ -72,8 +72,8 @@ class Extents:
     def skip_older(self, offset: int, time_ms: int, last_ms: Callable[[int], int]) -> int:
         """Advance an offset past the files whose last append time, `last_ms(file)`, is before `time_ms`.
 
-        Binary search is safe although the times of archive files, which cover all partitions, may be
-        unsorted: it stops after a file that is too old, and the partition's earlier records are no newer.
+        An archive file's time covers all its partitions, so the times may be unsorted. Binary search still
+        works: if one file is too old, so are this partition's records in all earlier files.
         """
         first = bisect_right(self.ends, offset)
         number = bisect_left(self.files, time_ms, first, key=last_ms)
@@ -87,7 +87,7 @@ class Extents:
             yield Span(self._largest_ms[number], begin, self.ends[number])
 
     def refine(self, span: Span, start: int) -> None:
-        """Store the largest timestamp that a scan found, if the scan covered a file's retained offsets."""
+        """Cache `span`'s largest timestamp as that of a file, if it covers the file's retained offsets."""
         number = bisect_left(self.ends, span.end)
         if number < len(self) and self.ends[number] == span.end:
             begin = max(start, self.ends[number - 1] if number else 0)

@@ -257,7 +257,7 @@ def test_a_log_that_is_closed_amid_an_install_is_finished_when_it_is_opened() ->
     installation = model.log.begin_install(header_of(BASE, 7), snapshot_of(BASE))
     installation.prepare()
     model.log.switch_to(installation)
-    with pytest.raises(AssertionError, match="being replaced"):
+    with pytest.raises(AssertionError, match="being installed"):
         fill(model.log, 1)
     model.log.close()
     assert is_new(open_log(disk))
@@ -269,11 +269,11 @@ def test_what_only_a_bug_would_ask_for() -> None:
     with pytest.raises(AssertionError, match="is too old"):
         log.begin_install(header_of(7, 7), snapshot_of(7))
     installation = log.begin_install(header_of(BASE, 7), snapshot_of(BASE))
-    with pytest.raises(AssertionError, match="before prepare"):
+    with pytest.raises(AssertionError, match=r"prepare\(\) must be called"):
         log.switch_to(installation)
-    with pytest.raises(AssertionError, match="before prepare"):
+    with pytest.raises(AssertionError, match=r"prepare\(\) must be called"):
         installation.finish()
-    with pytest.raises(AssertionError, match="before finish"):
+    with pytest.raises(AssertionError, match="before end_install"):
         log.end_install(installation)
     pending = log.begin_sync()
     with pytest.raises(AssertionError, match="during an fsync"):

@@ -22,12 +22,12 @@ def test_a_segment_whose_offsets_leave_a_gap_is_noticed(monkeypatch: pytest.Monk
         return after
 
     monkeypatch.setattr(ActiveOffsetIndex, "following", following)
-    with pytest.raises(AssertionError, match="begins at 6, not 5"):
+    with pytest.raises(AssertionError, match="must begin at offset 5, not 6"):
         offset_indexes.begin(first.following(9))
 
 
 def test_a_size_that_is_not_in_the_total_is_noticed() -> None:
     sizes = SegmentSizes({1: 100})
     sizes._sizes[5] = 50
-    with pytest.raises(AssertionError, match="not the sum"):
+    with pytest.raises(AssertionError, match="must equal the sum"):
         sizes.put(9, 10)

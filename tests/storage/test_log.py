@@ -162,11 +162,11 @@ def test_syncs_cover_the_entries_appended_before_them() -> None:
     first.run()
     assert log.finish_sync(first) == 2
     assert log.finish_sync(second) == 4
-    with pytest.raises(AssertionError, match="before run"):
+    with pytest.raises(AssertionError, match="before finish_sync"):
         log.finish_sync(log.begin_sync())
 
 
-@pytest.mark.parametrize("when", ["before run", "after run"])
+@pytest.mark.parametrize("when", ["before finish_sync", "after run"])
 def test_a_truncation_lowers_what_a_sync_under_way_proves(when: str) -> None:
     log = open_log(SimulatedDisk())
     fill(log, 4)
@@ -175,7 +175,7 @@ def test_a_truncation_lowers_what_a_sync_under_way_proves(when: str) -> None:
         pending.run()
     log.truncate_from(3)
     fill(log, 3, 50, term=2)
-    if when == "before run":
+    if when == "before finish_sync":
         pending.run()
     assert log.finish_sync(pending) == 2
     # Nor may the file say more: later entries are not synced, and would count as damage after a crash.

@@ -79,7 +79,7 @@ def test_a_snapshot_of_another_log_is_refused() -> None:
     for _ in range(6):
         model.append(6, rolls=True)
     assert not log.holds_segment(model.log.header_of(5))
-    with pytest.raises(AssertionError, match="no segment of this log"):
+    with pytest.raises(AssertionError, match="any segment of this log"):
         log.begin_with(model.log.header_of(5), snapshot_of(5))
 
 

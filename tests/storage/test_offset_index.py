@@ -233,7 +233,7 @@ def test_offset_indexes_stay_in_memory_until_they_are_sealed_and_a_new_start_for
     assert offset_indexes.active is made[3]
     offset_indexes.rows(1, 0, 2, 10, 1)
     assert source.opened == 0
-    with pytest.raises(AssertionError, match="oldest"):
+    with pytest.raises(AssertionError, match="before older ones"):
         offset_indexes.sealed(5)
     with pytest.raises(AssertionError, match="active"):
         offset_indexes.sealed(7)
