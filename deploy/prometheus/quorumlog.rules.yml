@@ -70,7 +70,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} is not a voter'
-          description: 'It does not count towards quorum: it has not been added yet, or is still catching up.'
+          description: 'The node does not count towards quorum: it was not added to the cluster, or is still catching up.'
           runbook: 'docs/runbooks.md#quorumlognodenotvoting'
       - alert: QuorumlogNodeRefused
         expr: 'quorumlog_alarm{alarm="refused"} == 1'
@@ -79,7 +79,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The other nodes reject {{ $labels.instance }}'
-          description: 'It is not a member, or its data directory has lost acknowledged entries.'
+          description: 'The node is not a member, or its data directory has lost acknowledged entries.'
           runbook: 'docs/runbooks.md#quorumlognoderefused'
       - alert: QuorumlogKeyMissing
         expr: 'quorumlog_alarm{alarm="key_missing"} == 1'
@@ -88,7 +88,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} lacks the encryption key'
-          description: 'It still replicates the log, but cannot serve new records or become leader.'
+          description: 'Without the encryption key, the node replicates but cannot serve new records or become leader.'
           runbook: 'docs/runbooks.md#quorumlogkeymissing'
       - alert: QuorumlogKeyNotShared
         expr: 'quorumlog_alarm{alarm="key_not_shared"} == 1'
@@ -97,7 +97,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} cannot enable encryption'
-          description: 'A member lacks the key or does not respond. New records are rejected, or stored unencrypted.'
+          description: 'A node lacks the encryption key or is unreachable, so new records are rejected or not encrypted.'
           runbook: 'docs/runbooks.md#quorumlogkeynotshared'
       - alert: QuorumlogKeyRotationDue
         expr: 'max by (cluster) (quorumlog_alarm{alarm="key_rotation_due"}) == 1'
@@ -106,7 +106,7 @@ groups:
           severity: warning
         annotations:
           summary: The encryption key is due for rotation
-          description: It has used a quarter of the encryptions that are safe with one key.
+          description: The active encryption key has reached a quarter of its safe number of uses. Rotate it.
           runbook: 'docs/runbooks.md#quorumlogkeyrotationdue'
       - alert: QuorumlogTableNearlyFull
         expr: 'max by (cluster) (quorumlog_alarm{alarm="table_nearly_full"}) == 1'
@@ -115,7 +115,7 @@ groups:
           severity: warning
         annotations:
           summary: 'A table of cluster metadata is 80% full'
-          description: 'New entries are rejected once it is full. `quorumlog doctor` names the table.'
+          description: 'A full metadata table rejects new items. `quorumlog doctor` names the table.'
           runbook: 'docs/runbooks.md#quorumlogtablenearlyfull'
       - alert: QuorumlogLogTimeAhead
         expr: 'max by (cluster) (quorumlog_alarm{alarm="log_time_ahead"}) == 1'
@@ -132,7 +132,7 @@ groups:
           severity: warning
         annotations:
           summary: The leader changes frequently
-          description: '{{ $value | humanize }} changes in 15 minutes. Writes wait for each election.'
+          description: '{{ $value | humanize }} leader changes in 15 minutes. Writes wait for each election.'
           runbook: 'docs/runbooks.md#quorumlogleaderchanges'
       - alert: QuorumlogReplicationLag
         expr: 'max by (cluster, peer) (quorumlog_replication_lag_entries) > 10000'
@@ -150,7 +150,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} is too stale to serve reads'
-          description: It lags behind the leader or cannot reach it. Clients read from the other nodes.
+          description: The node lags behind the leader or cannot reach it. Clients read from the other nodes.
           runbook: 'docs/runbooks.md#quorumlognodebehind'
       - alert: QuorumlogVersionsDiffer
         expr: 'count by (cluster) (count by (cluster, version) (quorumlog_build_info)) > 1'
@@ -178,7 +178,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The disk of {{ $labels.instance }} is nearly full'
-          description: 'Only {{ $value | humanizePercentage }} of it is free.'
+          description: 'Only {{ $value | humanizePercentage }} of the node''s disk is free.'
           runbook: 'docs/runbooks.md#quorumlogdisknearlyfull'
       - alert: QuorumlogDiskStalled
         expr: 'quorumlog_alarm{alarm="disk_stalled"} == 1'
@@ -205,7 +205,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} has detected data corruption'
-          description: 'It never serves corrupt data, and repairs it from another node. Its disk may be failing.'
+          description: 'The node repairs corrupt data from its peers, and never serves it. The disk may be failing.'
           runbook: 'docs/runbooks.md#quorumlogdamagefound'
       - alert: QuorumlogDamageStays
         expr: 'quorumlog_damaged_files > 0'
@@ -223,7 +223,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} verifies its files too slowly'
-          description: 'No scrub has completed for 1.2 times log.scrub_period, so corruption can go unnoticed for longer.'
+          description: 'The background checksum scan is 20% overdue (log.scrub_period), so corruption may go unnoticed.'
           runbook: 'docs/runbooks.md#quorumlogscrubbehind'
       - alert: QuorumlogOverloaded
         expr: 'quorumlog_alarm{alarm="overloaded"} == 1'
@@ -240,7 +240,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The event loop of {{ $labels.instance }} stalled'
-          description: It was blocked for a second or more. A stalled leader is replaced.
+          description: 'The node''s event loop was blocked for a second or more. On a leader, this can cause an election.'
           runbook: 'docs/runbooks.md#quorumlogloopblocked'
       - alert: QuorumlogFewDescriptors
         expr: 'process_open_fds{job="quorumlog"} / process_max_fds{job="quorumlog"} > 0.8'
@@ -249,7 +249,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} is running out of file descriptors'
-          description: '{{ $value | humanizePercentage }} of them are in use. At the limit, new connections fail.'
+          description: '{{ $value | humanizePercentage }} of file descriptors are in use. At 100%, new connections fail.'
           runbook: 'docs/runbooks.md#quorumlogfewdescriptors'
       - alert: QuorumlogCertificateExpires
         expr: 'quorumlog_tls_certificate_expires_at_timestamp_seconds - time() < 14 * 86400'
@@ -258,7 +258,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The certificate of {{ $labels.instance }} expires soon'
-          description: 'It expires in {{ $value | humanizeDuration }}. After that, clients and peers cannot connect.'
+          description: 'The node''s certificate expires in {{ $value | humanizeDuration }}. Connections will then fail.'
           runbook: 'docs/runbooks.md#quorumlogcertificateexpires'
   - name: quorumlog.work
     rules:
@@ -272,7 +272,7 @@ groups:
           severity: warning
         annotations:
           summary: 'Group {{ $labels.group }} is falling behind'
-          description: 'Its lag is {{ $value | humanize }} records, which is more than a minute of input, and is growing.'
+          description: 'The group''s lag is {{ $value | humanize }} records (over a minute of input), and is growing.'
           runbook: 'docs/runbooks.md#quorumloggrouplaggrows'
       - alert: QuorumlogJobsGivenUp
         expr: |-

@@ -41,7 +41,7 @@ _OUT = (
         ["--out"],
         metavar="DIR",
         shell_complete=complete_directories,
-        help="directory for the new files (default: that of the authority)",
+        help="directory for the new files (default: the CA's directory)",
     ),
 )
 
@@ -135,7 +135,7 @@ def client(options: Options) -> int:
     made = authority.make_client(options.name, options.roles, days=options.days)
     _say(options, made)
     if options.output in ("text", "wide"):
-        print_info("\nto use it with the CLI:\n")
+        print_info("\nto use the certificate with the CLI:\n")
         print(
             f"export QUORUMLOG_CA={authority.certificate_file.absolute()}\n"
             f"export QUORUMLOG_CERT={made.certificate.absolute()}\n"

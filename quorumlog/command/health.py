@@ -32,7 +32,9 @@ _PAUSE_S = 0.1  # between watches that a node ends at once
         "quorumlog health --wait 30 && ./start-the-application",
     ),
 )
-@click.option("--service", default="", help='"": the node serves reads (default); "leader": it is the leader')
+@click.option(
+    "--service", default="", help='pass "leader" to require the leader (default: check that reads work)'
+)
 @click.option(
     "--timeout",
     type=timeout(above_zero=True),

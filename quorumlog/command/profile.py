@@ -53,7 +53,7 @@ def create(options: Options) -> int:
     """Save servers and certificates under a name. The first profile becomes the active one."""
     from quorumlog.client.base.errors import UnknownOption
 
-    warn_ignored("here: a new profile does not inherit settings", "profile")
+    warn_ignored("on `profile create`: a new profile does not inherit settings", "profile")
     profiles = load_profiles()
     profile = _given(options)
     if not profile.servers:

@@ -54,7 +54,7 @@ _MAX_RATE = 1e9  # MB/s; in bytes it still fits 64 bits
     type=real(_MAX_RATE),
     default=0.0,
     metavar="MB/s",
-    help="maximum read rate of each node (default: the node's setting, 64)",
+    help="maximum read rate of each node (default: the node's setting, normally 64)",
 )
 def verify(options: Options) -> int:
     """Compare the replicas of a running cluster, or check the data directory of a stopped node.

@@ -180,7 +180,7 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
             "n3",
             "failed",
             "UNAVAILABLE: refused",
-            "check that it is running",
+            "check that the node is running",
         ),
         (evidence(*NODES[:2], SILENT), "quorum", "", "warning", "2 of 3 voters", "start or repair n3"),
         (
@@ -198,7 +198,7 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
         (with_n2(alarms=("KEY_ROTATION_DUE",)), "alarm", "n2", "warning", "KEY_ROTATION_DUE", "key use"),
         (with_n2(not_voting="empty"), "state", "n2", "failed", "empty", "cluster add"),
         (with_node(LEARNER), "state", "n3", "warning", "learner: becomes a voter", ""),
-        (with_node(REFUSED), "replication", "n2", "failed", "not a member", "remove it"),
+        (with_node(REFUSED), "replication", "n2", "failed", "not a member", "remove the node"),
         (with_node(CUT), "replication", "n2", "failed", "n1 is not connected to this", "n2:9651"),
         (with_node(BEHIND), "replication", "n2", "warning", "5,000 entries behind", "wait"),
         (with_probe(probe(NODES[1], trip_s=0.2)), "round trip", "n2", "warning", "200.0 ms", "slow"),
@@ -218,7 +218,7 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
             "90.0 s behind",
             "NTP",
         ),
-        (with_probe(probe(NODES[1], clock=None)), "clock", "n2", "unknown", "version does not report it", ""),
+        (with_probe(probe(NODES[1], clock=None)), "clock", "n2", "unknown", "version is too old", ""),
         (with_n2(fsync_p99_us=250_000), "fsync", "n2", "warning", "250 ms", "disk"),
         (
             with_n2(fsync_p99_us=2_500_000, fsync_p50_us=1_000_000),
@@ -240,7 +240,7 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
             "detect a stale copy of its data directory: nfs",
             "xfs",
         ),
-        (with_n2(clock_ms=0), "disk", "n2", "unknown", "version does not report it", ""),
+        (with_n2(clock_ms=0), "disk", "n2", "unknown", "version is too old", ""),
         (with_n2(open_files=1000), "descriptors", "n2", "warning", "1,000 of 1,024", "limit"),
         (with_n2(version="0.9"), "versions", "", "warning", "n2 0.9", "one by one"),
         (replace(WELL, version="2.0"), "versions", "", "warning", "CLI 2.0", "one by one"),
@@ -258,7 +258,7 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
             "this client",
             "failed",
             "expired 24 h ago",
-            "replace it",
+            "replace the certificate",
         ),
         (
             with_n2(certificate_expires_ms=NOW_MS + 5 * DAY_MS),
@@ -266,7 +266,7 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
             "n2",
             "warning",
             "expires in 5 d",
-            "replace it",
+            "replace the certificate",
         ),
         (
             replace(WELL, http=(NOT_READY,)),

@@ -25,7 +25,7 @@ async def test_values_that_an_old_node_does_not_report_are_unknown(cluster: Fake
     assert found["quorum", ""]["outcome"] == "ok"
     for name in ("clock", "disk", "fsync", "descriptors"):
         assert found[name, "n2"]["outcome"] == "unknown"
-        assert "version does not report it" in found[name, "n2"]["found"]
+        assert "version is too old" in found[name, "n2"]["found"]
 
 
 @pytest.mark.integration

@@ -171,7 +171,7 @@ def test_a_line_that_does_not_match_is_refused(template: str, line: bytes, messa
 @pytest.mark.parametrize(
     ("template", "message"),
     [
-        ("%k%v", "%k%v: put a separator between them"),
+        ("%k%v", "%k%v: put a separator between the two placeholders"),
         ("%v %s", "has %v twice"),
         ("plain", "has no field"),
         ("", "has no field"),

@@ -438,7 +438,10 @@ async def test_adding_shows_the_progress_of_the_learner(cluster: FakeCluster) ->
     waiting = await run(cluster, "cluster", "add", "n4", "n4:9651", "--timeout", "2")
     assert (waiting.code, waiting.out) == (1, "")
     assert (
-        waiting.err.count("n4: learner; the leader cannot reach it at n4:9651: check that it is running") == 1
+        waiting.err.count(
+            "n4: learner; the leader cannot reach it at n4:9651: check that the node is running"
+        )
+        == 1
     )
     assert "hint: n4 becomes a voter once it is running and has caught up" in waiting.err
 

@@ -24,9 +24,9 @@ _ROLES = ("produce", "consume", "admin", "redact")
 )
 @click.argument("client", metavar="CLIENT")
 @click.argument("role", type=OneOf(_ROLES), metavar="ROLE")
-@click.option("--topic", default="", metavar="NAME", help="check for this topic (default: the whole cluster)")
-@click.option("--group", default="", metavar="NAME", help="check for this consumer group")
-@click.option("--producer", default="", metavar="NAME", help="check for this producer name")
+@click.option("--topic", default="", metavar="NAME", help="check access to this topic (default: the cluster)")
+@click.option("--group", default="", metavar="NAME", help="check access to this consumer group")
+@click.option("--producer", default="", metavar="NAME", help="check access to this producer name")
 async def check(options: Options) -> int:
     """Check whether a client has a permission, and explain why. Exit code 1: access is denied."""
     objects = {"topic": options.topic, "group": options.group, "producer": options.producer}

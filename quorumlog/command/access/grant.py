@@ -25,19 +25,19 @@ TOPICS = click.option(
     metavar="NAME,...",
     multiple=True,
     shell_complete=complete_topics,
-    help="limit to these topics; * is a wildcard (default: all topics, and the cluster itself)",
+    help="grant access only to these topics; * is a wildcard (default: all topics, and the cluster itself)",
 )
 GROUPS = click.option(
     "--groups",
     metavar="NAME,...",
     multiple=True,
-    help="limit to these consumer groups (default: all; with --topics, none)",
+    help="grant access only to these consumer groups (default: all, or none if --topics is given)",
 )
 PRODUCERS = click.option(
     "--producers",
     metavar="NAME,...",
     multiple=True,
-    help="limit to these producer names (default: all; with --topics, none)",
+    help="grant access only to these producer names (default: all, or none if --topics is given)",
 )
 
 
@@ -55,7 +55,7 @@ def columns(rights: Rights) -> list[str]:
     """Return the cells for a table: roles, topics, groups, producers."""
     if any(role not in BUILT_IN for role in rights.roles):  # see `role ls` for what a named role covers
         everything = (
-            "as in the role" if BUILT_IN.isdisjoint(rights.roles) else "all; named roles: as in the role"
+            "as in the role" if BUILT_IN.isdisjoint(rights.roles) else "all, except as custom roles define"
         )
     else:
         everything = "all"
@@ -69,7 +69,7 @@ def columns(rights: Rights) -> list[str]:
 
 
 def _split(texts: Sequence[str]) -> list[str] | None:
-    """Split comma-separated names. An empty value, such as an unset variable, gives [], which is rejected."""
+    """Split comma-separated names. An empty string gives [], so it is never mistaken for "all"."""
     names = [[each.strip() for each in text.split(",") if each.strip()] for text in texts]
     return ([] if [] in names else [each for part in names for each in part]) if texts else None
 

@@ -150,7 +150,7 @@ def verify(options: Options) -> int:
 )
 @click.option("--dry-run", is_flag=True, help="show what would be deleted, and delete nothing")
 def prune(options: Options) -> int:
-    """Delete the backups that neither option keeps, and the files that no remaining backup uses.
+    """Delete the backups outside --keep-last and --keep-within, and the files that only they use.
 
     The options apply to each cluster name separately, and always keep its newest backup. The files of
     interrupted backups are deleted too. If a backup to the same location is running, pruning fails and
@@ -173,7 +173,7 @@ def prune(options: Options) -> int:
 
 class _BackupGroup(Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Treat `backup TARGET` as `backup create TARGET` if TARGET has a slash; other words may be typos."""
+        """Treat `backup TARGET` as `backup create TARGET`, if a slash shows TARGET to be a path or URL."""
         return super().parse_args(ctx, ["create", *args] if args and "/" in args[0] else args)
 
 
@@ -226,7 +226,9 @@ def restore(options: Options) -> int:
     --topic restores a topic's partitions, records and settings, but its offsets restart at 0.
     """
     if bool(options.directory) == bool(options.topic):
-        raise click.UsageError("give either --to DIR, for a new cluster, or --topic NAME, for a running one")
+        raise click.UsageError(
+            "give either --to DIR, to restore a cluster, or --topic NAME, to restore one topic"
+        )
     return _restore_topic(options) if options.topic else _restore_directory(options)
 
 

@@ -79,14 +79,14 @@ def _options_of(mode: str) -> Parameters:
     if mode == "consume":
         what = "number of readers; each reads the whole topic (default: 1)"
     else:
-        what = f"batches in flight (default: {_CONCURRENCY}; with --rate: at most {_CONCURRENCY_OPEN})"
+        what = f"batches in flight (default: {_CONCURRENCY}, or up to {_CONCURRENCY_OPEN} with --rate)"
     pace = (
         click.Option(["--rate"], type=_rate, metavar="N", help="records per second (default: no limit)"),
         click.Option(
             ["--batch"],
             type=number,
             metavar="N",
-            help=f"records per batch (default: {_BATCH}; with --rate: 1)",
+            help=f"records per batch (default: {_BATCH}, or 1 with --rate)",
         ),
     )
     return (
@@ -102,11 +102,15 @@ def _options_of(mode: str) -> Parameters:
             ["--records"],
             type=number,
             metavar="N",
-            help=f"number of records (default: {_RECORDS}; with --duration: no limit)",
+            help=f"number of records (default: {_RECORDS}, or unlimited with --duration)",
         ),
         click.Option(["--duration"], type=seconds, metavar="TIME", help="how long to run, such as 30s or 2m"),
         click.Option(
-            ["--size"], type=_size, default="100", metavar="BYTES", help="size of a value (default: 100)"
+            ["--size"],
+            type=_size,
+            default="100",
+            metavar="BYTES",
+            help="bytes per record value (default: 100)",
         ),
         *(pace if mode != "consume" else ()),
         click.Option(["--concurrency"], type=number, metavar="N", help=what),

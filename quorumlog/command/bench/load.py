@@ -114,7 +114,7 @@ class Meter:
     latencies: Histogram = field(default_factory=Histogram)
 
     def done(self, records: int, value_bytes: int, now_s: float) -> None:
-        """Count records."""
+        """Add completed records and their bytes to the totals, and note the time."""
         self.records += records
         self.value_bytes += value_bytes
         self.ended_s = now_s
@@ -136,7 +136,7 @@ class Results:
 
 
 def figures(meter: Meter) -> Results:
-    """Return the results so far."""
+    """Compute the throughput and latency percentiles from what `meter` has counted so far."""
     elapsed_s = max(meter.ended_s - meter.began_s, 0.0)
     latencies = meter.latencies
 

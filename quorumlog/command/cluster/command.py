@@ -215,7 +215,7 @@ async def undo_clean(options: Options) -> int:
 
 @command(
     "rewind-time",
-    "set the append time back after the clocks were ahead",
+    "reset the cluster's time after node clocks ran ahead",
     CONNECTION,
     OUTPUT,
     example="quorumlog cluster rewind-time",

@@ -128,7 +128,7 @@ def _refuse(key: str, settings: Sequence[Setting]) -> NoReturn:
     changeable = ", ".join(each.key for each in settings if each.replicated)
     raise UnknownOption(
         f"{key} is a node setting; `set` changes only cluster settings: {changeable}",
-        hint="change it in the configuration of each node, and restart the nodes one by one",
+        hint="change the setting in each node's configuration, and restart the nodes one by one",
     )
 
 

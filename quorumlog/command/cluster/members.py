@@ -113,7 +113,7 @@ def _progress(status: ClusterStatus, node_id: str) -> str:
     peer = status.peer(node_id)
     if peer is None or not peer.connected:
         refused = peer.refused if peer is not None else ""
-        why = f"rejected by the leader: {refused}" if refused else "check that it is running"
+        why = f"rejected by the leader: {refused}" if refused else "check that the node is running"
         return f"{node_id}: learner; the leader cannot reach it at {member.peer_address}: {why}"
     nodes = {node.node_id: node for node in status.nodes if node.reachable}
     learner, leader = nodes.get(node_id), nodes.get(status.leader_id)
@@ -338,7 +338,7 @@ def _losses(found: Mapping[str, Any]) -> str:
     """Describe where the node's log ends, and what a reset may lose."""
     lines = [f"{found['node_id']} has the log of {found['cluster']} up to entry {found['raft_index']}."]
     if found["time_ms"]:
-        lines.append(f"Its last change was at {dt.datetime.fromtimestamp(found['time_ms'] / 1000):%F %T}.")
+        lines.append(f"The log last changed at {dt.datetime.fromtimestamp(found['time_ms'] / 1000):%F %T}.")
     for name, ends in sorted(found["ends"].items())[:_SHOWN]:
         offsets = ", ".join(map(str, ends[:_SHOWN])) + (", ..." if len(ends) > _SHOWN else "")
         lines.append(f"  {name} ends at {offsets}")

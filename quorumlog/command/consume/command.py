@@ -85,7 +85,7 @@ _READING = (
         type=_format,
         default="text",
         metavar="FORMAT",
-        help="text: the value (default); json: one JSON object per line; pretty: several readable lines; or "
+        help="print each record as text (its value; the default), json (one line), pretty (multi-line), or "
         "a template, see below",
     ),
     click.Option(["-J", "as_json"], is_flag=True, help="same as --format json"),
@@ -109,7 +109,7 @@ _READING = (
     click.Option(
         ["--meta-only"], is_flag=True, help="print JSON with the size of the value instead of the value"
     ),
-    click.Option(["-e", "--exit"], is_flag=True, help="stop at the current end"),
+    click.Option(["-e", "--exit"], is_flag=True, help="stop at the topic's current end"),
     click.Option(
         ["--timeout-ms"],
         type=whole(0, MAX_INT63),
@@ -133,7 +133,7 @@ _READING = (
     click.Option(
         ["--after"],
         metavar="TOKEN",
-        help="read your own write: the `token` from the JSON output of its acknowledgement",
+        help="session token of a write that this read must see; `produce -o json` prints it",
     ),
 )
 
@@ -157,7 +157,7 @@ _READING = (
     ),
 )
 @click.option(
-    "-o", "--offset", default="start", metavar="WHERE", help="where to read, see above (default: start)"
+    "-o", "--offset", default="start", metavar="WHERE", help="offsets or times to read (default: start)"
 )
 @click.option("--from-beginning", is_flag=True, help="same as -o start")
 @click.option(

@@ -78,7 +78,7 @@ class GroupEnd:
             if each.stopped_at is not None:
                 raise QuorumlogError(
                     f"group {self._group} has stopped at deleted records in {each.topic}/{each.partition}",
-                    hint="reset its offsets with quorumlog group seek",
+                    hint="reset the group's offsets with quorumlog group seek",
                 )
             if each.offset is not None and max(each.offset, each.start) >= min(left[place], each.end):
                 del left[place]

@@ -28,7 +28,7 @@ CERTIFICATE_S_MIN, CERTIFICATE_S_FAILED = 14 * 86_400, 86_400
 FILES_PART_MAX = 0.8
 
 _KAFKA_LEVEL = 3
-_TOO_OLD = "the node's version does not report it"
+_TOO_OLD = "the node's version is too old for this check"
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +157,7 @@ def _cluster(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
             "",
             "warning",
             found,
-            "to prevent that: quorumlog cluster config set log.sync always",
+            "to prevent data loss: quorumlog cluster config set log.sync always",
         )
 
 
@@ -180,7 +180,7 @@ def _leader(evidence: Evidence, status: ClusterStatus) -> Check:
 def _quorum(evidence: Evidence, status: ClusterStatus) -> Check:
     voters = [member.node_id for member in status.members if not member.learner]
     if not voters:
-        return Check("quorum", "", "unknown", "no node reports the members")
+        return Check("quorum", "", "unknown", "no node reports the cluster's membership")
     voting = {node.node_id for node in evidence.nodes if node.reachable and not node.not_voting}
     present = [name for name in voters if name in voting]
     spare = len(present) - (len(voters) // 2 + 1)
@@ -213,7 +213,7 @@ def _versions(evidence: Evidence) -> Iterator[Check]:
 
 
 def _feature_level(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
-    """Warn if the feature level can be raised. A node that is down or too old reports no level."""
+    """Warn if every node reports support for a higher feature level than the cluster uses."""
     supported = min((node.feature_level_max for node in evidence.nodes), default=0)
     if 0 < status.feature_level < supported:
         found = f"the feature level is {status.feature_level}, and all nodes support level {supported}"
@@ -250,7 +250,9 @@ def _node(evidence: Evidence, status: ClusterStatus, node: NodeStatus) -> Iterat
     yield from _address(evidence, node)
     if not node.reachable:
         found = f"unreachable from other nodes: {node.error}"
-        yield Check("state", name, "failed", found, "check that it is running; if it has exited, see its log")
+        yield Check(
+            "state", name, "failed", found, "check that the node is running; if it has exited, see its log"
+        )
         return
     yield from _state(evidence, status, node)
     if mismatch := address_mismatch(status, node):
@@ -287,7 +289,7 @@ def _address(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
         return
     if probe.node is None and node.reachable:
         found = f"advertises {probe.address}, which this machine cannot use: {probe.error}"
-        advice = "set client.advertised to an address that clients can reach; they now use other nodes"
+        advice = "set client.advertised to an address that clients can reach; until then they avoid this node"
         if node.external_address:
             advice = (
                 f"clients outside the cluster's network use client.external: check {node.external_address}"
@@ -310,8 +312,14 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
         "failed",
         "the node repairs corrupt files from a peer; if the alarm persists, check its disk and its peers",
     ),
-    "REFUSED": ("failed", "add it to the cluster; or remove it, delete its data directory and add it again"),
-    "CLEANER_BLOCKED": ("failed", "fix the cause; expired and redacted records remain on disk until then"),
+    "REFUSED": (
+        "failed",
+        "add the node to the cluster; if it is a member, first remove it and delete its data directory",
+    ),
+    "CLEANER_BLOCKED": (
+        "failed",
+        "fix what blocks the log cleaner; until then, expired and redacted records remain on disk",
+    ),
     "KEY_MISSING": ("failed", "install the cluster's encryption key on this node: see quorumlog key ls"),
     "KEY_NOT_SHARED": ("failed", "encryption starts once every member has the key: quorumlog key ls"),
     "TABLE_NEARLY_FULL": ("warning", "delete unused metadata, such as groups; see docs/limits.md"),
@@ -344,10 +352,10 @@ def _state(evidence: Evidence, status: ClusterStatus, node: NodeStatus) -> Itera
     if learner is not None:
         yield Check("state", name, "warning", "learner: becomes a voter once it has caught up")
     elif node.not_voting:
-        advice = "in a new cluster, start all nodes; otherwise add it: quorumlog cluster add --help"
+        advice = "in a new cluster, start all nodes; otherwise add this node: quorumlog cluster add --help"
         yield Check("state", name, "failed", f"not voting: {node.not_voting}", advice)
     elif node.stale and status.leader_id:  # a missing leader has its own check
-        advice = "clients read from other nodes; check its disk and its link to the leader"
+        advice = "check this node's disk and its link to the leader; meanwhile clients read from other nodes"
         yield Check("state", name, "warning", f"stale: {node.stale}", advice)
     elif not node.alarms:
         yield Check("state", name, "ok", f"{node.role}, up for {format_duration(node.uptime_ms)}")
@@ -360,15 +368,15 @@ def _replication(status: ClusterStatus, node: NodeStatus) -> Iterator[Check]:
     if peer is None:
         yield Check("replication", node.node_id, "unknown", "the leader reports no status for this node")
     elif peer.refused:
-        advice = "remove it, delete its data directory, and add it again"
+        advice = "remove the node from the cluster, delete its data directory, and add it again"
         yield Check("replication", node.node_id, "failed", f"rejected by the leader: {peer.refused}", advice)
     elif not peer.connected:
         found = f"the leader {status.leader_id} is not connected to this node, although both are running"
-        advice = f"check that they can reach each other's peer ports ({node.peer_address})"
+        advice = f"check that both nodes can reach each other's peer ports ({node.peer_address})"
         yield Check("replication", node.node_id, "failed", found, advice)
     elif peer.lag > LAG_MAX:
         found = f"{pluralize(peer.lag, 'entry', 'entries')} behind"
-        advice = "wait; if the lag does not decrease, its disk or network is too slow for the load"
+        advice = "wait; if the lag does not decrease, the node's disk or network is too slow for the load"
         yield Check("replication", node.node_id, "warning", found, advice)
     else:
         yield Check("replication", node.node_id, "ok", f"{pluralize(peer.lag, 'entry', 'entries')} behind")
@@ -455,7 +463,7 @@ def _files(node: NodeStatus) -> Check:
         return Check("descriptors", node.node_id, "ok", f"{node.open_files} open, no limit")
     found = f"{node.open_files:,} of {node.open_files_max:,} open"
     if node.open_files > FILES_PART_MAX * node.open_files_max:
-        advice = "raise the limit (LimitNOFILE=, ulimit -n): when it is reached, new connections fail"
+        advice = "raise the open file limit (LimitNOFILE=, ulimit -n): at the limit, new connections fail"
         return Check("descriptors", node.node_id, "warning", found, advice)
     return Check("descriptors", node.node_id, "ok", found)
 
@@ -488,9 +496,9 @@ def _encryption(evidence: Evidence) -> Iterator[Check]:
     if evidence.speaks_tls:
         yield Check("encryption", "", "ok", "mutual TLS")
     elif all(_is_local(evidence, node) for node in evidence.nodes):
-        yield Check("encryption", "", "ok", "none; all nodes are on this machine")
+        yield Check("encryption", "", "ok", "no TLS, but all nodes are on this machine")
     else:
-        found = "none: anyone who can reach the ports can read and write all records"
+        found = "no TLS: anyone who can reach the ports can read and write all records"
         yield Check(
             "encryption", "", "warning", found, "turn on TLS: quorumlog certs --help; docs/security.md"
         )
@@ -512,7 +520,7 @@ def _own_certificate(evidence: Evidence) -> Iterator[Check]:
 
 
 def _certificate(name: str, subject: str, left_s: float) -> Check:
-    advice = "replace it: nodes and clients load the new file within seconds, without a restart"
+    advice = "replace the certificate: nodes and clients load the new file within seconds, without a restart"
     if left_s <= 0:
         return Check(name, subject, "failed", f"expired {format_duration(int(-left_s * 1000))} ago", advice)
     found = f"expires in {format_duration(int(left_s * 1000))}"

@@ -126,7 +126,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "quorumlog_is_voter == 0",
         "15m",
         "{{ $labels.instance }} is not a voter",
-        "It does not count towards quorum: it has not been added yet, or is still catching up.",
+        "The node does not count towards quorum: it was not added to the cluster, or is still catching up.",
     ),
     Alert(
         "QuorumlogNodeRefused",
@@ -134,7 +134,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         'quorumlog_alarm{alarm="refused"} == 1',
         "1m",
         "The other nodes reject {{ $labels.instance }}",
-        "It is not a member, or its data directory has lost acknowledged entries.",
+        "The node is not a member, or its data directory has lost acknowledged entries.",
     ),
     Alert(
         "QuorumlogKeyMissing",
@@ -142,7 +142,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         'quorumlog_alarm{alarm="key_missing"} == 1',
         "1m",
         "{{ $labels.instance }} lacks the encryption key",
-        "It still replicates the log, but cannot serve new records or become leader.",
+        "Without the encryption key, the node replicates but cannot serve new records or become leader.",
     ),
     Alert(
         "QuorumlogKeyNotShared",
@@ -150,7 +150,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         'quorumlog_alarm{alarm="key_not_shared"} == 1',
         "1m",
         "{{ $labels.instance }} cannot enable encryption",
-        "A member lacks the key or does not respond. New records are rejected, or stored unencrypted.",
+        "A node lacks the encryption key or is unreachable, so new records are rejected or not encrypted.",
     ),
     Alert(
         "QuorumlogKeyRotationDue",
@@ -158,7 +158,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         'max by (cluster) (quorumlog_alarm{alarm="key_rotation_due"}) == 1',
         "1m",
         "The encryption key is due for rotation",
-        "It has used a quarter of the encryptions that are safe with one key.",
+        "The active encryption key has reached a quarter of its safe number of uses. Rotate it.",
     ),
     Alert(
         "QuorumlogTableNearlyFull",
@@ -166,7 +166,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         'max by (cluster) (quorumlog_alarm{alarm="table_nearly_full"}) == 1',
         "1m",
         "A table of cluster metadata is 80% full",
-        "New entries are rejected once it is full. `quorumlog doctor` names the table.",
+        "A full metadata table rejects new items. `quorumlog doctor` names the table.",
     ),
     Alert(
         "QuorumlogLogTimeAhead",
@@ -182,7 +182,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "max by (cluster) (increase(quorumlog_leader_changes_total[15m])) > 3",
         "",
         "The leader changes frequently",
-        "{{ $value | humanize }} changes in 15 minutes. Writes wait for each election.",
+        "{{ $value | humanize }} leader changes in 15 minutes. Writes wait for each election.",
     ),
     Alert(
         "QuorumlogReplicationLag",
@@ -199,7 +199,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "quorumlog_is_stale == 1 and on (cluster) min by (cluster) (quorumlog_is_stale) == 0",
         "5m",
         "{{ $labels.instance }} is too stale to serve reads",
-        "It lags behind the leader or cannot reach it. Clients read from the other nodes.",
+        "The node lags behind the leader or cannot reach it. Clients read from the other nodes.",
     ),
     Alert(
         "QuorumlogVersionsDiffer",
@@ -226,7 +226,7 @@ HOST_ALERTS: Final = (
         "quorumlog_disk_free_bytes / quorumlog_disk_size_bytes < 0.1",
         "5m",
         "The disk of {{ $labels.instance }} is nearly full",
-        "Only {{ $value | humanizePercentage }} of it is free.",
+        "Only {{ $value | humanizePercentage }} of the node's disk is free.",
     ),
     Alert(
         "QuorumlogDiskStalled",
@@ -252,7 +252,7 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
   or quorumlog_checksum_failures_total > 0 unless quorumlog_checksum_failures_total offset 1h""",
         "",
         "{{ $labels.instance }} has detected data corruption",
-        "It never serves corrupt data, and repairs it from another node. Its disk may be failing.",
+        "The node repairs corrupt data from its peers, and never serves it. The disk may be failing.",
     ),
     Alert(
         "QuorumlogDamageStays",
@@ -268,7 +268,7 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
         "quorumlog_scrub_overdue_seconds > 0",
         "1h",
         "{{ $labels.instance }} verifies its files too slowly",
-        "No scrub has completed for 1.2 times log.scrub_period, so corruption can go unnoticed for longer.",
+        "The background checksum scan is 20% overdue (log.scrub_period), so corruption may go unnoticed.",
     ),
     Alert(
         "QuorumlogOverloaded",
@@ -284,7 +284,7 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
         'quorumlog_alarm{alarm="loop_blocked"} == 1',
         "",
         "The event loop of {{ $labels.instance }} stalled",
-        "It was blocked for a second or more. A stalled leader is replaced.",
+        "The node's event loop was blocked for a second or more. On a leader, this can cause an election.",
     ),
     Alert(
         "QuorumlogFewDescriptors",
@@ -292,7 +292,7 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
         f'process_open_fds{{job="{JOB}"}} / process_max_fds{{job="{JOB}"}} > 0.8',
         "5m",
         "{{ $labels.instance }} is running out of file descriptors",
-        "{{ $value | humanizePercentage }} of them are in use. At the limit, new connections fail.",
+        "{{ $value | humanizePercentage }} of file descriptors are in use. At 100%, new connections fail.",
     ),
     Alert(
         "QuorumlogCertificateExpires",
@@ -300,7 +300,7 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
         "quorumlog_tls_certificate_expires_at_timestamp_seconds - time() < 14 * 86400",
         "5m",
         "The certificate of {{ $labels.instance }} expires soon",
-        "It expires in {{ $value | humanizeDuration }}. After that, clients and peers cannot connect.",
+        "The node's certificate expires in {{ $value | humanizeDuration }}. Connections will then fail.",
     ),
 )
 
@@ -314,7 +314,7 @@ WORK_ALERTS: Final = (
   and deriv({GROUP_LAG.record}[15m]) > 0""",
         "15m",
         "Group {{ $labels.group }} is falling behind",
-        "Its lag is {{ $value | humanize }} records, which is more than a minute of input, and is growing.",
+        "The group's lag is {{ $value | humanize }} records (over a minute of input), and is growing.",
     ),
     Alert(
         "QuorumlogJobsGivenUp",

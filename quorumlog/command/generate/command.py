@@ -97,7 +97,7 @@ def _why_left_out(node: NodeStatus) -> str:
     type=whole(1, _FASTER_MAX),
     default="1",
     metavar="N",
-    help="divide all durations by N, to test the alerts",
+    help="divide the durations in the alert rules by N, so that they fire sooner in tests",
 )
 def alerts(options: Options) -> int:
     """Write the alerting and recording rules for Prometheus."""

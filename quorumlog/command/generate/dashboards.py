@@ -97,20 +97,20 @@ OVERVIEW: Final = (
             Query(f"sum({_rate('quorumlog_bytes_out_total', _ALL)})", "out"),
         ),
         unit="Bps",
-        about="Stored size, after any compression by producers.",
+        about="Bytes written per second, after any compression by producers.",
     ),
     Panel(
         "Write latency",
         _quantiles("quorumlog_append_duration_seconds", _ALL),
         unit="s",
-        about="Measured at the leader, from append to apply. It excludes the client's round trip.",
+        about="Time from appending a write to applying it on the leader, without the client's round trip.",
     ),
     Panel(
         "Write latency by stage",
         query(_mean("quorumlog_append_stage_duration_seconds", _ALL, "stage"), "{{stage}}"),
         unit="s",
         is_stacked=True,
-        about="Averages. `sync`: the leader's fsync. `replicate`: the additional wait for followers.",
+        about="Mean time per stage. `sync` is the leader's fsync; `replicate` then waits for followers.",
     ),
     Panel(
         "Replication lag (entries)",
@@ -135,7 +135,7 @@ OVERVIEW: Final = (
     Panel(
         "Alarms",
         query(f"sum by (instance, alarm) (quorumlog_alarm{{{_ALL}}}) > 0", "{{instance}} {{alarm}}"),
-        about="Empty if no alarm is raised.",
+        about="The active alarms of each node. The panel is empty if there are none.",
     ),
     Panel(
         "Elections",
@@ -158,7 +158,7 @@ NODE: Final = (
         "Fsync latency (p99)",
         query(_quantile(0.99, "quorumlog_fsync_duration_seconds", _NODE, "instance"), "{{instance}}"),
         "s",
-        about="Every write waits for an fsync.",
+        about="The p99 fsync latency of each node. Every write waits for an fsync.",
         alarming=0.1,
     ),
     Panel(
@@ -182,7 +182,7 @@ NODE: Final = (
     Panel(
         "Checksum failures",
         query(f"quorumlog_checksum_failures_total{{{_NODE}}}", "{{instance}}"),
-        about="Counted since the node started. A node repairs corrupt data from its peers.",
+        about="Checksum failures since the node started. A node repairs corrupt data from its peers.",
         alarming=1,
     ),
     Panel(
@@ -195,7 +195,7 @@ NODE: Final = (
         "Request latency (p99)",
         query(_quantile(0.99, "quorumlog_request_duration_seconds", _NODE, "method"), "{{method}}"),
         "s",
-        about="By method.",
+        about="The p99 request latency of each RPC method.",
     ),
     Panel(
         "Failed requests",
@@ -216,7 +216,7 @@ NODE: Final = (
         "Certificate expires in",
         query(f"quorumlog_tls_certificate_expires_at_timestamp_seconds{{{_NODE}}} - time()", "{{instance}}"),
         "s",
-        about="Empty without TLS.",
+        about="Time until each node's TLS certificate expires. The panel is empty without TLS.",
         alarming=14 * 86_400,
         low_is_bad=True,
     ),
@@ -244,7 +244,7 @@ TOPICS: Final = (
         query(f"topk(10, sum by (topic) ({_rate('quorumlog_records_out_total', _TOPICS)}))", "{{topic}}"),
         "cps",
         is_stacked=True,
-        about="Summed over all nodes, because followers also serve reads.",
+        about="Records read per second, summed over all nodes because followers also serve reads.",
     ),
     Panel(
         "Retained offsets",
@@ -256,7 +256,7 @@ TOPICS: Final = (
         ),
     ),
     Panel(
-        "Records in, by partition",
+        "Incoming records by partition",
         query(
             "topk(10, max by (topic, partition) ("
             f"deriv(quorumlog_log_end_offset{{{_TOPICS}}}[$__rate_interval])))",
@@ -268,7 +268,7 @@ TOPICS: Final = (
     Panel(
         "Topics omitted from metrics",
         query(f"max(quorumlog_metrics_omitted_topics{{{_ALL}}})", "topics"),
-        about="A node exports at most 1,000 topics.",
+        about="A node exports metrics for at most 1,000 topics.",
     ),
     Panel(
         "Cleaner throughput",
@@ -277,7 +277,7 @@ TOPICS: Final = (
             Query(f"sum({_rate('quorumlog_cleaner_written_bytes_total', _ALL)})", "written"),
         ),
         "Bps",
-        about="Compaction, and moving old records out of the log.",
+        about="The cleaner's throughput in compacting topics and moving old records to archive files.",
     ),
     Panel(
         "Compaction backlog",
@@ -287,7 +287,7 @@ TOPICS: Final = (
     Panel(
         "Redacted records still on disk",
         query(f"max(quorumlog_redacted_records{{{_ALL}}})", "records"),
-        about="Clients can no longer read these records.",
+        about="Redacted records that clients can no longer read, but that are not yet erased from disk.",
     ),
 )
 
@@ -331,7 +331,7 @@ GROUPS: Final = (
             ),
         ),
         "cps",
-        about="`redelivered`: after a failed attempt. `dead`: after the last one.",
+        about="Queue jobs per second that were redelivered, became dead letters or expired.",
     ),
     Panel(
         "Throttled time",

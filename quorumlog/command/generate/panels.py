@@ -25,9 +25,10 @@ class Query:
 
 @dataclass(frozen=True, slots=True)
 class Panel:
-    """One panel. `unit`: one of Grafana's: "s", "bytes", "ops", "short", "percentunit".
+    """One Grafana panel. `unit` is a Grafana unit, such as "s" or "bytes".
 
-    Values from `alarming` upwards are red; with `low_is_bad`, the values below it are.
+    Values at or above the threshold `alarming` are red. If `low_is_bad` is true, lower values are red
+    instead.
     """
 
     title: str

@@ -71,7 +71,7 @@ async def list_groups(options: Options) -> int:
 
 
 async def _list_row(client: AsyncClient, summary: GroupSummary, options: Options) -> list[object]:
-    """Return a row of `group ls`. This fetches the group's details, unless it is an empty non-queue group."""
+    """Return a group's row for `group ls`, fetching its details if the summary is not enough."""
     from quorumlog.client.base.errors import PermissionDenied, UnknownGroup
 
     name, kind = summary.name, summary.kind
@@ -205,53 +205,55 @@ def _seconds_or_default(text: str) -> float | str:
 @click.option(
     "--assignor",
     type=OneOf(("sticky", "range")),
-    help="sticky: reassign as few partitions as possible (default); range: assign the same partition "
+    help="sticky (the default) reassigns as few partitions as possible; range assigns the same partition "
     "numbers of all topics to one consumer",
 )
 @click.option(
     "--expires-after",
     metavar="DURATION",
     type=_seconds_or_default,
-    help="delete the group after it is unused for this long, such as 90d; 0s: never; `default`: reset to 30d",
+    help="delete the group once unused for this long, such as 90d; pass 0s for never, `default` for 30d",
 )
 @click.option(
     "--stall",
     metavar="DURATION",
     type=seconds,
-    help="reassign a consumer's partitions if it does not poll for this long, such as 5m; 0s: never "
+    help="reassign a consumer's partitions if it does not poll for this long, such as 5m; 0s means never "
     "(default)",
 )
 @click.option(
     "--max-attempts",
     type=int,
     metavar="N",
-    help="queues: attempts before a job becomes a dead letter (default: 5)",
+    help="for queues, the number of attempts before a job becomes a dead letter (default: 5)",
 )
 @click.option(
     "--dead-letters",
     metavar="TOPIC",
     shell_complete=complete_topics,
-    help="queues: the dead-letter topic; '': none, so failed jobs keep being retried",
+    help="for queues, the dead-letter topic; pass '' to have none and retry failed jobs indefinitely",
 )
 @click.option(
     "--handler-timeout",
     metavar="DURATION",
     type=seconds,
-    help="queues: how long a worker may take for one job (default: 10m)",
-)
-@click.option("--max-in-flight", type=int, metavar="N", help="queues: maximum jobs in flight; 0: no limit")
-@click.option(
-    "--max-per-second", type=int, metavar="N", help="queues: maximum jobs delivered per second; 0: no limit"
+    help="for queues, how long a worker may take for one job (default: 10m)",
 )
 @click.option(
-    "--max-age", metavar="DURATION", type=seconds, help="queues: skip jobs older than this; 0s: no limit"
+    "--max-in-flight", type=int, metavar="N", help="for queues, maximum jobs in flight (0 for no limit)"
+)
+@click.option(
+    "--max-per-second", type=int, metavar="N", help="for queues, maximum jobs per second (0 for no limit)"
+)
+@click.option(
+    "--max-age", metavar="DURATION", type=seconds, help="for queues, skip jobs above this age; 0s is off"
 )
 @click.option(
     "--weight",
     "weights",
     multiple=True,
     metavar="TOPIC=N",
-    help="queues: deliver N jobs of TOPIC for each job of another topic; may be repeated",
+    help="for queues, deliver N jobs of TOPIC for each job of another topic; may be repeated",
 )
 async def configure(options: Options) -> int:
     """Change the settings of a group."""
@@ -330,7 +332,7 @@ def _lag_text(partitions: Sequence[GroupPartition]) -> str:
 
 
 def _lag_rows(group: ConsumerGroup, now_ms: int) -> list[list[object]]:
-    """Return the rows of `group lag`. A queue's delayed-jobs topic appears only if jobs in it are due."""
+    """Return the rows of `group lag`: one per topic, and one for a queue's delayed jobs that are due."""
     rows: list[list[object]] = []
     for topic, partitions in _by_topic(group).items():
         total, highest = _lag_text(partitions), max(each.lag for each in partitions)

@@ -57,7 +57,7 @@ Values of --to:
     ),
 )
 @_one
-@click.option("--to", metavar="WHERE", help="the new position, see above")
+@click.option("--to", metavar="WHERE", help="start, end, an offset or @TIME")
 @click.option(
     "--topic",
     "topics",
@@ -70,7 +70,7 @@ Values of --to:
     "--from-file",
     metavar="FILE",
     shell_complete=complete_files,
-    help="read offsets in the format of `quorumlog group export`; -: stdin",
+    help="read offsets in the format of `quorumlog group export`; pass - for stdin",
 )
 @click.option("--execute", is_flag=True, help="apply the change (default: a dry run)")
 async def seek(options: Options) -> int:
@@ -141,7 +141,7 @@ def parse_offsets(content: bytes) -> dict[TopicPartition, int]:
 
 def _fields(line: str) -> list[str]:
     delimiter = re.search(r"[,;\t|]|$", line)  # none of them occurs in a topic's name
-    assert delimiter is not None, "every line has an end"
+    assert delimiter is not None, "the delimiter pattern must match every line"
     row = next(csv.reader([line], delimiter=delimiter[0] or ",", skipinitialspace=True))
     fields = [each.strip() for each in row]
     while fields and not fields[-1]:

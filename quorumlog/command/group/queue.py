@@ -80,7 +80,7 @@ async def resume(options: Options) -> int:
     "--which",
     type=OneOf(("ready", "delayed", "in-flight", "dead")),
     default="ready",
-    help="delayed: waiting for a retry or their due time; in-flight: held by workers (default: ready)",
+    help="jobs to show (default: ready); delayed jobs are not due yet, and workers hold in-flight jobs",
 )
 @click.option("-n", "--count", type=int, default=10, metavar="N", help="maximum number of jobs (default: 10)")
 async def peek(options: Options) -> int:
@@ -140,7 +140,7 @@ async def _redrive(options: Options) -> int:
 def describe_queue(group: Group) -> None:
     """Print a queue's partitions, counters and pause, for `group describe`."""
     queue = group.queue
-    assert queue is not None, "the group is a queue"
+    assert queue is not None, "describe_queue() needs a group that is a queue"
     rows = [
         [each.topic, each.partition, each.offset, each.end, each.lag, each.failed or None, each.stuck or None]
         for each in group.partitions

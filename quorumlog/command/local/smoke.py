@@ -251,7 +251,10 @@ class SmokeTest:
     async def _kill_leader_in_flight(
         self, producer: AsyncProducer, acknowledgements: Acknowledgements
     ) -> None:
-        """Kill the leader while records are in flight. If none is acknowledged yet, only wait for one."""
+        """Kill the leader while records are in flight.
+
+        If no record has been acknowledged yet, wait for that instead, and leave the kill to the next call.
+        """
         if not acknowledgements.first.is_set():
             await acknowledgements.first.wait()
             return

@@ -47,7 +47,7 @@ Placeholders for templates in -f, separated by literal text:
     "--output",
     type=OneOf(("text", "wide", "json", "pretty", "yaml")),
     default="text",
-    help="how to print acknowledgements: text: not at all (default); wide: one line each; or JSON or YAML",
+    help="print each acknowledgement as a line (wide), JSON or YAML; the default, text, prints none",
 )
 @click.option(
     "-i",
@@ -75,7 +75,7 @@ Placeholders for templates in -f, separated by literal text:
     "-f",
     "--format",
     metavar="FORMAT",
-    help="json, as consume -J prints it; csv: each row becomes a JSON object, named by the header row; or "
+    help="input format: json (as from consume -J), csv (rows become JSON objects, keyed by the header), or "
     "a template such as '%k %v', see below",
 )
 @click.option("-J", "as_json", is_flag=True, help="same as --format json")
@@ -116,7 +116,7 @@ Placeholders for templates in -f, separated by literal text:
     "--acks",
     default="all",
     metavar="all",
-    help="for compatibility; only `all` is valid: a majority acknowledges every record",
+    help="required acknowledgements; only `all` is valid, because a majority acknowledges every record",
 )
 @click.option(
     "--delivery-timeout",

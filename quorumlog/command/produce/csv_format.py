@@ -73,7 +73,7 @@ class CsvFormat:
 
     def _read_header(self, row: str) -> None:
         if "\0" in row:
-            raise ValueError("it has null bytes, as workbooks and UTF-16 without a BOM do: save it as CSV")
+            raise ValueError("the file has null bytes (a workbook, or UTF-16?): save it as CSV UTF-8")
         if row.startswith("sep=") and len(row) == len("sep=;"):  # for Excel
             self._delimiter = self._given or row[-1]
             return

@@ -117,7 +117,9 @@ class InputFormat:
                 raise ValueError(f"{template!r} has %{letter} twice")
         for before, after in pairwise(parts):
             if isinstance(before, Field) and isinstance(after, Field):
-                raise ValueError(f"%{before.letter}%{after.letter}: put a separator between them")
+                raise ValueError(
+                    f"%{before.letter}%{after.letter}: put a separator between the two placeholders"
+                )
         self._template = template
         self._before = parts[0] if isinstance(parts[0], bytes) else b""
         separators = [part for part in parts[1:] if isinstance(part, bytes)]
@@ -299,7 +301,7 @@ def _check_combination(options: Options) -> None:
     if options.key_field is not None and is_csv:
         warn_ignored("with --key-field: every row has a key", "key")
     if options.key_delimiter == "":
-        warn_ignored("if it is empty", "key_delimiter")
+        warn_ignored("if the delimiter is empty", "key_delimiter")
     if options.key_delimiter == r"\t":
         print_stderr(r"warning: --key-delimiter has no escapes; for a tab, use --format '%k\t%v'")
 
@@ -321,7 +323,7 @@ def _input_format(options: Options) -> InputFormat | JsonFormat | KeyedJson | Cs
 
 
 def _delimiter(options: Options) -> bytes | None:
-    """Return the delimiter if the user typed one: unlike the default, `-D '\\n'` keeps a CR."""
+    """Return the bytes of --delimiter, or None if the option was not given. Raises UnknownOption."""
     try:
         found = parse_escapes(options.delimiter) if given("delimiter") else None
     except ValueError as error:

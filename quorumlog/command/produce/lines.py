@@ -16,7 +16,7 @@ class SkippedLine:
 
 @dataclass(slots=True)
 class LineSplitter:
-    """Takes chunks and returns whole lines. It counts lines above the limit, but does not keep them."""
+    """Splits chunks of bytes into lines. Lines above the size limit are counted and skipped."""
 
     max_line_size: int
     delimiter: bytes | None = b"\n"  # None: the whole stream is one line

@@ -56,7 +56,7 @@ OUTPUT = (
         ["-o", "--output"],
         type=OneOf(("text", "wide", "json", "pretty", "yaml")),
         default="text",
-        help="wide: text with more columns; pretty: indented JSON (default: text)",
+        help="output format; wide adds columns, and pretty is indented JSON (default: text)",
     ),
 )
 
@@ -66,8 +66,8 @@ CONSISTENCY = (
         ["--consistency"],
         type=OneOf(("session", "committed", "linearizable")),
         default="session",
-        help="session: includes this client's own writes (default); committed: whatever the responding node "
-        "has, however stale; linearizable: includes every acknowledged write",
+        help="session reads (default) see this client's writes; committed reads see what the responding node "
+        "has, however stale; linearizable reads see every acknowledged write",
     ),
 )
 

@@ -14,7 +14,7 @@ _DECLINED = 1
 def declined(options: Options, action: str, question: str) -> int | None:
     """Ask for confirmation, unless --yes is given. Return None if the user agrees, else the exit code.
 
-    `action`: as in "deleting orders"; `question`: as in "delete orders", without a question mark.
+    `question` is the prompt ("delete orders"). `action` ("deleting orders") is used in the error message.
     """
     if options.yes:
         return None

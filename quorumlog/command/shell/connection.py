@@ -75,7 +75,7 @@ def _missing_profile_error(name: str) -> UnknownOption:
 
     return UnknownOption(
         f"profile {name!r} is in use according to {profile_path()}, but does not exist",
-        hint="choose another: quorumlog profile ls; or use none: quorumlog profile use --none",
+        hint="choose a profile from quorumlog profile ls, or run quorumlog profile use --none",
     )
 
 
@@ -128,7 +128,7 @@ def _auth_method(settings: dict[str, Setting | None]) -> str:
 
 
 def _secret_source(kind: str, settings: dict[str, Setting | None]) -> Setting | None:
-    """Return the source of the password or token. An empty value means the environment variable."""
+    """Return the setting that names the password or token file, or the variable that holds the secret."""
     file = settings[f"{kind}-file"]
     if os.environ.get(variable(kind)) and (file is None or file.rank > 1):
         return Setting("", variable(kind))
@@ -212,13 +212,13 @@ class _LateCoroutine(Coroutine[Any, Any, int]):
         return self._made.send(value)
 
     def throw(self, *error: Any) -> Any:
-        """Raise an error inside the command, or here if it has not started."""
+        """Throw an exception into the wrapped coroutine, or raise it directly if that has not started."""
         if self._made is None:
             raise error[0]
         return self._made.throw(*error)
 
     def close(self) -> None:
-        """Close the command, if it has started."""
+        """Close the wrapped coroutine, if it has started."""
         if self._made is not None:
             self._made.close()
 
@@ -237,7 +237,7 @@ def _setting(options: Options, option: str, profile_name: str, profile: Profile 
 
 
 def _note_overridden_profile(options: Options) -> None:
-    """Warn users who choose a profile that variables override it."""
+    """Print a note if an environment variable overrides a setting of the chosen profile."""
     if getattr(options, "profile", None):
         sources = [setting.source for setting in settings_of(options).values() if setting is not None]
         for name in (source for source in sources if source.startswith("QUORUMLOG_")):

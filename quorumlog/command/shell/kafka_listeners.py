@@ -26,7 +26,7 @@ def add_listeners(addresses: list[Addresses], first_port: int) -> list[Addresses
     if taken := taken_ports(range(first_port, first_port + len(addresses))):
         raise PortInUse(
             f"cannot serve Kafka clients: port {taken[0]} is in use",
-            hint="stop the program that listens there, or choose other ports with --kafka-port",
+            hint="stop the program that uses the port, or choose other ports with --kafka-port",
         )
     return with_kafka(addresses, first_port)
 

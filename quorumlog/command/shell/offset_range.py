@@ -74,7 +74,7 @@ def _bound(text: str) -> Bound:
 
 
 def _times(text: str, now: dt.datetime) -> OffsetRange:
-    """Parse times, which may contain colons: try the whole text, then split at each colon from the right."""
+    """Parse TIME or TIME:TIME. A time may itself contain colons, so each colon is tried as the separator."""
     whole = _moment(text, now)
     if whole is not None:
         return OffsetRange(whole)

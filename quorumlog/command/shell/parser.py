@@ -145,7 +145,7 @@ def command(
     notes: str = "",
     **settings: Any,
 ) -> Callable[[Callable[[Options], Any]], Command]:
-    """Turn a function into a command. `shared`: common options; `notes`: text below the options."""
+    """Decorate a function as a CLI command, with the common options `shared` and help footer `notes`."""
     lines = (example,) if isinstance(example, str) else example
     return click.command(
         name,
@@ -275,7 +275,7 @@ def page_of(context: click.Context, *, everything: bool = False) -> str:
     )
 
 
-COMMON_NOTE = "Each has an environment variable: $QUORUMLOG_SERVERS for --servers, and so on."
+COMMON_NOTE = "Each option has an environment variable: $QUORUMLOG_SERVERS for --servers, and so on."
 
 
 def _rows(options: Sequence[click.Option]) -> list[Row]:

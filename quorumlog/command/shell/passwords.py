@@ -1,4 +1,4 @@
-"""Reads passwords and tokens. No option takes one: other users of a machine can see a command's arguments."""
+"""Reads passwords and tokens from files or prompts, since other users can see command-line arguments."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The file of profiles: $XDG_CONFIG_HOME/quorumlog/profiles.toml, readable only by its owner.
 
-Every command checks if it exists, so this module loads the rest only for reading and writing.
+Every command looks for this file, so the parser is imported lazily to keep startup fast.
 """
 
 from __future__ import annotations

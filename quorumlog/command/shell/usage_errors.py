@@ -13,8 +13,8 @@ _ELSEWHERE = {
     "--brokers": "use -s",
     "-b": "use -s",
     "-X": "use -s for the servers, and --ca, --cert and --cert-key for TLS",
-    "--topic": "give the topic without an option",
-    "-t": "give the topic without an option",
+    "--topic": "give the topic as a positional argument",
+    "-t": "give the topic as a positional argument",
     "--isolation-level": "consumers only ever read committed records",
 }
 

@@ -23,7 +23,7 @@ _ADVICE = (
         "--cert and --cert-key; with a password or token, use its login port",
     ),
     ("this is the peer port", "use the client port: the peer port is only for nodes"),
-    ("not a gRPC server", "another service listens there, perhaps the node's HTTP port: use the client port"),
+    ("not a gRPC server", "the port is another service's, or the node's HTTP port: use the client port"),
     (
         "incompatible version",
         "another service listens there, or the versions of client and node do not match",

@@ -21,7 +21,7 @@ Severity: TypeAlias = Literal["good", "bad", "note"]
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The state of the cluster at `at_s`, of a monotonic clock."""
+    """The cluster's state as polled at monotonic time `at_s`."""
 
     at_s: float
     time_ms: int  # the same time since 1970
@@ -46,7 +46,7 @@ class Sample:
 
     @property
     def status(self) -> ClusterStatus:
-        """The sample as the status of a cluster."""
+        """The polled node states, converted to a ClusterStatus."""
         leader = self.leader
         term = leader.term if leader is not None else max((node.term for node in self.nodes), default=0)
         leader_id = leader.node_id if leader is not None else ""

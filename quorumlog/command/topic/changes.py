@@ -202,7 +202,7 @@ async def add_partitions(options: Options) -> int:
     "--before",
     required=True,
     metavar="WHERE",
-    help="an offset, -N to keep the last N records, or @TIME; see `consume -o`",
+    help="delete the records before this offset or @TIME; -N keeps the last N records; see `consume -o`",
 )
 @click.option("--partition", type=whole(0, MAX_INT32), metavar="N", help="only this partition (default: all)")
 def trim(options: Options) -> int:
