@@ -19,7 +19,7 @@ from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.log import Rejected
 from quorumlog.storage.errors import NoSpace
 from quorumlog.storage.format import STARTS_SEGMENT
-from quorumlog.storage.frame import BadFrame, Frame, check_link, iterate_frames
+from quorumlog.storage.frame import BadFrame, Frame, decode_frames
 
 logger = logging.getLogger(__name__)
 
@@ -69,7 +69,9 @@ class Follower:
     ) -> None:
         """Handle AppendEntries of the current leader (Figure 2). Raises BadFrame."""
         previous_index, previous_term, count, leader_commit, round_number, sync_policy = append
-        frames = frames_of(previous_index, count, attachment)
+        frames = decode_frames(attachment, previous_index + 1) if attachment else ()
+        if len(frames) != count:
+            raise BadFrame(0, "frames", count, len(frames))
         self._durability.leader_policy = sync_policy
         if leader_commit > self.leader_commit:
             self.leader_commit = leader_commit
@@ -172,18 +174,3 @@ class Follower:
         self._reported_voter = self._hard_state.voter and not is_learner
         self._message.term = self._engine.term
         self._network.send(peer_id, self._message)
-
-
-def frames_of(previous_index: int, count: int, attachment: Buffer | None) -> list[Frame]:
-    """Parse and verify the log entries (frames) attached to an AppendEntries message. Raises BadFrame.
-
-    Each entry's chain checksum must follow from the previous entry's. The first one is checked on append.
-    """
-    frames: list[Frame] = []
-    for frame in iterate_frames(attachment or b"", previous_index + 1):
-        if frames:
-            check_link(frame, 0, frame.index, frames[-1].chain, frames[-1].term)
-        frames.append(frame)
-    if len(frames) != count:
-        raise BadFrame(0, "frames", count, len(frames))
-    return frames

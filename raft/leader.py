@@ -201,7 +201,7 @@ class Leader:
         """Record the sync policy in effect after entry `index`, to track which commits were fsynced."""
         if index < self._engine.no_op_index:
             return
-        is_strict = policy == entry_pb2.SYNC_ALWAYS
+        is_strict = policy == _SYNC_ALWAYS
         if is_strict != (self._strict_after is not None):
             self._strict_commit = self.strict_commit
             self._strict_after = self._raft_log.last_index if is_strict else None

@@ -46,9 +46,8 @@ class RecentFrames:
     def at(self, index: int) -> Frame | None:
         """Return the entry at `index`, or None if it is not cached."""
         frames = self._frames
-        if not frames or index < frames[0].index or index > frames[-1].index:
-            return None
-        return frames[index - frames[0].index]
+        position = index - frames[-1].index - 1 if frames else 0
+        return frames[position] if -len(frames) <= position < 0 else None
 
     def starting_at(self, index: int) -> Iterator[Frame]:
         """Yield the cached entries from `index` to the end of the log. Entry `index` must be cached."""

@@ -287,7 +287,7 @@ class Proposer:
         if self._is_alone(proposal) and self._may_append():
             pending = self.proposals.watch(now + timeout_s, resolve, proposal)
             pending.queued_at = now
-            frame = self._append_group([pending])
+            frame = self._append_group((pending,))
         else:
             self.proposals.offer(proposal, now + timeout_s, resolve).queued_at = now
         if frame is None or frame.flags & layout.STARTS_SEGMENT:
@@ -339,7 +339,8 @@ class Proposer:
     def _append_group(self, group: Sequence[PendingProposal]) -> Frame | None:
         """Append one entry for the commands. Refuse those that need a higher feature level, or disk space."""
         level = self._machine.feature_level or self._peers.common_feature_level
-        if not (group := _refuse_above(level, group)):
+        may_refuse = len(group) > 1 or group[0].proposal.feature_level > level
+        if may_refuse and not (group := _refuse_above(level, group)):
             return None
         draft = self._draft_of(group, level)
         needs_space = draft.rolls or self._alarms.raised or not self._log.fits(draft.size)

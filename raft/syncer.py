@@ -98,13 +98,15 @@ class Syncer:
         self.last_s = self._clock() - self._began
         log, before = self._log, self._log.durable_index
         self._mark_is_behind = log.finish_sync(ticket) > before
+        took_s = self._took_s
+        if log.durable_index < self._raft_log.last_index:
+            self.start()
+        needs_timer = self._on_durable()  # before the bookkeeping, because a writer waits for it
+        self.histogram.add(took_s)
         if log.wants_next and not self._preparing:
             self._preparing = True
             self._worker.submit(log.prepare_next, self._prepared)
-        if log.durable_index < self._raft_log.last_index:
-            self.start()
-        self.histogram.add(self._took_s)
-        return self._on_durable()
+        return needs_timer
 
     def _prepared(self, error: BaseException | None) -> None:
         self._preparing = False

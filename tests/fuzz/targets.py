@@ -64,8 +64,8 @@ from quorumlog.storage.frame import (
     BadFrame,
     Frame,
     count_frames,
+    decode_frames,
     indexes_of_kind,
-    iterate_frames,
 )
 from quorumlog.storage.index import Index
 from quorumlog.storage.manifest import LogIdentity, Manifest
@@ -276,7 +276,7 @@ def _decode_wire(raw: bytes) -> object:
     for decoded, attachment in messages:
         message = expand(decoded, bool(attachment)) if isinstance(decoded, tuple) else decoded
         if attachment is not None and message.WhichOneof("message") == "append_entries":
-            list(iterate_frames(bytes(attachment), message.append_entries.previous_index + 1))
+            decode_frames(bytes(attachment), message.append_entries.previous_index + 1)
     return messages
 
 
@@ -362,7 +362,7 @@ TARGETS = {
     for target in (
         Target(
             "frames",
-            lambda raw: (list(iterate_frames(raw, 5)), count_frames(raw, 5), indexes_of_kind(raw, 5, 0x11),
+            lambda raw: (decode_frames(raw, 5), count_frames(raw, 5), indexes_of_kind(raw, 5, 0x11),
                          parse_frames(raw, expect_index=5, previous_chain=7, previous_term=3)),
             (BadFrame,), [_frames()], _seal_at(FRAME_SUMMED_BYTES),
         ),

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from quorumlog.storage.files import FileSystem
 from quorumlog.storage.format import FRAME_HEADER_BYTES, KIND_COMMANDS, STARTS_SEGMENT
-from quorumlog.storage.frame import Frame, check_link, iterate_frames
+from quorumlog.storage.frame import Frame, check_link, decode_frames
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
 from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
 from quorumlog.storage.segment_header import SegmentHeader
@@ -230,7 +230,7 @@ def parse_frames(buffer: bytes, *, expect_index: int, previous_chain: int, previ
     """Return the frames from `expect_index` on, which must continue the entry before. Raises BadFrame."""
     frames = []
     position = 0
-    for frame in iterate_frames(buffer, expect_index):
+    for frame in decode_frames(buffer, expect_index):
         check_link(frame, position, frame.index, previous_chain, previous_term)
         frames.append(frame)
         position += frame.size

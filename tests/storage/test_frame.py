@@ -19,8 +19,8 @@ from quorumlog.storage.frame import (
     BadFrame,
     Frame,
     count_frames,
+    decode_frames,
     indexes_of_kind,
-    iterate_frames,
     parse_frame,
     parse_header,
 )
@@ -49,7 +49,7 @@ def test_what_is_built_is_parsed_alike(payloads: list[list[bytes]], first: int) 
         (each.header, each.payload()) for each in frames
     ]
     assert [each.chain for each in parsed] == [each.chain for each in frames]
-    assert count_frames(buffer, first) == len(list(iterate_frames(buffer, first))) == len(frames)
+    assert count_frames(buffer, first) == len(decode_frames(buffer, first)) == len(frames)
     for kind in {frame.kind for frame in frames}:
         expected = [frame.index for frame in frames if frame.kind == kind]
         assert indexes_of_kind(buffer, first, kind) == expected
