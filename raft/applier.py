@@ -32,7 +32,6 @@ class Applier:
         seal: Callable[[Sealable], None],
         configured: Callable[[int], None],
     ) -> None:
-        """Set two callbacks: `seal` gets each full segment, `configured` each membership entry's index."""
         self.on_applied: list[Callable[[], None]] = []
         self.on_replayed: Callable[[int], None] = lambda time_ms: None  # the log's time at this node's start
         self.waits_for_repair = False
@@ -44,8 +43,8 @@ class Applier:
         self._clock = context.host.clock
         self._wake = context.host.wake
         self._leader = leader
-        self._seal = seal
-        self._configured = configured
+        self._seal = seal  # called with each full segment
+        self._configured = configured  # called with the index of each applied membership entry
         self._apply_by = math.inf  # while committed entries wait
         self._replays_through: float = context.log.last_index  # infinite afterwards
 
@@ -59,7 +58,7 @@ class Applier:
         return self._apply_by if self.is_behind else math.inf
 
     def postpone(self) -> None:
-        """Delay applying committed entries by up to APPLY_S, so that the leader gets its reply first."""
+        """Delay applying entries by up to APPLY_S, so that this follower can acknowledge them first."""
         self._apply_by = min(self._apply_by, self._clock() + APPLY_S)
 
     def apply(self, *, notifies: bool = True) -> bool:

@@ -55,7 +55,7 @@ class CatchUpReader:
         return None
 
     def forget(self, peer_id: str) -> None:
-        """Discard a peer's results, including those of a read in flight."""
+        """Discard the log entries that were read from disk for a peer, or are still being read for it."""
         self._ready.pop(peer_id, None)
         self._in_flight.pop(peer_id, None)
 

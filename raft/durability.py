@@ -41,4 +41,6 @@ class Durability:
     def check(self, index: int) -> None:
         """Assert that an entry has been fsynced, if the sync policy is `always`."""
         if index > self._log.durable_index:
-            assert self.policy != SYNC_ALWAYS, f"entry {index} was acknowledged before its fsync"
+            assert self.policy != SYNC_ALWAYS, (
+                f"log.sync=always forbids acknowledging entry {index} before its fsync"
+            )

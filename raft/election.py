@@ -45,9 +45,10 @@ class Election:
     def __init__(
         self, context: ReplicaContext, may_save: Callable[[], bool], defers: Callable[[], bool]
     ) -> None:
-        """`may_save` returns whether this node could write a vote to disk now.
+        """Set up the PreVote phase for this node.
 
-        `defers` returns whether to hold back this node's candidacy, because its disk is unhealthy.
+        `may_save()` says whether a vote could be written to disk now. `defers()` says whether this node
+        should let others campaign first, because its disk is unhealthy.
         """
         self.asking = 0
         self._node_id = context.config.node_id
@@ -126,7 +127,7 @@ class Election:
         return PreVote(next_term=self.asking, last_log_index=last_index, last_log_term=last_term)
 
     def on_request(self, peer_id: str, session: int, request: PreVote) -> None:
-        """Queue a peer's PreVote for the next tick."""
+        """Queue a peer's PreVote request, to be answered after any pending heartbeats have been read."""
         self._requests.append((peer_id, session, request))
 
     def answer_requests(self) -> None:
@@ -148,7 +149,7 @@ class Election:
         return PreVoteReply(next_term=request.next_term, granted=granted)
 
     def on_reply(self, peer_id: str, reply: PreVoteReply) -> None:
-        """Count a reply. With a majority, the engine campaigns at its next tick."""
+        """Count a PreVote reply, and start a real election once a majority has granted the PreVote."""
         if not reply.granted or not self.asking or reply.next_term != self.asking:
             return
         if self._engine.term + 1 != self.asking or self._engine.is_leader:
@@ -185,12 +186,12 @@ POLL_S: Final = 0.05  # how often a non-voting directory checks whether it may v
 
 
 class Voting:
-    """Filters the votes and vote requests that reach the engine, and decides when this node may vote."""
+    """Filters the votes and vote requests that reach pysyncobj, and decides when this node may vote."""
 
     def __init__(
         self, context: ReplicaContext, election: Election, transfer: Transfer, may_save: Callable[[int], bool]
     ) -> None:
-        """`may_save(n)` returns whether the term and vote can be written to disk n more times."""
+        """Set up vote handling. `may_save(n)` says whether the term and vote can be saved n more times."""
         self._engine = context.engine
         self._raft_log = context.raft_log
         self._peers = context.peers
@@ -213,14 +214,14 @@ class Voting:
         self._engine.deliver(peer_id, {"type": "request_vote", "term": term, **last})
 
     def on_vote(self, peer_id: str, term: int) -> None:
-        """Pass on a vote, once per peer and term: the engine counts votes without checking their senders."""
+        """Pass a peer's vote to pysyncobj, at most once per term, because pysyncobj counts duplicates."""
         if (term, peer_id) in self._votes or not self._peers.may_elect(peer_id):
             return
         self._votes = {vote for vote in self._votes if vote[0] == term} | {(term, peer_id)}
         self._engine.deliver(peer_id, {"type": "response_vote", "term": term})
 
     def send(self, peer_id: str, message: dict[str, Any]) -> None:
-        """Send the engine's votes, and its requests for votes."""
+        """Send a peer a vote or a RequestVote message that pysyncobj has produced."""
         term = self._engine.term
         if message["type"] == "request_vote":
             last = {"last_log_index": message["last_log_index"], "last_log_term": message["last_log_term"]}
@@ -275,7 +276,7 @@ class AdaptiveTimeout:
         self._peak_at = 0.0
 
     def at(self, now: float) -> float:
-        """Return the seconds to add to timeouts."""
+        """Return how many seconds to add to the election timeouts because peer messages were late."""
         if not self._peak_s:
             return 0.0
         return float(self._peak_s * 0.5 ** ((now - self._peak_at) / HALF_LIFE_S))
@@ -294,11 +295,11 @@ class AdaptiveTimeout:
                 )
 
     def forget(self, peer_id: str) -> None:
-        """Discard a peer's last arrival time, when its session opens or closes."""
+        """Forget when a peer's last message arrived, because its connection has opened or closed."""
         self._heard_at.pop(peer_id, None)
 
     def forget_all(self) -> None:
-        """Discard all arrival times, when the leader changes."""
+        """Forget when each peer's last message arrived, because the leader has changed."""
         self._heard_at.clear()
 
     def deadline(self) -> float:
@@ -306,10 +307,10 @@ class AdaptiveTimeout:
         return self._peak_at + HALF_LIFE_S if self._peak_s else math.inf
 
     def tick(self, now: float) -> None:
-        """Let the extension of the election timeouts decay, and clear the alarm when it is small."""
+        """Shrink the extended election timeouts, and clear the OVERLOADED alarm once they are near normal."""
         self._peak_s, self._peak_at = self.at(now), now
         if self._peak_s < ALARM_S:
-            self._alarms.lower(Alarm.OVERLOADED, "messages arrive on time again")
+            self._alarms.lower(Alarm.OVERLOADED, "peer messages arrive on time again")
         if self._peak_s < LATE_S:
             self._peak_s = 0.0
         self._engine.extend_timeouts(self._peak_s)
@@ -344,7 +345,7 @@ class HardStateReserve:
         return True
 
     def deadline(self) -> float:
-        """Return when to preallocate spare term files. Never on a leader: it would delay heartbeats."""
+        """Return when to reserve disk space for saving votes. A leader never does: it delays heartbeats."""
         return math.inf if self._leader.leads_others or self._hard_state.is_prepared else self._prepare_at
 
     def tick(self, now: float) -> None:

@@ -106,7 +106,7 @@ class PeerNode(int, Node):  # type: ignore[misc]
     """
 
     def __new__(cls, _node_id: str, number: int) -> Self:
-        """`number` starts at 1, and is unique for each peer."""
+        """Create a peer whose integer value is `number`, which must be unique and at least 1."""
         return super().__new__(cls, number)
 
     def __init__(self, node_id: str, _number: int) -> None:
@@ -207,10 +207,7 @@ def install_time(monotonic: Callable[[], float], random: Any) -> None:
 
 
 class Engine(SyncObj):  # type: ignore[misc]
-    """One node's role, term and vote, and its election timer.
-
-    `deliver` accepts votes and heartbeats, never entries.
-    """
+    """Wraps pysyncobj to run this node's elections: it holds the role, term, vote and election timer."""
 
     # The term is read many times per entry, so it lives in a plain attribute.
     _SyncObj__raftCurrentTerm = property(attrgetter("term"), lambda self, term: setattr(self, "term", term))
@@ -340,7 +337,7 @@ class Engine(SyncObj):  # type: ignore[misc]
 
     @property
     def extension_s(self) -> float:
-        """The seconds that AdaptiveTimeout adds to the timeouts."""
+        """The seconds currently added to the election timeout because peer messages arrive late."""
         return self._extension_s
 
     def extend_timeouts(self, extension_s: float) -> None:
@@ -355,7 +352,7 @@ class Engine(SyncObj):  # type: ignore[misc]
             answered_at[node] = min(moment + late_s, now)
 
     def hasten_election(self, low_s: float, high_s: float) -> None:
-        """Let the election timer expire after a random time in that range, at the latest."""
+        """Make the election timer expire within a random time between `low_s` and `high_s` seconds."""
         soon = syncobj_module.monotonicTime() + syncobj_module.random.uniform(low_s, high_s)
         self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, soon)
 
@@ -370,7 +367,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         self._SyncObj__raftLeader = None
 
     def deliver(self, peer_id: str, message: dict[str, Any]) -> None:
-        """Pass a checked message to pysyncobj."""
+        """Pass a peer's vote, vote request or heartbeat to pysyncobj. The caller has validated it."""
         assert message["type"] in DELIVERABLE, message["type"]
         assert "prevLogIdx" not in message
         if message["type"] in ("append_entries", "request_vote"):
@@ -378,7 +375,7 @@ class Engine(SyncObj):  # type: ignore[misc]
         self._SyncObj__onMessageReceived(self._peer(peer_id), message)
 
     def adopt_term(self, term: int, peer_id: str) -> None:
-        """Raise the term without voting, by delivering a vote request that cannot be granted."""
+        """Make pysyncobj adopt a higher term without voting, by faking a RequestVote that it must deny."""
         self.deliver(
             peer_id, {"type": "request_vote", "term": term, "last_log_index": 0, "last_log_term": -1}
         )

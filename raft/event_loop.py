@@ -19,9 +19,9 @@ TIMER_S: Final = 0.001  # the resolution of a loop's timers
 
 
 class Ticker:
-    """Calls a function at the earliest requested time, with a single timer.
+    """Runs a callback on the event loop at the earliest of the requested times, using a single timer.
 
-    `is_scheduled` means that the call comes in the loop's next iteration.
+    `is_scheduled` is true if the callback will run in the loop's next iteration.
     """
 
     def __init__(self, tick: Callable[[], object]) -> None:
@@ -128,7 +128,7 @@ CALM_S: Final = 30.0
 
 
 class RaisesAlarms(Protocol):
-    """The part of Alarms that LoopWatch needs."""
+    """An interface for raising and clearing a node's alarms."""
 
     def raise_(self, alarm: str, why: str) -> None:
         """Raise an alarm, and log why."""

@@ -67,7 +67,7 @@ class FailStop:
         elif isinstance(error, Corrupt):
             self._end(EXIT_DAMAGED, str(error), f"; {WHEN_DAMAGED}", error)
         elif isinstance(error, SyncFailed):
-            self._end(EXIT_SYNC_FAILED, f"the state of the disk is unknown: {error}", "", error)
+            self._end(EXIT_SYNC_FAILED, f"I/O failed; the state of the disk is unknown: {error}", "", error)
         elif isinstance(error, UnknownEntry):  # no bug: a traceback would only hide the advice
             self._end(EXIT_TOO_OLD, str(error), "", None)
         else:  # nothing that this process says can be trusted

@@ -60,7 +60,7 @@ class Follower:
         self._match: MatchState | None = None
 
     def forget_match(self) -> None:
-        """Discard the match state, because this node has become the leader or its log was replaced."""
+        """Forget how far this log matches the leader's, after this node is elected or its log replaced."""
         self._match = None
         self._durability.leader_policy = SYNC_ALWAYS
 

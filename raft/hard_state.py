@@ -53,7 +53,7 @@ SPARE_BYTES: Final = 4096
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """The content of the term file."""
+    """The content of the file that persists a node's Raft term and vote."""
 
     term: int = 0
     vote: str | None = None
@@ -77,7 +77,7 @@ class Saved:
         """Read the bytes of the file at that path. Raises CorruptHardState."""
         if len(content) < _HEAD.size + _CRC.size:
             raise CorruptHardState(
-                f"{path}: {len(content)} bytes, at least {_HEAD.size + _CRC.size} expected"
+                f"{path}: file too short: {len(content)} bytes, at least {_HEAD.size + _CRC.size} expected"
             )
         body, crc = content[: -_CRC.size], _CRC.unpack(content[-_CRC.size :])[0]
         if crc != masked(crc32c(body)):
@@ -85,18 +85,19 @@ class Saved:
         magic, version, size, term = _HEAD.unpack_from(body)
         if magic != MAGIC or version not in (1, 2, FORMAT_VERSION):
             raise CorruptHardState(
-                f"{path}: magic {magic!r} version {version}; {MAGIC!r} {FORMAT_VERSION} expected"
+                f"{path}: unknown format: magic {magic!r} version {version}; expected {MAGIC!r} "
+                f"version {FORMAT_VERSION} or older"
             )
         start = _HEAD.size + (_DIRECTORY.size if version == FORMAT_VERSION else 0)
         flags = 0 if version == 1 else 1
         if len(body) != start + size + flags:
             raise CorruptHardState(
-                f"{path}: {len(body)} bytes before the checksum, expected {start + size + flags}"
+                f"{path}: wrong size: {len(body)} bytes before the checksum, expected {start + size + flags}"
             )
         try:
             vote = body[start : start + size].decode() or None
         except UnicodeDecodeError as error:
-            raise CorruptHardState(f"{path}: the vote is not a valid node id: {error}") from error
+            raise CorruptHardState(f"{path}: the saved Raft vote is not a valid node id: {error}") from error
         voter = version == 1 or body[-1] == _VOTER
         if version != FORMAT_VERSION:
             return cls(term, vote, voter)
@@ -131,21 +132,24 @@ class HardState:
         if saved is not None:
             if saved.forgotten:
                 raise StaleDirectory(
-                    f"{path}: the directory is stale: it has lost confirmed entries or votes"
+                    f"{path}: the directory is stale: it has lost log entries or votes that this node "
+                    "had acknowledged to its peers"
                 )
             self.term, self.vote, self.voter = saved.term, saved.vote, saved.voter
             self.incarnation = saved.incarnation
             found = files.open(path, writable=False).stamp()
             if saved.stamp.differs(found):
-                self.copied = f"{path.name} is now {found}, but was written as {saved.stamp}"
+                self.copied = f"the identity of the file {path.name} changed from {saved.stamp} to {found}"
         if saved is None or saved.directory_id != directory_id:
             self._write(self.term, self.vote, self.voter)
 
     def save(self, term: int, vote: str | None) -> None:
         """Make term and vote durable, then adopt them. Raises NoSpace, SyncFailed."""
         assert term >= self.term, f"the term must not decrease, but would go from {self.term} to {term}"
-        assert term > self.term or self.vote in (None, vote), f"second vote in term {term} is forbidden"
-        assert vote is None or self.voter, f"this node voted in term {term} before it became a voter"
+        assert term > self.term or self.vote in (None, vote), (
+            f"a node may vote once per term, but this node cast a second vote in term {term}"
+        )
+        assert vote is None or self.voter, f"only a voter may vote, but this non-voter voted in term {term}"
         if (term, vote) != (self.term, self.vote):
             self._write(term, vote, self.voter)
             self.term, self.vote = term, vote
@@ -157,7 +161,7 @@ class HardState:
             self.voter = True
 
     def adopt(self, directory_id: bytes) -> None:
-        """Persist a new directory id. Raises NoSpace or SyncFailed."""
+        """Save a new data directory id beside the term and vote. Raises NoSpace or SyncFailed."""
         self._directory_id = directory_id
         self._write(self.term, self.vote, self.voter)
 
@@ -177,11 +181,11 @@ class HardState:
             self.incarnation = before
 
     def forget(self) -> None:
-        """Mark this directory as stale, so that it is never opened again. Raises SyncFailed."""
+        """Record that this data directory has lost data, so no node opens it again. Raises SyncFailed."""
         try:
             self._write(self.term, self.vote, self.voter, forgotten=True)
         except NoSpace as error:
-            raise SyncFailed(f"cannot mark the directory as stale: {error}") from error
+            raise SyncFailed(f"cannot record that this data directory has lost data: {error}") from error
         self.voter = False
 
     @property
@@ -231,7 +235,7 @@ class HardState:
             raise self._translated(error) from error
 
     def _use_spare(self, spare: Path, content: Callable[[Stamp], bytes]) -> None:
-        """Replace the file atomically through a preallocated spare, so that it works on a full disk."""
+        """Write `content` to a preallocated file and rename it into place, which works on a full disk."""
         file = self.files.open(spare)
         data = content(file.stamp())
         write_all(file, data, 0)
@@ -258,12 +262,13 @@ def load(files: FileSystem, path: Path, directory_id: bytes, *, is_new: bool) ->
     if content is None:
         if not is_new:
             raise CorruptHardState(
-                f"{path} is missing, and the directory is not new: this node could vote twice"
+                f"{path} is missing from a used data directory: without it, this node could vote twice"
             )
         return None
     saved = Saved.decode(path, content)
     if directory_id != NO_DIRECTORY and saved.directory_id not in (NO_DIRECTORY, directory_id):
         raise CorruptHardState(
-            f"{path}: belongs to directory {saved.directory_id.hex()}, not to {directory_id.hex()}"
+            f"{path}: belongs to directory {saved.directory_id.hex()}, not to this data directory, "
+            f"whose id is {directory_id.hex()}"
         )
     return saved

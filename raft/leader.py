@@ -84,7 +84,7 @@ class Leader:
             for peer_id, progress in self.progress.items():
                 held = progress.match, progress.counted
                 assert max(held) <= last_index, (
-                    f"{peer_id}: matchIndex {held} exceeds last index {last_index}"
+                    f"{peer_id}: matchIndex {held} must not exceed the leader's last index {last_index}"
                 )
 
     @property
@@ -237,7 +237,7 @@ class Leader:
             if index > last_index or (entry_term != self._engine.term and self._conflicts(index, entry_term)):
                 logger.error(
                     "%s has committed entries up to %d that this leader lost in a power failure: "
-                    "it will exit, and discard them when it restarts",
+                    "that peer will exit, and discard them when it restarts",
                     peer_id,
                     index,
                 )
@@ -277,7 +277,7 @@ class Leader:
             self._engine.heard_follower(peer_id, progress.heard_at)
 
     def on_durable(self) -> None:
-        """Count the acknowledgements that waited for this node's own fsync."""
+        """After the leader's own fsync, count the followers' acknowledgements of the synced entries."""
         self._stages.held(self._node_id, self._log.durable_index, self._clock())
         for peer_id, progress in self.progress.items():
             if progress.match > self._raft_log.commit_index and self.counts(peer_id):
@@ -329,7 +329,7 @@ class Leader:
         return now >= self.heartbeat_at and now >= self.heartbeat_deadline()
 
     def push_deadline(self) -> float:
-        """Return when a new commit index must be sent, unless an entry carries it earlier."""
+        """Return when to send followers the new commit index, if no AppendEntries has carried it by then."""
         return math.inf if self.is_silent else self._next_push_at
 
     def send(self, now: float, *, confirm: bool = False) -> None:

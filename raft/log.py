@@ -73,7 +73,7 @@ class RecentFrames:
             self.cost -= cost_of(self._frames.pop())
 
     def clear(self) -> None:
-        """Evict all frames."""
+        """Evict all cached log entries."""
         self._frames.clear()
         self.cost = 0
 
@@ -228,8 +228,9 @@ class RaftLog:
             for frame in frames[:committed]:
                 known = self.term_or_none(frame.index)
                 assert known is None or known == frame.term, (
-                    f"committed entry {frame.index} is of term {known} here and of {frame.term} at the "
-                    "leader: a power loss under a weak sync policy took it from a majority"
+                    f"committed entry {frame.index} must not change, but has term {known} here and "
+                    f"{frame.term} at the "
+                    "leader: a majority lost the entry in a power loss while log.sync was not `always`"
                 )
             frames, verified = frames[committed:], max(verified, self.commit_index)
         elif previous_index > self.last_index:
@@ -246,7 +247,7 @@ class RaftLog:
     def truncate_from(self, index: int) -> None:
         """Delete a conflicting entry and all that follow it (§5.3)."""
         assert index > self.commit_index, (
-            f"cannot truncate entry {index}: entry {self.commit_index} is committed"
+            f"cannot truncate entry {index}: the log up to entry {self.commit_index} is committed"
         )
         self.log.truncate_from(index)
         self._recent.truncate_from(index)
@@ -263,7 +264,7 @@ class RaftLog:
             self._recent.add(frame)
 
     def append_new(self, draft: Draft, term: int, on_applied: AppliedCallback | None = None) -> Frame:
-        """Append a leader's own entry. Raises as `append` does."""
+        """Create an entry from `draft` on the leader, and append it. Raises NoSpace or SyncFailed."""
         flags = layout.STARTS_SEGMENT if draft.rolls or self.log.should_roll(draft.size) else 0
         frame = Frame.build(self.last_index + 1, term, draft.kind, draft.parts, flags, self._last_chain)
         self.append((frame,))

@@ -42,7 +42,7 @@ class MemberChanges:
         proposer: Proposer,
         appended: Callable[[], None],
     ) -> None:
-        """`appended` is called when a new membership takes effect."""
+        """Set up membership changes. `appended()` is called whenever a new membership takes effect."""
         self._node_id = context.config.node_id
         self._engine = context.engine
         self._raft_log = context.raft_log
@@ -147,7 +147,8 @@ class MemberChanges:
         rest = [name for name in voters - {node_id} if self._keeps_up(name)]
         needed = quorum.majority(voters)
         if len(rest) < needed:
-            return False, f"{needed} of {len(voters)} voters are needed, {len(rest)} others are in sync"
+            reason = f"{needed} of {len(voters)} voters are needed for quorum"
+            return False, f"{reason}, but without {node_id} only {len(rest)} would be in sync"
         if node_id == self._node_id:
             return True, f"{node_id} is the leader: transfer leadership first to avoid a pause in writes"
         return True, f"{len(rest)} of {len(voters)} voters are in sync without {node_id}"
@@ -183,7 +184,7 @@ class MemberChanges:
         )
 
     def _is_ready(self, learner: str) -> bool:
-        """Return whether a learner can be promoted: it is in sync, with all files and the membership."""
+        """Return whether a learner has copied enough of the log and its files to be promoted to voter."""
         if self._leader.progress[learner].lacks_files:
             return False
         return self._leader.is_caught_up(learner) and self._leader.holds(learner, self._current.index)
@@ -209,7 +210,7 @@ class MemberChanges:
 
     def _check_free(self) -> None:
         if self.is_pending:
-            raise MembershipRefused(f"the change in entry {self._current.index} is not committed yet")
+            raise MembershipRefused(f"membership entry {self._current.index} is not committed yet")
 
     def _check_address_free(self, node_id: str, peer_address: str) -> None:
         for name, member in self._current.members.items():
@@ -244,4 +245,4 @@ class MemberChanges:
         if results is not None:
             pending.resolve(Committed(index, term, None, self._durability.policy))
         else:
-            pending.resolve(Dropped(f"another leader's entry replaced this change at index {index}"))
+            pending.resolve(Dropped(f"a new leader overwrote this membership change at index {index}"))

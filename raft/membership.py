@@ -27,7 +27,7 @@ MEMBERS_MAX: Final = 32  # learners included; far more than is useful
 
 @dataclass(frozen=True)
 class Configuration:
-    """The members as of one entry."""
+    """The cluster's members, as one membership entry of the Raft log lists them."""
 
     index: int  # raft index of the entry; 0: of the configuration file
     members: Mapping[str, Member]  # by node id, ascending
@@ -58,7 +58,7 @@ class Configuration:
             return f"{node_id!r} is not a member of this cluster: add it with `quorumlog cluster add`"
         if member.directory_id and member.directory_id != directory_id:
             return (
-                f"the data directory of {node_id!r} is not the member's, so it may have lost "
+                f"the data directory of {node_id!r} is not the one it joined with, so the node may have lost "
                 f"its votes; remove {node_id!r} from the cluster and add it again"
             )
         return None
@@ -72,7 +72,7 @@ class Members:
     """
 
     def __init__(self, initial: Mapping[str, str]) -> None:
-        """`initial` maps node ids to peer addresses, from the configuration file. All are voters."""
+        """Start with the configured peers as voters. `initial` maps their node ids to peer addresses."""
         self._initial = Configuration(
             0,
             _numbered([Member(node_id=name, peer_address=initial[name]) for name in sorted(initial)]),
@@ -112,10 +112,10 @@ class Members:
         self.current = self._configurations[-1]
         if self.current is self._initial:
             self.first = b""
-        assert self.current.index < index, f"cannot truncate the committed membership {self.current.index}"
+        assert self.current.index < index, f"cannot truncate committed membership entry {self.current.index}"
 
     def forget_before(self, commit_index: int) -> None:
-        """Forget configurations that a committed one has replaced: they never hold again."""
+        """Discard the memberships older than the newest committed one; no truncation can restore them."""
         while len(self._configurations) > 1 and self._configurations[1].index <= commit_index:
             del self._configurations[0]
 

@@ -28,13 +28,12 @@ class PeerSessions:
     def __init__(
         self, replica: Replica, fail_stop: FailStop, on_event: Callable[[Callable[[], object]], None]
     ) -> None:
-        """`on_event` runs a call into the replica, handles fatal errors, and reschedules its timer."""
         self.connected: set[str] = set()
         self.listeners: dict[str, dict[str, str]] = {}
         self.why_refused = ""
         self._replica = replica
         self._fail_stop = fail_stop
-        self._on_event = on_event
+        self._on_event = on_event  # calls into the replica, handles fatal errors, and rearms the timer
         self._heard: set[str] = set()  # peers that have said something in their current session
 
     def with_leader_address(self, error: RaftError) -> RaftError:

@@ -23,7 +23,7 @@ class Peers:
         hard_state: HardState,
         feature_level: int,
     ) -> None:
-        """`feature_level` is the highest that this node supports."""
+        """Start with no peer connected. `feature_level` is the highest level that this node supports."""
         self.sessions: dict[str, int] = {}
         identity = PeerIdentity(directory_id, hard_state.term, feature_level=feature_level)
         self.identities = {node_id: identity}
@@ -93,7 +93,7 @@ class Peers:
         if self._hard_state.term == 0 and raft_log.last_index == 0:
             unseen = ", ".join(sorted(set(members) - self._untouched))
             return f"the data directory is empty: waiting for {unseen} to bootstrap the cluster"
-        return "the data directory is new: waiting for the leader to record its id"
+        return "the data directory is new: waiting for the leader to register it in the cluster's membership"
 
     def make_voter(self, raft_log: RaftLog) -> bool:
         """Persist that this node may vote, if that is now safe. Return whether it did. Raises NoSpace."""

@@ -50,7 +50,7 @@ class SnapshotProgress:
         self._quiet_heartbeats = 0
 
     def sent(self) -> None:
-        """Record that the wanted chunk was sent."""
+        """Record that the snapshot chunk that the peer needs next was sent."""
         assert self.wanted is not None
         self._in_flight, self.wanted = self.wanted, None
         self._quiet_heartbeats = 0
@@ -103,16 +103,20 @@ class Progress:
     def _check(self) -> None:
         assert 0 <= self.match < self.next, f"nextIndex {self.next} must exceed matchIndex {self.match}"
         in_flight = self._in_flight
-        assert self.state is State.REPLICATE or not in_flight, f"{self.state} forbids entries in flight"
-        assert self.state is State.SNAPSHOT or self.snapshot is None, (
-            f"{self.state} forbids sending a snapshot"
+        assert self.state is State.REPLICATE or not in_flight, (
+            f"a follower in {self.state} must have no entries in flight"
         )
-        assert self._in_flight_bytes == sum(size for _, size in in_flight), "bytes in flight are miscounted"
+        assert self.state is State.SNAPSHOT or self.snapshot is None, (
+            f"a follower in {self.state} must not be sent a snapshot"
+        )
+        assert self._in_flight_bytes == sum(size for _, size in in_flight), (
+            "the count of bytes in flight must equal the total size of the unacknowledged messages"
+        )
         if in_flight:
             last_index, last_size = in_flight[-1]
             assert last_index < self.next, f"in-flight entry {last_index} must be below nextIndex {self.next}"
             assert self._in_flight_bytes - last_size < WINDOW_BYTES_MAX, (
-                "a message was sent although the flow control window was full"
+                "no entries may be sent to a follower while its flow control window is full"
             )
 
     def restart(self) -> None:
@@ -137,7 +141,7 @@ class Progress:
         self._awaiting_probe = True
 
     def repeat_probe(self) -> None:
-        """Allow resending the log matching probe, which the peer may have dropped on a full disk."""
+        """Allow another empty AppendEntries to find where the logs match, as the last may have been lost."""
         self._awaiting_probe = False
 
     def sent(self, last_index: int, size: int) -> None:
@@ -191,7 +195,7 @@ class Progress:
         self.snapshot = snapshot
 
     def lack_snapshot(self) -> None:
-        """Record that the snapshot is unreadable here. The next heartbeat retries."""
+        """Record that the leader cannot read the snapshot that this peer needs; a heartbeat retries it."""
         self._become_probe(self.next)
         self.state = State.SNAPSHOT
 

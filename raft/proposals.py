@@ -94,11 +94,15 @@ class ProposalSet:
         assert len(self._queue) <= QUEUE_COUNT_MAX, f"too many commands are queued: {len(self._queue)}"
         assert 0 <= self._queue.size <= QUEUE_BYTES_MAX, f"queue size out of bounds: {self._queue.size} bytes"
         if len(self._queue) <= CHECKED_MAX:
-            assert self._queue.size == sum(each.size for each in self._queue), "queued bytes are miscounted"
-            assert not any(each.proposed for each in self._queue), "a queued command is already in the log"
+            assert self._queue.size == sum(each.size for each in self._queue), (
+                "the proposal queue's byte count must equal the total size of its commands"
+            )
+            assert not any(each.proposed for each in self._queue), (
+                "a command must leave the proposal queue when it is appended to the log"
+            )
         if len(self._in_flight) <= CHECKED_MAX:
             sizes = sum(size for _, size, _ in self._in_flight.values())
-            assert self._in_flight_bytes == sizes, "bytes in flight are miscounted"
+            assert self._in_flight_bytes == sizes, "the in-flight byte count must match the entries' sizes"
 
     @property
     def queued_count(self) -> int:
@@ -119,9 +123,10 @@ class ProposalSet:
         """Queue a command. Raises Busy if the queue is full."""
         size, owner = proposal.size, proposal.owner
         if not self.has_capacity(owner, size):
-            yours = f", {self._queue.held_by(owner)} of them yours" if owner else ""
+            yours = f", including {self._queue.held_by(owner)} bytes from this client" if owner else ""
             raise Busy(
-                f"{len(self._queue)} commands ({self._queue.size} bytes) are queued on the leader{yours}"
+                f"the write queue is full: {len(self._queue)} commands ({self._queue.size} bytes) are "
+                f"queued on the leader{yours}"
             )
         pending = PendingProposal(proposal, deadline, resolve, size)
         self._queue.append(owner, pending)
@@ -215,15 +220,18 @@ class ProposalSet:
         for key in [key for key in self._in_flight if key[0] > index]:
             for pending in self._take_in_flight(*key)[0]:
                 pending.resolve(
-                    OutcomeUnknown("a new leader truncated the write on this node; it may still be applied")
+                    OutcomeUnknown(
+                        "this node lost the write in a leader change, but another node may have it, "
+                        "so it may still be applied"
+                    )
                 )
 
     def forget_up_to(self, index: int) -> None:
-        """Give up the entries up to `index`, which a snapshot has replaced. Their outcome is unknown."""
+        """Fail the proposals up to `index` with OutcomeUnknown, as a snapshot has replaced their entries."""
         for key in [key for key in self._in_flight if key[0] <= index]:
             for pending in self._take_in_flight(*key)[0]:
                 pending.resolve(
-                    OutcomeUnknown("a snapshot replaced the log; the write may have been applied")
+                    OutcomeUnknown("a snapshot replaced this node's log; the write may have been applied")
                 )
 
     def deadline(self) -> float:
@@ -387,7 +395,7 @@ class Proposer:
 def _refuse_for_space(
     group: Sequence[PendingProposal], alarms: Alarms, *, keeps_urgent: bool
 ) -> list[PendingProposal]:
-    """Fail proposals because the disk is full. With `keeps_urgent`, spare and return the urgent ones."""
+    """Fail proposals because the disk is full. With `keeps_urgent`, return those marked urgent instead."""
     kept = []
     for pending in group:
         if keeps_urgent and pending.proposal.is_urgent:

@@ -82,7 +82,7 @@ class Reads:
         Raises Busy if too many reads are waiting.
         """
         if len(self._waiting) >= WAITING_MAX:
-            raise Busy(f"{len(self._waiting)} linearizable reads are queued on this node")
+            raise Busy(f"too many linearizable reads are queued on this node ({len(self._waiting)})")
         deadline = self._clock() + timeout_s
         read = Read(deadline, resolve)
         self._waiting.append(read)
@@ -140,7 +140,7 @@ class Reads:
             answer(error)
 
     def on_reply(self, leader_id: str, reply: ReadIndexReply) -> None:
-        """Handle the leader's reply to this node's request."""
+        """Handle the leader's reply to this follower's request for a read index."""
         request = self._request
         if request is None or (request.number, request.leader_id) != (reply.request, leader_id):
             return
@@ -158,7 +158,7 @@ class Reads:
         """Fail the reads that have timed out."""
         while self._deadlines and (self._deadlines[0][0] <= now or self._deadlines[0][2].done):
             read = heapq.heappop(self._deadlines)[2]
-            read.resolve(NotConfirmed("no majority confirmed the leader in time"))
+            read.resolve(NotConfirmed("cannot read: no majority confirmed the leader in time"))
         if self._waiting:
             self._waiting = [read for read in self._waiting if not read.done]
 

@@ -64,7 +64,7 @@ class SnapshotSender:
         return newest if is_new and newest > first and self._log.size_bytes >= self._long_bytes else first
 
     def send(self, peer_id: str, progress: Progress, *, heartbeat: bool) -> None:
-        """Start a transfer, send the next chunk, or with a heartbeat ask how much has arrived."""
+        """Send a peer the next chunk of a snapshot, or on a heartbeat ask how much it has received."""
         snapshot = progress.snapshot
         if snapshot is None and progress.state is State.SNAPSHOT and not heartbeat:
             return  # the snapshot could not be read
@@ -103,7 +103,7 @@ class SnapshotSender:
             snapshot.answered(reply.position)
 
     def _open(self, base: int) -> SnapshotProgress:
-        assert base > 1, "a peer needs a snapshot, although no entry was ever deleted"
+        assert base > 1, "a snapshot that is sent to a peer must cover at least one entry"
         return SnapshotProgress(self._log.header_of(base), self._log.open_snapshot(base))
 
     def _send(self, peer_id: str, snapshot: SnapshotProgress, position: int, piece: bytes) -> None:
@@ -139,7 +139,7 @@ class Incoming:
     data: bytearray = field(default_factory=bytearray)  # at most `size` bytes
 
     def is_of(self, other: Incoming) -> bool:
-        """Return whether both are the same snapshot, from the same session and term."""
+        """Return whether `other` is the same snapshot, sent over the same connection in the same term."""
         return (self.leader_id, self.session, self.term, self.header, self.size, self.crc) == (
             other.leader_id,
             other.session,
@@ -166,10 +166,10 @@ class SnapshotReceiver:
         installed: Callable[[], None],
         found_snapshot: Callable[[], None],
     ) -> None:
-        """`is_idle` returns whether no disk write is in flight, so that an installation may start.
+        """Prepare to receive snapshots. One is installed only when `is_idle()` reports no disk writes.
 
-        `adopt` is called to switch the replica to the new snapshot, and `installed` when that is durable.
-        `found_snapshot` is called instead if the snapshot only replaces a lost one, and the log is kept.
+        `adopt` is called to switch the replica to a new snapshot, and `installed` when that is durable. If
+        the node keeps its log and only lacked a snapshot file, `found_snapshot` is called instead.
         """
         self.installs = 0  # finished since the node started
         self.is_installing = False
@@ -215,7 +215,7 @@ class SnapshotReceiver:
                     self._begin(incoming)
 
     def deadline(self) -> float:
-        """Return when to retry an installation."""
+        """Return when to retry installing a snapshot that ran out of disk space."""
         return self._poll_at if self.is_installing else math.inf
 
     def tick(self, now: float) -> None:
@@ -251,14 +251,14 @@ class SnapshotReceiver:
         return self._raft_log.term_at(message.base - 1) == message.previous_term
 
     def _collect(self, told: Incoming, position: int, piece: Buffer) -> Incoming:
-        """Add the chunk if it is the next one. Any other is a duplicate, or will be sent again."""
+        """Append a snapshot chunk to the data received so far; ignore a duplicate or out-of-order chunk."""
         incoming = self._incoming
         if incoming is None or not incoming.is_of(told):
             incoming = self._incoming = told
         if position != len(incoming.data):
             return incoming
         if position + len(piece) > incoming.size:
-            raise BadFrame(position, "end of the chunk", incoming.size, position + len(piece))
+            raise BadFrame(position, "snapshot size", incoming.size, position + len(piece))
         incoming.data += piece
         if len(incoming.data) == incoming.size and crc32c(incoming.data) != incoming.crc:
             logger.warning("the snapshot from %s failed its checksum: requesting it again", told.leader_id)
@@ -266,13 +266,15 @@ class SnapshotReceiver:
         return incoming
 
     def _begin(self, incoming: Incoming) -> None:
-        assert incoming.header.base - 1 > self._raft_log.commit_index, "snapshot predates the commit index"
+        assert incoming.header.base - 1 > self._raft_log.commit_index, (
+            "a snapshot may be installed only if it is ahead of this node's commit index"
+        )
         base, first_index, last_index = incoming.header.base, self._log.first_index, self._log.last_index
         if last_index < first_index:
             logger.info("new node: installing the leader's snapshot of the entries before %d", base)
         else:
             logger.warning(
-                "the leader has deleted the entries before %d: its snapshot replaces entries %d to %d",
+                "the leader has deleted the entries before %d: its snapshot replaces local entries %d to %d",
                 base,
                 first_index,
                 last_index,
@@ -336,7 +338,7 @@ def _incoming_of(peer_id: str, session: int, term: int, message: InstallSnapshot
     if message.size > SNAPSHOT_BYTES_MAX:
         raise BadFrame(0, "snapshot size", SNAPSHOT_BYTES_MAX, message.size)
     if not 0 < message.previous_base < message.base:
-        raise BadFrame(0, "first index of the previous segment", message.base - 1, message.previous_base)
+        raise BadFrame(0, "previous_base in InstallSnapshot", message.base - 1, message.previous_base)
     header = SegmentHeader(
         message.base, message.previous_term, message.previous_chain, message.previous_base, message.ordinal
     )

@@ -75,10 +75,10 @@ class SnapshotLoader:
             lost = self._lost
             reason = (
                 f"{lost.reason}; no other node has a copy. If a backup of this directory has {lost.file}, "
-                "restore that one file: it never changes"
+                "restore that one file, which is safe because snapshot files never change"
             )
             raise SnapshotLost(lost.file, lost.position, lost.entry, reason)
-        logger.error("%s: this node is inactive until it gets a copy from %s", self._lost, ", ".join(peers))
+        logger.error("%s: this node is waiting for a snapshot from %s", self._lost, ", ".join(peers))
 
     def _find_members(self) -> None:
         """Load the membership entries in the log's last segments, to learn the peers' addresses."""

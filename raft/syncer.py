@@ -54,7 +54,7 @@ class Syncer:
 
     @property
     def began(self) -> float:
-        """When the newest sync began."""
+        """The time at which the most recent fsync of the log started."""
         return self._began
 
     def busy_s(self, now: float) -> float:

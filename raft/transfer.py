@@ -69,7 +69,7 @@ class Transfer:
         if not self._engine.is_leader:
             raise self.not_leader()
         if not self._engine.is_leader_ready or self._members.current.index > self._raft_log.commit_index:
-            raise TransferFailed("the leader's first entry or a membership change is not committed yet")
+            raise TransferFailed("the new leader's no-op entry or a membership change is not committed yet")
         if self._attempt is not None:
             raise TransferFailed(f"a leadership transfer to {self._attempt.target} is in progress")
         name = target or self._leader.furthest()

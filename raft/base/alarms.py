@@ -21,7 +21,7 @@ FREE_BYTES_MIN: Final = 1 << 20  # beyond the reserve; with less, the alarm woul
 
 
 class Alarm(enum.StrEnum):
-    """The kind of an alarm, as the status shows it. A corruption alarm is followed by the file's name."""
+    """The kinds of problem that a node reports in its status, such as a full disk or a corrupt file."""
 
     DISK_FULL = "DISK_FULL"  # the node refuses writes until space is freed
     DAMAGE = "DAMAGE"  # a file failed a check: its entries are not served until it is repaired
@@ -73,7 +73,7 @@ class Alarms:
         return fits and self.ensure_urgent_space(payload_size, count, rolls=rolls)
 
     def ensure_urgent_space(self, payload_size: int = 0, count: int = 1, *, rolls: bool) -> bool:
-        """Reserve disk space for entries, using the whole emergency reserve if necessary."""
+        """Reserve disk space for entries, using even the space that is set aside for a full disk."""
         try:
             self._log.ensure_space(payload_size, rolls, count=count, urgent=True)
         except NoSpace as error:
@@ -86,7 +86,7 @@ class Alarms:
         lacked, self._lacks_descriptors = self._lacks_descriptors, lacks_descriptors(error)
         if self._lacks_descriptors:
             if not lacked:
-                logger.error("writes that need a new file wait until a file descriptor is free: %s", error)
+                logger.error("out of file descriptors; writes that need a new file must wait: %s", error)
         elif Alarm.DISK_FULL not in self.raised:
             logger.error("the disk is full, writes are refused until space is freed: %s", error)
             self.raised.add(Alarm.DISK_FULL)

@@ -17,10 +17,9 @@ _Item = TypeVar("_Item", bound=Item)
 
 
 class FairQueue(Generic[_Item]):
-    """Serves one FIFO queue per owner (a client) round-robin.
+    """Keeps one FIFO queue per client (`owner`), and serves them round-robin.
 
-    - It moves to the next owner after at least `turn_bytes` of one owner's items.
-    - Items without an owner ("") go first.
+    It takes at least `turn_bytes` from a client before moving on. Items with the owner "" go first.
     """
 
     def __init__(self, turn_bytes: int) -> None:

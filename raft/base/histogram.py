@@ -12,7 +12,7 @@ BOUNDS_S: Final = (
 
 
 class Histogram:
-    """Counts by bucket; the last one is for longer durations. Used on one thread."""
+    """Counts durations in fixed buckets, with a final bucket for overflow. It is not thread-safe."""
 
     __slots__ = ("counts", "sum_s")
 

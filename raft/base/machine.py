@@ -39,7 +39,7 @@ class Machine(Protocol):
 
     @property
     def time_ms(self) -> int:
-        """The timestamp of the newest applied entry. Only an operator's `rewind-time` lowers it."""
+        """The newest applied entry's append time. Only `quorumlog cluster rewind-time` can lower it."""
 
     @property
     def feature_level(self) -> int:
@@ -73,4 +73,4 @@ class Machine(Protocol):
 
     @property
     def origin(self) -> bytes:
-        """The prefix of the cluster id that a restore from backup sets, used until the id is complete."""
+        """In a newly restored cluster, the prefix for its birth id, which the restore chose; else empty."""

@@ -29,7 +29,7 @@ def short_append(term: int, previous_index: int, commit_index: int) -> Short:
 
 
 def short_ack(term: int, match_index: int, has_waiters: bool, clock_ms: int) -> Short:
-    """Return a voter's acknowledgement of its last durable entry, which is of the current term."""
+    """Build a successful AppendEntries reply for `match_index`, in the compact, non-protobuf encoding."""
     return False, has_waiters, term, match_index, 0, clock_ms
 
 

@@ -72,7 +72,7 @@ class Stages:
         return self._total
 
     def reset(self) -> None:
-        """Discard the entries in flight, when a leadership begins or ends."""
+        """Discard the timings of unapplied entries, when this node gains or loses leadership."""
         self._appended.clear()
         self.newest = None
 

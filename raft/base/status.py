@@ -64,7 +64,7 @@ class ScrubStatus:
 
 @dataclass(frozen=True, slots=True)
 class RaftStatus:
-    """A node's replication at one moment."""
+    """A point-in-time report of one node's Raft state."""
 
     node_id: str
     role: Role

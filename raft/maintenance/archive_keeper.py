@@ -47,7 +47,7 @@ class ArchiveKeeper:
         self._unpublished: dict[int, int] = {}  # at any node, by topic id: the entry that the files replace
 
     def deadline(self) -> float:
-        """Return when the next check is due."""
+        """Return when to check next for missing and obsolete archive files."""
         return self._poll_at
 
     def tick(self, now: float) -> None:
@@ -102,7 +102,7 @@ class ArchiveKeeper:
             self._network.send(leader_id, PeerMessage(term=self._engine.term, files_held=report))
 
     def _useless(self, unlisted: Iterable[int]) -> Sequence[int]:
-        """Return the archive files that can be deleted: the entry that replaced them is fsynced here."""
+        """Return the archive files that are safe to delete, as the log durably records their replacement."""
         applied = self._raft_log.applied_index
         useless = [file for file in unlisted if file not in self._offered and not self._may_be_named(file)]
         self._useless_since = {file: self._useless_since.get(file, applied) for file in useless}

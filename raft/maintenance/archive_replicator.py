@@ -50,7 +50,7 @@ class ArchiveReplicator:
     ) -> None:
         """Call `resolve` when a majority has `files`, or after `timeout_s` of no progress. Raises Busy."""
         if self._replication is not None:
-            raise Busy("other archive files are being replicated")
+            raise Busy("other archive files are being replicated; retry when that has finished")
         self._replication = _Replication(files, timeout_s, self._clock() + timeout_s, resolve)
         self._poll_now()
 

@@ -90,7 +90,7 @@ class Backfiller:
             return False
         self._log.join(backfill)
         self._backfill = None
-        logger.info("backfill: the log now starts at entry %d", self._log.first_index)
+        logger.info("copied older segments from peers: the log now starts at entry %d", self._log.first_index)
         for base, next_base in pairwise(sorted(backfill.sizes)):
             if self._log.open_offset_index(base).is_before_snapshot:
                 self._log.report_missing_snapshot(

@@ -79,8 +79,8 @@ class ConfirmationExchange:
         """Record a new peer connection's term, and log an error if the peer has lost fsynced entries."""
         if (lost := self.confirmations.take_loss(identity)) is not None:
             logger.error(
-                "%s has lost entries %d to %d, which its disk had confirmed: "
-                "a power failure can cause this under a weak sync policy",
+                "%s has lost entries %d to %d, which it had reported as fsynced: "
+                "a power failure can cause this unless log.sync is `always`",
                 peer_id,
                 *lost,
             )
@@ -88,5 +88,5 @@ class ConfirmationExchange:
         self.confirmations.add(identity.directory_id, met)
 
     def on_message(self, message: ConfirmationsMessage) -> bool:
-        """Merge the leader's acknowledgement history. Return whether it exposes a rolled-back peer."""
+        """Merge the leader's list of what each node acknowledged. Return True if a peer has lost data."""
         return self.confirmations.take(message.confirmed, self._peers.identities.values())

@@ -72,7 +72,8 @@ def why_copied(files: FileSystem, path: Path) -> str:
     except ValueError:
         return ""
     found = files.open(path, writable=False).stamp()
-    return f"{path.name} is now {found}, but was written as {said}" if said.differs(found) else ""
+    evidence = f"the identity of the file {path.name} changed from {said} to {found}"
+    return evidence if said.differs(found) else ""
 
 
 def encode(confirmed: list[Confirmed], stamp: Stamp = NO_STAMP) -> bytes:
@@ -90,14 +91,17 @@ def decode(content: bytes) -> tuple[list[Confirmed], Stamp]:
     actual = masked(crc32c(content[: -_CRC.size]))
     magic, version, _, size, stamp = _HEAD.unpack_from(content)
     if (magic, version) != (MAGIC, FORMAT_VERSION) or stated != actual:
-        raise ValueError(f"magic {magic!r}, version {version}, crc {stated:#010x} stated, got {actual:#010x}")
+        raise ValueError(
+            f"bad header or checksum: magic {magic!r}, version {version}, stated crc {stated:#010x}, "
+            f"computed crc {actual:#010x}"
+        )
     body = content[_HEAD.size : -_CRC.size]
     if len(body) != size:
-        raise ValueError(f"size: expected {size}, got {len(body)}")
+        raise ValueError(f"expected a body of {size} bytes, as the file's header says, but found {len(body)}")
     try:
         return list(Message.FromString(body).confirmed), Stamp.decode(stamp)
     except DecodeError as error:
-        raise ValueError("the body is not a Confirmations message") from error
+        raise ValueError("the file's body cannot be parsed as the protobuf message Confirmations") from error
 
 
 RETRY_S: Final = 1.0  # after the disk was full

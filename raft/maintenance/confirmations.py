@@ -33,7 +33,7 @@ class Record:
     weak_index: int = 0  # synced there and committed, under any policy
 
     def is_copy(self, identity: PeerIdentity) -> bool:
-        """Return whether a peer seems to run on a copy: it restarted, but its start count did not rise."""
+        """Return whether a peer restarted without its start count rising, a sign of a copied directory."""
         return identity.incarnation != self.incarnation and _starts(identity.incarnation) <= _starts(
             self.incarnation
         )
@@ -116,7 +116,7 @@ class Confirmations:
             starts = _starts(identity.incarnation), _starts(known.incarnation)
             return _stale_message(
                 known.node_id,
-                "the node was started {} times, but now reports {} starts".format(*starts[::-1]),
+                "a restart must raise the node's start count, which went from {} to {}".format(*starts[::-1]),
             )
         return None
 
@@ -162,7 +162,7 @@ class Confirmations:
         return [encode(directory_id, self._records[directory_id]) for directory_id in sorted(self._records)]
 
     def take(self, messages: Iterable[Confirmed], identities: Iterable[PeerIdentity] = ()) -> bool:
-        """Merge acknowledgement histories. Return whether they expose a connected peer as rolled back."""
+        """Merge reports of what each node has acknowledged. Return True if a connected peer lost data."""
         present = {identity.directory_id: identity for identity in identities}
         is_new = False
         for message in messages:

@@ -53,7 +53,7 @@ class SyncComparison:
         self.reset()
 
     def reset(self) -> None:
-        """Discard the samples of an earlier leadership."""
+        """Discard the fsync latencies that were measured when this node was last the leader."""
         self.delay_s = 0.0  # of the latest sample
         self._entry: EntryTimes | None = None
         self._sampled_until = -math.inf

@@ -54,7 +54,7 @@ class DiskWatch:
         return self._syncer.began + self._limit_s / 2 if self._syncer.busy else math.inf
 
     def tick(self, now: float) -> None:
-        """Raise or lower the alarm, and step down if the disk hangs."""
+        """Raise or clear the DISK_STALLED alarm, and give up leadership if an fsync hangs."""
         self._poll_at = now + POLL_S
         busy_s = self._syncer.busy_s(now)
         if busy_s < self._limit_s / 2:
@@ -71,7 +71,7 @@ class DiskWatch:
             self._step_down()
 
     def _step_down(self) -> None:
-        logger.error("this node's disk is stalled, and the others are in sync: transferring leadership")
+        logger.error("this node's disk is stalled, and its followers are in sync: transferring leadership")
         self._is_handing_over = True
         try:
             self._transfer.begin(None, self._hand_over_s, self._handed_over)
@@ -81,5 +81,5 @@ class DiskWatch:
     def _handed_over(self, outcome: TransferOutcome) -> None:
         self._is_handing_over = False
         if isinstance(outcome, RaftError) and self._leader.leads_others:
-            logger.error("stopping heartbeats to force an election: %s", outcome)
+            logger.error("leadership transfer failed; stopping heartbeats to force an election: %s", outcome)
             self._leader.is_silent = True

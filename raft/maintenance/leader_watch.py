@@ -45,7 +45,7 @@ class LeaderWatch:
                 logger.info("term %d: lost the leader %s", before.term, before.leader_id)
 
     def deadline(self) -> float:
-        """Return when the next warning is due."""
+        """Return when to log the next warning that the cluster has no leader."""
         return self._warn_at
 
     def tick(self, now: float) -> None:

@@ -35,7 +35,7 @@ class DirectoryWatch:
         self._poll_at = 0.0
 
     def deadline(self) -> float:
-        """Return when the next check is due."""
+        """Return when to check next that the data directory still exists."""
         return self._poll_at
 
     def tick(self, now: float) -> None:
@@ -56,7 +56,11 @@ class Maintenance:
         is_installing: Callable[[], bool],
         leader_commit: Callable[[], int],
     ) -> None:
-        """`repaired` is called after each repair. `is_installing` says whether the log is being replaced."""
+        """Create the background tasks that seal, verify, repair and delete the log's files.
+
+        `repaired()` is called after a corrupt or missing file has been restored. `is_installing()` says
+        whether a snapshot from the leader is replacing the log.
+        """
         self.confirmations = Confirmations(context.config.directory_id)
         self.exchange = ConfirmationExchange(context, leader, self.confirmations)
         self.retention = Retention(context, leader, cluster_clock)
@@ -86,7 +90,7 @@ class Maintenance:
         return self.sealer.busy or self.retention.busy
 
     def peer_connected(self) -> None:
-        """Retry fetching files, since the new peer may have them."""
+        """Retry fetching missing or corrupt files, since a newly connected peer may have copies."""
         self.repairer.peer_connected()
         self.backfiller.peer_connected()
 
@@ -101,7 +105,7 @@ class Maintenance:
         self.archive_keeper.on_held(message)
 
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
-        """Pass a file chunk from a peer to the repair and backfill tasks."""
+        """Pass a file chunk from a peer to the tasks that replace corrupt files and fetch old segments."""
         self.repairer.on_chunk(peer_id, chunk, attachment)
         self.backfiller.on_chunk(peer_id, chunk, attachment)
 
@@ -111,7 +115,7 @@ class Maintenance:
         self.scrubber.abandon()
 
     def stop(self) -> None:
-        """Stop scrubbing, repair and backfill."""
+        """Stop verifying checksums, repairing corrupt files and fetching old segments."""
         self.scrubber.stop()
         self.repairer.stop()
         self.backfiller.stop()

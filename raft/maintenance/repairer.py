@@ -44,7 +44,7 @@ class Repairer:
     def __init__(
         self, context: ReplicaContext, repaired: Callable[[], None], leader_commit: Callable[[], int]
     ) -> None:
-        """`repaired` is called after each repair. `leader_commit` returns the leader's commit index."""
+        """Set up file repair. `repaired()` is called after a corrupt or missing file has been restored."""
         self._engine = context.engine
         self._raft_log = context.raft_log
         self._leader_commit = leader_commit
@@ -178,7 +178,7 @@ class Repairer:
         try:
             yield from checked(check)
         except Corrupt as corruption:
-            logger.error("the copy from %s is also corrupt: %s", peer_id, corruption)
+            logger.error("the replacement file from %s is also corrupt: %s", peer_id, corruption)
             return False
         yield copy.sync
         log.install_copy(copy, check.log.neighbours if check.log is not None else None)
@@ -207,7 +207,7 @@ class Repairer:
         if (chunk.previous_term, chunk.previous_chain) == expected:
             return True
         logger.error(
-            "%s: rejecting the copy from %s: its log differs from ours at entry %d",
+            "%s: rejecting the copy from %s: that peer's log differs from this node's at entry %d",
             file.name,
             peer_id,
             file.base - 1,
@@ -221,7 +221,7 @@ def place_in_queue(file: SealedFile) -> tuple[bool, int, int]:
 
 
 def _level_of(file: SealedFile) -> int:
-    """Return the log level for a copied file. Copying archive files is routine."""
+    """Return the logging level for a file fetched from a peer: lower for archive files, which are routine."""
     return logging.INFO if file.suffix == "data" else logging.WARNING
 
 

@@ -47,7 +47,7 @@ class RetentionClock:
         wall_clock_ms: Callable[[], int],
         voters_ms: Callable[[], int | None],
     ) -> None:
-        """`voters_ms` returns the latest time that a majority of the voters' clocks has reached."""
+        """Start the clock. `voters_ms()` gives the latest time that a majority's clocks have reached."""
         self._monotonic = monotonic
         self._wall_clock_ms = wall_clock_ms
         self._voters_ms = voters_ms
@@ -96,7 +96,7 @@ class Retention:
         return self._drop is not None
 
     def deadline(self) -> float:
-        """Return when the next check is due."""
+        """Return when to check next for segments to delete."""
         return self._next_check
 
     def tick(self, now: float) -> None:

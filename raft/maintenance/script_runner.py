@@ -53,10 +53,10 @@ def _chunk_key(peer_id: str, session: int | None, message: FetchSegment | Segmen
 
 
 class ScriptRunner:
-    """Drives one repair or backfill generator (a script) at a time. All calls must be on one thread."""
+    """Runs generators that copy files from peers, one at a time, doing their I/O. It is not thread-safe."""
 
     def __init__(self, context: ReplicaContext, ended: Callable[[bool], None]) -> None:
-        """`ended` is called when a repair or backfill generator ends, with whether it succeeded."""
+        """Create an idle runner. It calls `ended(succeeded)` when a task that copies peers' files ends."""
         self._log = context.log
         self._network = context.host.network
         self._sessions = context.peers.sessions
@@ -75,13 +75,13 @@ class ScriptRunner:
         self.is_running = False
 
     def begin(self, script: Script) -> None:
-        """Start a repair or backfill generator. No other may be running."""
-        assert not self.is_running, "a repair or backfill is already running"
+        """Start `script`, a generator that copies files from peers. No other may be running."""
+        assert not self.is_running, "a download of files from peers must end before the next one starts"
         self._script, self.is_running = script, True
         self._advance(None)
 
     def stop(self) -> None:
-        """Abandon the running repair or backfill generator."""
+        """Abandon the running task that copies files from peers."""
         self._script = self._request = None
 
     def deadline(self) -> float:
@@ -104,7 +104,7 @@ class ScriptRunner:
             self._take_chunk()
 
     def _take_chunk(self) -> None:
-        """Resume the running generator if the file chunk that it waits for has arrived."""
+        """Resume the current download from a peer, if the file chunk that it waits for has arrived."""
         request = self._request
         if request is not None:
             piece = _chunk_key(request.peer_id, request.session, request.fetch)

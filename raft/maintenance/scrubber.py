@@ -147,7 +147,7 @@ class Scrubber:
         self._walk = None
 
     def _step(self, walk: Scrub, now: float, now_ms: int) -> int:
-        """Verify some more data and save a checkpoint, in the worker thread. Return the work in bytes."""
+        """Verify the checksums of more data, and save the position. Return the bytes to rate-limit."""
         before = walk.position
         cost = walk.step(self._budget)
         if walk.position != before or before == START:

@@ -36,7 +36,7 @@ class Acceptor:
     def __init__(
         self, make: Callable[[], asyncio.BaseProtocol], tls: Callable[[], ssl.SSLContext] | None
     ) -> None:
-        """`tls` returns the TLS context. It is called per connection, to pick up renewed certificates."""
+        """Set up the listener. `tls()` supplies each connection's context, so certificates can be renewed."""
         self._make = make
         self._tls = tls
         self._sockets: list[socket.socket] = []
@@ -114,7 +114,7 @@ class Acceptor:
             accepted.close()
             # Every error that a stranger can cause is an OSError, as ssl.SSLError is.
             level = logging.DEBUG if isinstance(error, OSError) else logging.ERROR
-            logger.log(level, "a connection ended before it identified itself: %s", error)
+            logger.log(level, "a peer connection ended during its handshake: %s", error)
 
     def _close_sockets(self) -> None:
         for each in self._sockets:

@@ -105,7 +105,7 @@ def test_a_wiped_node_is_refused_until_it_is_removed_and_added(cluster: NodeClus
         cluster[wiped].kill()
         cluster[wiped].wipe()
         cluster.start(wiped)
-        assert_not_voting(cluster, wiped, "is not the member's")
+        assert_not_voting(cluster, wiped, "is not the one it joined with")
         leader = eventually(lambda: client.status().leader_id, "a node leads")
         eventually(lambda: refusal_of(cluster, leader, wiped), "the leader says why it refuses it")
         assert "this node is not voting: the data directory is empty" in cluster[wiped].log_tail()
@@ -141,7 +141,7 @@ def status_of(cluster: NodeCluster, node_id: str) -> service_pb2.NodeStatus:
 def refusal_of(cluster: NodeCluster, leader: str, node_id: str) -> bool:
     """Whether the leader says that this is not the member's data directory."""
     (peer,) = (peer for peer in status_of(cluster, leader).peers if peer.node_id == node_id)
-    return "is not the member's" in peer.refused
+    return "is not the one it joined with" in peer.refused
 
 
 def eventually_settled(client: Client, node_id: str) -> StopCheck:

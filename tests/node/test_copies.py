@@ -89,7 +89,9 @@ def test_a_copy_is_noticed_however_it_was_made(tmp_path: Path, copy: Callable[[P
     source = used(tmp_path / "data")
     copy(source, tmp_path / "copy")
     for _ in range(2):
-        with pytest.raises(DirectoryCopied, match=r"is a copy: term is now inode .* accept-directory"):
+        with pytest.raises(
+            DirectoryCopied, match=r"is a copy: .* term changed from inode .* accept-directory"
+        ):
             start(tmp_path / "copy")
     start(source)[0].close()
 
@@ -167,7 +169,7 @@ def test_one_that_was_moved_on_purpose_is_accepted_by_a_command(tmp_path: Path) 
     assert without.returncode == 2
     assert "--because" in without.stderr
     log, found = start(tmp_path / "moved", refuse_copies=False)
-    assert "term is now inode" in found.copied
+    assert "term changed from inode" in found.copied
     found.accept(log)
     log.close()
     start(tmp_path / "moved")[0].close()
@@ -186,7 +188,7 @@ def test_the_command_says_what_it_risks_and_notes_why(
     shutil.copytree(source, tmp_path / "moved")
     assert accept.main([str(tmp_path / "moved"), "--because", "a new\ndisk"]) == 0
     assert "has lost the acknowledgements" in capsys.readouterr().out
-    assert " a new disk (term is now inode" in (tmp_path / "moved" / "accepted").read_text()
+    assert " a new disk (the identity of the file term" in (tmp_path / "moved" / "accepted").read_text()
     start(tmp_path / "moved")[0].close()
     log, _ = start(tmp_path / "moved")
     assert accept.main([str(tmp_path / "moved"), "--because", "it runs"]) == 1

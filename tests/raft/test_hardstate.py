@@ -40,7 +40,7 @@ def test_a_directory_that_may_not_vote_yet_remembers_that(tmp_path: Path) -> Non
     state = opened(path, is_new=True)
     state.save(4, None)
     assert not opened(path).voter
-    with pytest.raises(AssertionError, match="before it became a voter"):
+    with pytest.raises(AssertionError, match="only a voter may vote"):
         state.save(5, "n1")
     state.become_voter()
     state.become_voter()

@@ -30,7 +30,7 @@ def test_proposals_whose_bytes_are_never_given_back(monkeypatch: pytest.MonkeyPa
     group = proposals.next_group()
     proposals.proposed(1, 1, group, 0)
     monkeypatch.setattr(ProposalSet, "_take_in_flight", lambda self, *key: (self._in_flight.pop(key)[0], 0))
-    with pytest.raises(AssertionError, match="bytes in flight are miscounted"):
+    with pytest.raises(AssertionError, match="in-flight byte count must match"):
         proposals.dropped(1, 1)
 
 
@@ -42,5 +42,5 @@ def test_a_leader_that_counts_entries_that_no_node_has(monkeypatch: pytest.Monke
     cluster.start()
     cluster.await_leader()
     monkeypatch.setattr(Leader, "_count", count)
-    with pytest.raises(Violation, match="exceeds last index"):
+    with pytest.raises(Violation, match="must not exceed the leader's last index"):
         cluster.run(1.0)

@@ -276,7 +276,7 @@ class TestPeers:
         notice(node)
         with caplog.at_level(logging.ERROR):
             cluster.run_until(lambda: is_whole(node))
-        assert "the copy from n2 is also corrupt" in caplog.text
+        assert "the replacement file from n2 is also corrupt" in caplog.text
         assert_equal_files(cluster, up(node).log.bases)
 
     def test_a_peer_that_leaves_in_the_middle_is_left_for_the_next(self) -> None:

@@ -147,7 +147,7 @@ class TestWeakSyncPolicies:
             cluster.run_until(lambda: isinstance(write(cluster, cluster.await_leader()), Committed))
         leader = cluster.await_leader()
         cluster.heal()
-        with pytest.raises(AssertionError, match="weak sync policy"):
+        with pytest.raises(AssertionError, match="lost the entry in a power loss"):
             cluster.run(10.0)
         cluster.forgive()
         assert up(leader).engine.is_leader

@@ -72,7 +72,7 @@ async def test_members_talk_and_attachments_come_through(pair: Pair) -> None:
 
 async def refused(pair: Pair, caplog: pytest.LogCaptureFixture, *reasons: str) -> None:
     """Start both; the dialler must fail, again and again, and neither may get a session."""
-    reasons = reasons or ("no connection to n2", "with n2 ends", "connection ended before it identified")
+    reasons = reasons or ("no connection to n2", "with n2 ends", "connection ended during its handshake")
     with caplog.at_level("DEBUG", logger="quorumlog.raft"):
         await pair.start(1)
         await pair.start(0)
@@ -153,7 +153,7 @@ async def test_a_hello_under_another_name_ends_the_connection(pair: Pair, author
     async with asyncio.timeout(20):
         answer = await reader.read()
     writer.transport.abort()
-    assert first_message(answer).hello_refused.reason == "the certificate names node 'n3'"
+    assert first_message(answer).hello_refused.reason == "'n2' connected, but the certificate names node 'n3'"
     assert pair.listeners[0].opened == []
 
 
