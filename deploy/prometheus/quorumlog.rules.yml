@@ -114,8 +114,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'A table of cluster metadata is 80% full'
-          description: 'A full metadata table rejects new items. `quorumlog doctor` names the table.'
+          summary: 'Cluster metadata has reached 80% of a limit'
+          description: 'At the limit, creating more (groups, for example) fails. `quorumlog doctor` names the limit.'
           runbook: 'docs/runbooks.md#quorumlogtablenearlyfull'
       - alert: QuorumlogLogTimeAhead
         expr: 'max by (cluster) (quorumlog_alarm{alarm="log_time_ahead"}) == 1'
@@ -123,7 +123,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Append times are ahead of the clocks
+          summary: 'Records get append times that are ahead of the nodes'' clocks'
           description: 'New records of {{ $labels.cluster }} get an append time in the future, and do not expire by age.'
           runbook: 'docs/runbooks.md#quorumloglogtimeahead'
       - alert: QuorumlogLeaderChanges
@@ -149,7 +149,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.instance }} is too stale to serve reads'
+          summary: '{{ $labels.instance }} is too far out of date to serve reads'
           description: The node lags behind the leader or cannot reach it. Clients read from the other nodes.
           runbook: 'docs/runbooks.md#quorumlognodebehind'
       - alert: QuorumlogVersionsDiffer
@@ -186,7 +186,7 @@ groups:
           severity: critical
         annotations:
           summary: 'The disk of {{ $labels.instance }} is stalled'
-          description: An fsync has been hanging for seconds. A leader steps down if the other nodes have quorum.
+          description: 'An fsync has been hanging for seconds. If this node leads, it steps down if the others have quorum.'
           runbook: 'docs/runbooks.md#quorumlogdiskstalled'
       - alert: QuorumlogSlowFsync
         expr: 'instance:quorumlog_fsync_duration_seconds:p99 > 0.1'
@@ -222,7 +222,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.instance }} verifies its files too slowly'
+          summary: '{{ $labels.instance }} verifies its files'' checksums too slowly'
           description: 'The background checksum scan is 20% overdue (log.scrub_period), so corruption may go unnoticed.'
           runbook: 'docs/runbooks.md#quorumlogscrubbehind'
       - alert: QuorumlogOverloaded
@@ -272,7 +272,7 @@ groups:
           severity: warning
         annotations:
           summary: 'Group {{ $labels.group }} is falling behind'
-          description: 'The group''s lag is {{ $value | humanize }} records (over a minute of input), and is growing.'
+          description: 'The group''s lag is {{ $value | humanize }} records (more than a minute''s writes), and is growing.'
           runbook: 'docs/runbooks.md#quorumloggrouplaggrows'
       - alert: QuorumlogJobsGivenUp
         expr: |-

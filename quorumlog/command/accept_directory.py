@@ -19,7 +19,7 @@ from quorumlog.proto.child import python_child
     shell_complete=complete_directories,
     about="data directory of a stopped node",
 )
-@click.option("--because", metavar="WHY", required=True, help="why the directory was copied; saved on disk")
+@click.option("--because", metavar="WHY", required=True, help="reason for the copy, to be recorded on disk")
 def accept_directory(options: Options) -> int:
     """Accept a copy of a data directory.
 

@@ -118,7 +118,7 @@ def node(options: Options) -> int:
     _OUT,
     example="quorumlog certs client billing --role consume",
 )
-@click.argument("name", cls=Argument, metavar="NAME", about="name of the client, which grants refer to")
+@click.argument("name", cls=Argument, metavar="NAME", about="client name, as used for access control")
 @click.option(
     "--role",
     "roles",

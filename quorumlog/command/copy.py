@@ -59,7 +59,7 @@ once.
     "groups",
     multiple=True,
     metavar="GROUP",
-    help="translate this consumer group's offsets to the copy; may be repeated",
+    help="also copy this consumer group's position, so it can resume on the target; may be repeated",
 )
 @click.option(
     "--skip-missing", is_flag=True, help="continue if the source has deleted records that were not copied yet"
@@ -80,7 +80,9 @@ async def copy(options: Options) -> int:
     if not options.source:
         raise UnknownOption("SOURCE: expected a profile or HOST:PORT")
     if options.follow and options.groups:
-        raise UnknownOption("--group cannot be combined with --follow: offsets are set when the copy ends")
+        raise UnknownOption(
+            "--group cannot be combined with --follow: group offsets are copied last, and --follow never ends"
+        )
     name = options.new_name or options.topic
     plan = CopyPlan(
         options.topic, name, options.groups, options.follow, options.skip_missing, options.compression
@@ -104,7 +106,7 @@ async def copy(options: Options) -> int:
 
 
 def _source_client(source: str) -> AsyncClient:
-    """Return a client for the source, ignoring the environment's addresses and secrets for the target."""
+    """Return a client for the source cluster. It ignores QUORUMLOG_* variables, which are for the target."""
     options = Options(servers=source, profile="") if ":" in source else Options(profile=source)
     names = map(variable, (*CONNECTION_OPTIONS, "password", "token"))
     hidden = {name: os.environ.pop(name) for name in names if name in os.environ}
@@ -137,4 +139,7 @@ def _print_result(copier: Copier, name: str, output: str) -> None:
         places = ", ".join(f"{name}/{number} at {offset}" for number, offset in sorted(offsets.items()))
         print_result(f"group {group} resumes in {places}")
     if shifted := sum(source != target for source, target in copier.positions.values()):
-        print_info(f"note: the source has gaps, so offsets are lower in {pluralize(shifted, 'partition')}")
+        print_info(
+            "note: the source has gaps in its offsets, so the copy's offsets are lower in "
+            f"{pluralize(shifted, 'partition')}"
+        )

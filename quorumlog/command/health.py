@@ -33,7 +33,9 @@ _PAUSE_S = 0.1  # between watches that a node ends at once
     ),
 )
 @click.option(
-    "--service", default="", help='pass "leader" to require the leader (default: check that reads work)'
+    "--service",
+    default="",
+    help='pass "leader" to succeed only if the node is the leader (default: check that it serves reads)',
 )
 @click.option(
     "--timeout",
@@ -79,7 +81,7 @@ def _ask(address: str, tls: Tls | None, service: str, timeout_s: float) -> tuple
             )
         except grpc.RpcError as error:
             if error.code() is grpc.StatusCode.NOT_FOUND:
-                return "SERVICE_UNKNOWN", f"the node has no service {service!r}"
+                return "SERVICE_UNKNOWN", f"the node's gRPC health check has no service {service!r}"
 
             from quorumlog.client.base.causes import cause_of
 

@@ -30,7 +30,7 @@ _POLL_S = 0.5
 _FILE_BYTES_MAX = 1 << 20  # more than a node reads
 
 
-@command("new", "add a new key to a file", OUTPUT, example="quorumlog key new /etc/quorumlog/keys")
+@command("new", "add a new encryption key to a file", OUTPUT, example="quorumlog key new /etc/quorumlog/keys")
 @click.argument("file", metavar="FILE")
 def new(options: Options) -> int:
     """Add a random key to a file, and print its id. A new file is readable only by its owner."""
@@ -62,7 +62,7 @@ def _append_line(path: str, line: str) -> None:
 
 
 @command(
-    "ls", "list the keys of the nodes", CONNECTION, OUTPUT, aliases=("list",), example="quorumlog key ls"
+    "ls", "list the nodes' encryption keys", CONNECTION, OUTPUT, aliases=("list",), example="quorumlog key ls"
 )
 async def list_keys(options: Options) -> int:
     """List the ids of the nodes' keys, the active key, and the progress of re-encryption."""
@@ -84,7 +84,7 @@ async def list_keys(options: Options) -> int:
     if not current:
         print_result("new records are not encrypted")
     if left:
-        print_result(f"rewriting: {pluralize(left, 'topic')} left")
+        print_result(f"re-encrypting: {pluralize(left, 'topic')} left")
     if absent:
         print_info(f"unreachable: {', '.join(absent)}")
     return 0
@@ -147,7 +147,7 @@ async def _await_rewrite(client: AsyncClient) -> None:
         absent = ", ".join(node.node_id for node in nodes if not node.reachable)
         if not left and not absent:
             return
-        progress = f"rewriting: {pluralize(left, 'topic')} left" if left else f"waiting for {absent}"
+        progress = f"re-encrypting: {pluralize(left, 'topic')} left" if left else f"waiting for {absent}"
         if progress != shown:
             print_info(shown := progress)
         await asyncio.sleep(_POLL_S)

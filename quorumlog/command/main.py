@@ -62,7 +62,7 @@ _COMMANDS = {
     "topics and records": {
         "topic": Entry("topic.command:topic", "create, list, change and delete topics"),
         "produce": Entry("produce.command:produce", "send records to a topic"),
-        "consume": Entry("consume.command:consume", "print the records of topics, then follow"),
+        "consume": Entry("consume.command:consume", "print topics' records, and wait for new ones"),
         "quota": Entry("quota:quota", "limit the throughput of clients"),
         "grant": Entry("access.grant:grant", "manage access control: grant roles to clients"),
         "role": Entry("access.grant:role", "manage custom roles, which are named sets of permissions"),
@@ -71,7 +71,7 @@ _COMMANDS = {
         "whoami": Entry("access.check:whoami", "print your client name and roles"),
         "producer": Entry("producer:producer", "list and delete producers with a persistent name"),
         "group": Entry("group.command:group", "inspect and manage consumer groups and queues"),
-        "tail": Entry("consume.command:tail", "print the last records of topics, then follow"),
+        "tail": Entry("consume.command:tail", "print topics' last records, and wait for new ones"),
     },
     "operate a cluster": {
         "cluster": Entry(
@@ -86,7 +86,7 @@ _COMMANDS = {
         "copy": Entry("copy:copy", "copy a topic from another cluster"),
         "verify": Entry("verify:verify", "compare the replicas, or check the data of a stopped node"),
         "accept-directory": Entry(
-            "accept_directory:accept_directory", "accept a data directory that was moved or copied"
+            "accept_directory:accept_directory", "let a node start on a moved or copied data directory"
         ),
         "bench": Entry("bench.command:bench", "measure throughput and latency"),
         "generate": Entry(

@@ -19,7 +19,7 @@ async def list_producers(options: Options) -> int:
     if print_structured(producers, options.output):
         return 0
     if not producers:
-        print_info("no named producers; Client.outbox(NAME) creates one to relay database rows")
+        print_info("no named producers; an application creates one, for example with Client.outbox(NAME)")
         return 0
     titles = ["NAME", "MARK", "LAST TRANSACTION", "CLIENT", "ID", "EPOCH"]
     rows = [

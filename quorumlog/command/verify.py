@@ -136,7 +136,7 @@ def _show(found: Comparison) -> None:
 
 
 def _verdict(found: Comparison) -> str:
-    """Return the summary. An unreachable node does not count as a difference."""
+    """Return a line that says whether the replicas match. An unreachable node is not a mismatch."""
     if not found.nodes:
         return "nothing was compared: no node responded"
     if not found.segments:

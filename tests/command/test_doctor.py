@@ -40,7 +40,7 @@ async def test_a_stopped_node_is_a_failure(cluster: FakeCluster) -> None:
         if line.split()[:3] == ["failed", "server", gone]
     )
     assert line.endswith("connection refused")
-    assert advice.strip().startswith("fix: nothing is listening there")
+    assert advice.strip().startswith("fix: nothing listens on the port")
     assert "one more failure loses quorum" in done.out
 
 

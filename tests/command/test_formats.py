@@ -61,7 +61,7 @@ def test_nulls_are_empty_and_have_length_minus_one() -> None:
     ("template", "message"),
     [
         ("%x", "unknown placeholder %x; valid placeholders: %t topic, %p partition, "),
-        ("%v %", "a % at the end must be %%"),
+        ("%v %", "the template ends with a lone %"),
         (r"\q", r"unknown escape \\q; valid escapes: "),
         (r"\x1", r"unknown escape \\x"),
         ("%v\\", r"unknown escape \\; valid escapes: "),

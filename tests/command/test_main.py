@@ -157,7 +157,7 @@ async def test_where_to_start_and_when_to_stop(cluster: FakeCluster) -> None:
 async def test_a_line_that_is_too_long_is_reported_and_skipped(cluster: FakeCluster) -> None:
     produced = await run(cluster, "produce", "one", stdin=b"a\n" + b"x" * (1 << 21) + b"\nb\n")
     assert produced.code == 1
-    assert "line 2: skipped: 2097152 bytes; a record may have at most 1048576\n" in produced.err
+    assert "line 2: skipped: the line has 2097152 bytes; a record may have at most 1048576\n" in produced.err
     assert (await run(cluster, "consume", "one", "-e")).out == "a\nb\n"
 
 
@@ -249,7 +249,7 @@ async def test_lines_that_do_not_match_are_reported_and_the_others_sent(cluster:
     lines = b"0 k a\nnonsense\n x b\n9 k c\n2 k d"
     produced = await run(cluster, "produce", "t", "-f", "%p %k %v", stdin=lines)
     assert produced.code == 1
-    assert "line 2: skipped: does not match '%p %k %v'" in produced.err
+    assert "line 2: skipped: the line does not match '%p %k %v'" in produced.err
     assert "line 4: skipped: t has partitions 0 to 2, got 9" in produced.err
     assert "3 records acknowledged" in produced.err
     assert "2 skipped" in produced.err
@@ -302,7 +302,7 @@ async def test_quiet_prints_only_problems(cluster: FakeCluster) -> None:
     assert (good.code, good.err) == (0, "")
     bad = await run(cluster, "produce", "one", "-q", "-f", "%k=%v", stdin=b"a\nk=b\n")
     assert bad.code == 1
-    assert bad.err.splitlines()[0] == "line 1: skipped: does not match '%k=%v'"
+    assert bad.err.splitlines()[0] == "line 1: skipped: the line does not match '%k=%v'"
     assert "1 record acknowledged" in bad.err
     unknown = await run(cluster, "-q", "topic", "describe", "nope")
     assert unknown.err.startswith("error: ")
@@ -463,7 +463,7 @@ async def test_a_node_that_does_not_answer_is_reported_with_cause_and_advice() -
     done = await run(None, "-s", f"127.0.0.1:{port}", "topic", "ls")
     assert (done.code, done.out) == (1, "")
     assert f"tried 127.0.0.1:{port}: connection refused" in done.err
-    assert "hint: nothing is listening there" in done.err
+    assert "hint: nothing listens on the port" in done.err
     health = await run(None, "health", "-s", f"127.0.0.1:{port}")
     assert health.code == 1
 

@@ -146,7 +146,7 @@ async def test_health_prints_json_even_without_a_node() -> None:
     assert (done.code, done.err) == (1, "")
     as_text = await run(None, "health", "-s", address)
     assert as_text.err.splitlines()[0] == f"{address}: connection refused"
-    assert "hint: nothing is listening there" in as_text.err
+    assert "hint: nothing listens on the port" in as_text.err
 
 
 @pytest.mark.integration
@@ -170,7 +170,7 @@ async def test_health_reports_an_unknown_service() -> None:
 @pytest.mark.parametrize(
     ("causes", "expected"),
     [
-        (["connection refused"], "nothing is listening there"),
+        (["connection refused"], "nothing listens on the port"),
         (["connection closed by peer"], "add --ca, --cert and --cert-key"),
         (["connection refused", "the name does not resolve"], "check the addresses"),
     ],

@@ -51,8 +51,8 @@ def test_the_file_reads_as_documented() -> None:
     [
         ("x = 1", "got 'x'"),
         ("use = 1", "expected a name for `use`"),
-        ("profile = 1", "tables in `profile`"),
-        ("profile.p = 1", "profile.p: expected a table"),
+        ("profile = 1", "section for each profile"),
+        ("profile.p = 1", "profile.p: expected a TOML table"),
         (
             'profile.p.server = "a"',
             "profile.p: expected servers, ca, cert, cert_key, cluster, "
@@ -173,7 +173,7 @@ def test_the_strongest_source_says_how_the_client_is_identified(
     assert tls_of(Options()) == Tls("/ca.pem", token=token)
     assert tls_of(Options(user="alice")) == Tls("/ca.pem", user="alice", password="from a variable")
     assert tls_of(Options(user="alice", password_file=str(file))).password == " from a file "
-    with pytest.raises(UnknownOption, match="expected one way to identify the client"):
+    with pytest.raises(UnknownOption, match="expected only one authentication method"):
         tls_of(Options(user="alice", cert="/me.pem"))
     with pytest.raises(UnknownOption, match="passwords and tokens need TLS"):
         tls_of(Options(profile=""))

@@ -124,7 +124,7 @@ async def test_pretty_output_is_easy_to_read(cluster: FakeCluster) -> None:
         (("produce", "one", "--count", "3"), "--count: needs a VALUE"),
         (("produce", "one", "-D", ""), "--delimiter: expected at least one byte"),
         (("produce", "one", "-D", r"\q"), r"--delimiter: unknown escape \q"),
-        (("produce", "one", "-J", "-K", "="), "--key-delimiter: --format already determines the key"),
+        (("produce", "one", "-J", "-K", "="), "--key-delimiter: cannot be combined with --format or -J"),
         (("consume", "one", "--key", "("), "--key: '(' is not a regular expression"),
         (("produce", "one", "-5"), "put -- before arguments that begin with '-'"),
     ],

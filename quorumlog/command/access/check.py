@@ -26,7 +26,7 @@ _ROLES = ("produce", "consume", "admin", "redact")
 @click.argument("role", type=OneOf(_ROLES), metavar="ROLE")
 @click.option("--topic", default="", metavar="NAME", help="check access to this topic (default: the cluster)")
 @click.option("--group", default="", metavar="NAME", help="check access to this consumer group")
-@click.option("--producer", default="", metavar="NAME", help="check access to this producer name")
+@click.option("--producer", default="", metavar="NAME", help="check access to this named producer")
 async def check(options: Options) -> int:
     """Check whether a client has a permission, and explain why. Exit code 1: access is denied."""
     objects = {"topic": options.topic, "group": options.group, "producer": options.producer}

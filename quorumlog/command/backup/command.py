@@ -34,7 +34,7 @@ KEY_FILE = click.option(
     "--key-file",
     default="",
     metavar="FILE",
-    help="file with the encryption keys, if the operation needs them",
+    help="file with the cluster's encryption keys, for reading encrypted records",
 )
 _MAX_RATE = 1e9
 
@@ -208,7 +208,7 @@ backup = _BackupGroup(
 @click.option(
     "--keep-all",
     is_flag=True,
-    help="remove the topics' retention by age, which would delete the records of an old backup",
+    help="turn off time-based retention in the restored topics, so that old records do not expire at once",
 )
 @click.option("--topic", default="", metavar="NAME", help="restore this topic into the running cluster")
 @click.option(
@@ -273,7 +273,7 @@ def _cluster_of(options: Options) -> dict[str, Any]:
 
 
 def keys_of(options: Options) -> str:
-    """Read --key-file in this process, because it may be a pipe that the child does not inherit."""
+    """Read the encryption keys for the backup subprocess, which could not read a piped --key-file itself."""
     try:
         return text_of(read_path(options.key_file)) if options.key_file else ""
     except BadText as error:

@@ -157,7 +157,7 @@ class TailReader:
 
 
 async def _all_ended(tasks: list[asyncio.Task[None]], stop: Stop) -> bool:
-    """Wait for the tasks. Return False if some do not end soon after a stop. Raises their errors."""
+    """Await the benchmark's tasks, raising their errors. Return False if any hang after `stop` is set."""
     stopped = asyncio.create_task(stop.event.wait())
     everything = asyncio.gather(*tasks)
     try:

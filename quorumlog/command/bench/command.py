@@ -127,7 +127,7 @@ def _options_of(mode: str) -> Parameters:
             metavar="N",
             help="partitions of the new topic (default: 3)",
         ),
-        click.Option(["-y", "--yes", "--force"], is_flag=True, help="do not ask before writing to TOPIC"),
+        click.Option(["-y", "--yes", "--force"], is_flag=True, help="write to TOPIC without confirmation"),
     )
 
 
@@ -152,7 +152,7 @@ def _command(mode: str) -> Command:
 
 def _start(options: Options) -> int:
     if options.mode == "both" and options.size < 16:
-        print_stderr("error: --size: expected 16 or more: each value contains the time it was sent")
+        print_stderr("error: --size: expected 16 or more bytes, since each value must hold its send time")
         return 2
     if options.topic and options.mode == "consume":
         warn_ignored("when reading an existing topic", "size", "compression")

@@ -161,7 +161,7 @@ class Values:
     """Values to send: random hexadecimal digits, which compress to about half their size."""
 
     def __init__(self, size: int, random: Random, run: bytes = b"") -> None:
-        """If the 8-byte benchmark id `run` is given, each value begins with it and with its send time."""
+        """Prepare values of `size` bytes. Given an 8-byte id `run`, each starts with it and its send time."""
         self._run = run
         rest = size - STAMP_BYTES if run else size
         self._pool = [random.randbytes((rest + 1) // 2).hex().encode()[:rest] for _ in range(_POOL)]

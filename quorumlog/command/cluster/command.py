@@ -207,7 +207,7 @@ async def undo_clean(options: Options) -> int:
         undone = [await client.undo_compaction(name) for name in names]
     if not print_structured(undone, options.output):
         if not undone:
-            print_info("no compaction is recent enough to undo; see log.clean_undo")
+            print_info("no compaction is recent enough to undo; the setting log.clean_undo is the time limit")
         for topic in undone:
             print_result(f"{topic.name}: compaction undone and disabled")
     return 0
@@ -215,7 +215,7 @@ async def undo_clean(options: Options) -> int:
 
 @command(
     "rewind-time",
-    "reset the cluster's time after node clocks ran ahead",
+    "correct append times after node clocks ran ahead",
     CONNECTION,
     OUTPUT,
     example="quorumlog cluster rewind-time",

@@ -291,11 +291,11 @@ def _check_group(options: Options, end: Start | None) -> None:
         raise UnknownOption("--group cannot be combined with --reverse or --partition")
     if end not in (None, "latest"):
         raise UnknownOption(
-            f"--group cannot stop at the end of --offset {options.offset}; use --exit or --num"
+            f"--group does not support an end position, as in --offset {options.offset}; use --exit or --num"
         )
 
 
 def _refuse_two_ends(offset: str) -> None:
     from quorumlog.client.base.errors import UnknownOption
 
-    raise UnknownOption(f"--exit: --offset {offset} already sets an end")
+    raise UnknownOption(f"--exit: not allowed, because --offset {offset} already sets an end")

@@ -45,7 +45,7 @@ class GroupEnd:
         self._overrun: tuple[str, int, int] | None = None  # the first offset that was read but not returned
 
     async def getbatch(self, timeout_ms: int | None = None) -> RecordBatch | None:
-        """Return the next batch before the end; None at the end, or after `timeout_ms` without one."""
+        """Return the next batch, or None once the group reaches the end offsets or `timeout_ms` passes."""
         idle = Deadline.after(float("inf") if timeout_ms is None else timeout_ms / 1000)
         polls = 0
         while True:
@@ -69,7 +69,7 @@ class GroupEnd:
                 )
 
     async def _unfinished(self) -> int:
-        """Count the partitions whose end the group has not committed."""
+        """Count the partitions in which the group's committed offset is still below the end offset."""
         left = dict(self._ends)
         for each in (await self._client.describe_group(self._group)).partitions:
             place = each.topic, each.partition
@@ -77,7 +77,8 @@ class GroupEnd:
                 continue
             if each.stopped_at is not None:
                 raise QuorumlogError(
-                    f"group {self._group} has stopped at deleted records in {each.topic}/{each.partition}",
+                    f"group {self._group} has stopped in {each.topic}/{each.partition}, because its "
+                    "next records were deleted",
                     hint="reset the group's offsets with quorumlog group seek",
                 )
             if each.offset is not None and max(each.offset, each.start) >= min(left[place], each.end):

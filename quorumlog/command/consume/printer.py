@@ -40,7 +40,7 @@ HEADER_LETTERS = {
     "k": "name",
     "v": "value",
     "s": "value",
-    "K": "length of the name",
+    "K": "length of the header's name",
     "V": "length of the value",
     "S": "length of the value",
 }

@@ -246,7 +246,7 @@ def take_lock(directory: Path) -> int | None:
 
 
 def _addresses(known: DevState | None, count: int | None, port: int | None) -> list[Addresses]:
-    """Return the nodes' addresses, without Kafka's. They are reused from last time unless `port` is set."""
+    """Choose the nodes' non-Kafka addresses, reusing those of the previous start unless `port` is set."""
     if known is not None and port is None:
         return [replace(node.addresses, kafka="") for node in known.nodes]
     number_of = count or (len(known.nodes) if known is not None else _NODES)

@@ -46,21 +46,21 @@ def _cluster(options: Options) -> DevCluster:
     "--nodes",
     type=node_count,
     metavar="N",
-    help="number of nodes: 1, 3 or 5 (default: the previous value, or 3)",
+    help="number of nodes: 1, 3 or 5 (default: as last time, or 3)",
 )
 @click.option(
-    "--port", type=first_port, metavar="PORT", help="client port of n1 (default: the previous value, or 9650)"
+    "--port", type=first_port, metavar="PORT", help="client port of n1 (default: as last time, or 9650)"
 )
 @click.option(
     "--kafka/--no-kafka",
     default=None,
-    help="serve Kafka clients, and create the topics that they use (default: the previous value, or no)",
+    help="serve Kafka clients, and auto-create their topics (default: as last time, or off)",
 )
 @click.option(
     "--kafka-port",
     type=first_port,
     metavar="PORT",
-    help="Kafka port of n1; implies --kafka (default: the previous value, or 9092)",
+    help="Kafka port of n1; implies --kafka (default: as last time, or 9092)",
 )
 @click.option("--no-restart", is_flag=True, help="do not restart nodes that exit")
 def start(options: Options) -> int:

@@ -52,7 +52,7 @@ class Clock:
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """The response of one address. If it is unreachable, `error` is the cause and the rest is None."""
+    """The result of requesting a node's status at one address. If that failed, `error` is the cause."""
 
     address: str
     given: bool  # by the user; otherwise a node advertises it
@@ -232,10 +232,10 @@ def _kafka(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
     for node in nodes:
         usable = [each for each in node.kafka_addresses if each not in evidence.closed_ports]
         if not node.kafka_addresses:
-            found = "has no Kafka listener: Kafka clients cannot write while it is the leader"
+            found = "this node has no Kafka listener: Kafka clients cannot write while it is the leader"
             yield Check("kafka", node.node_id, "failed", found, "set kafka.listen on every node")
         elif not usable:
-            found = f"advertises {', '.join(node.kafka_addresses)}, which this machine cannot connect to"
+            found = f"the node advertises {', '.join(node.kafka_addresses)}, which is unreachable from here"
             advice = "set kafka.advertised to an address that Kafka clients can reach"
             yield Check("kafka", node.node_id, "warning", found, advice)
         else:
@@ -288,15 +288,15 @@ def _address(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
     if probe is None or probe.given:
         return
     if probe.node is None and node.reachable:
-        found = f"advertises {probe.address}, which this machine cannot use: {probe.error}"
+        found = f"the node advertises {probe.address}, which this machine cannot use: {probe.error}"
         advice = "set client.advertised to an address that clients can reach; until then they avoid this node"
         if node.external_address:
             advice = (
-                f"clients outside the cluster's network use client.external: check {node.external_address}"
+                f"check that external clients can reach {node.external_address} (setting client.external)"
             )
         yield Check("address", node.node_id, "warning", found, advice)
     elif probe.node is not None and probe.node.node_id != node.node_id:
-        found = f"advertises {probe.address}, which is the address of {probe.node.node_id}"
+        found = f"the node advertises {probe.address}, which is the address of {probe.node.node_id}"
         yield Check(
             "address", node.node_id, "failed", found, "set client.advertised to the node's own address"
         )
@@ -326,7 +326,7 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
     "KEY_ROTATION_DUE": ("warning", "rotate the encryption key: quorumlog key new, then quorumlog key use"),
     "LOG_TIME_AHEAD": (
         "failed",
-        "append times are frozen: correct the clocks, then run quorumlog cluster rewind-time",
+        "append times are in the future: correct the clocks, then run quorumlog cluster rewind-time",
     ),
     "OVERLOADED": (
         "warning",
@@ -350,7 +350,7 @@ def _state(evidence: Evidence, status: ClusterStatus, node: NodeStatus) -> Itera
         yield Check("alarm", name, outcome, alarm + usage.get(alarm, ""), advice)
     learner = next((each for each in status.members if each.node_id == name and each.learner), None)
     if learner is not None:
-        yield Check("state", name, "warning", "learner: becomes a voter once it has caught up")
+        yield Check("state", name, "warning", "this learner becomes a voter once it has caught up")
     elif node.not_voting:
         advice = "in a new cluster, start all nodes; otherwise add this node: quorumlog cluster add --help"
         yield Check("state", name, "failed", f"not voting: {node.not_voting}", advice)
@@ -451,7 +451,7 @@ def _disk(node: NodeStatus, largest: Sequence[tuple[str, int]]) -> Check:
 
 
 def _copies(node: NodeStatus) -> Check:
-    found = f"cannot detect a stale copy of its data directory: {node.copies_unnoticed}"
+    found = f"the node would not notice a rollback of its data directory: {node.copies_unnoticed}"
     advice = "never restore an old copy of the directory; keep the directory on ext4, xfs or btrfs"
     return Check("copies", node.node_id, "warning", found, advice)
 
@@ -460,7 +460,7 @@ def _files(node: NodeStatus) -> Check:
     if not node.clock_ms:
         return Check("descriptors", node.node_id, "unknown", _TOO_OLD)
     if not node.open_files_max:
-        return Check("descriptors", node.node_id, "ok", f"{node.open_files} open, no limit")
+        return Check("descriptors", node.node_id, "ok", f"{node.open_files} files open, no limit")
     found = f"{node.open_files:,} of {node.open_files_max:,} open"
     if node.open_files > FILES_PART_MAX * node.open_files_max:
         advice = "raise the open file limit (LimitNOFILE=, ulimit -n): at the limit, new connections fail"

@@ -165,7 +165,7 @@ def _ready(node: NodeStatus, tls: Tls | None) -> HttpProbe:
 
 
 def _table_usage(nodes: Sequence[NodeStatus], tls: Tls | None) -> tuple[tuple[str, int, int], ...]:
-    """Return the name, usage and limit of the metadata tables, from a node that reports one nearly full."""
+    """If a node nears a metadata limit (on groups, for example), return (name, used, limit) for each."""
     for node in nodes:
         if any(alarm.startswith("TABLE_NEARLY_FULL") for alarm in node.alarms):
             with suppress(OSError):

@@ -165,15 +165,15 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "warning",
         'max by (cluster) (quorumlog_alarm{alarm="table_nearly_full"}) == 1',
         "1m",
-        "A table of cluster metadata is 80% full",
-        "A full metadata table rejects new items. `quorumlog doctor` names the table.",
+        "Cluster metadata has reached 80% of a limit",
+        "At the limit, creating more (groups, for example) fails. `quorumlog doctor` names the limit.",
     ),
     Alert(
         "QuorumlogLogTimeAhead",
         "warning",
         'max by (cluster) (quorumlog_alarm{alarm="log_time_ahead"}) == 1',
         "5m",
-        "Append times are ahead of the clocks",
+        "Records get append times that are ahead of the nodes' clocks",
         "New records of {{ $labels.cluster }} get an append time in the future, and do not expire by age.",
     ),
     Alert(
@@ -198,7 +198,7 @@ sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voter
         "warning",
         "quorumlog_is_stale == 1 and on (cluster) min by (cluster) (quorumlog_is_stale) == 0",
         "5m",
-        "{{ $labels.instance }} is too stale to serve reads",
+        "{{ $labels.instance }} is too far out of date to serve reads",
         "The node lags behind the leader or cannot reach it. Clients read from the other nodes.",
     ),
     Alert(
@@ -234,7 +234,7 @@ HOST_ALERTS: Final = (
         'quorumlog_alarm{alarm="disk_stalled"} == 1',
         "",
         "The disk of {{ $labels.instance }} is stalled",
-        "An fsync has been hanging for seconds. A leader steps down if the other nodes have quorum.",
+        "An fsync has been hanging for seconds. If this node leads, it steps down if the others have quorum.",
     ),
     Alert(
         "QuorumlogSlowFsync",
@@ -267,7 +267,7 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
         "warning",
         "quorumlog_scrub_overdue_seconds > 0",
         "1h",
-        "{{ $labels.instance }} verifies its files too slowly",
+        "{{ $labels.instance }} verifies its files' checksums too slowly",
         "The background checksum scan is 20% overdue (log.scrub_period), so corruption may go unnoticed.",
     ),
     Alert(
@@ -314,7 +314,7 @@ WORK_ALERTS: Final = (
   and deriv({GROUP_LAG.record}[15m]) > 0""",
         "15m",
         "Group {{ $labels.group }} is falling behind",
-        "The group's lag is {{ $value | humanize }} records (over a minute of input), and is growing.",
+        "The group's lag is {{ $value | humanize }} records (more than a minute's writes), and is growing.",
     ),
     Alert(
         "QuorumlogJobsGivenUp",

@@ -110,7 +110,7 @@ OVERVIEW: Final = (
         query(_mean("quorumlog_append_stage_duration_seconds", _ALL, "stage"), "{{stage}}"),
         unit="s",
         is_stacked=True,
-        about="Mean time per stage. `sync` is the leader's fsync; `replicate` then waits for followers.",
+        about="Mean time per stage of a write: queueing, the leader's fsync, replication and applying.",
     ),
     Panel(
         "Replication lag (entries)",
@@ -151,7 +151,7 @@ NODE: Final = (
         "Event loop lag (p99)",
         query(_quantile(0.99, "quorumlog_loop_lag_seconds", _NODE, "instance"), "{{instance}}"),
         "s",
-        about="Event loop delays hold up heartbeats and requests.",
+        about="How late each node's event loop runs (p99). This delays heartbeats and requests.",
         alarming=0.1,
     ),
     Panel(
@@ -263,12 +263,12 @@ TOPICS: Final = (
             "{{topic}}/{{partition}}",
         ),
         "cps",
-        about="A hot partition usually indicates a hot key.",
+        about="Records per second in the ten busiest partitions. An outlier suggests a hot key.",
     ),
     Panel(
         "Topics omitted from metrics",
         query(f"max(quorumlog_metrics_omitted_topics{{{_ALL}}})", "topics"),
-        about="A node exports metrics for at most 1,000 topics.",
+        about="The number of topics without metrics. A node exports metrics for at most 1,000 topics.",
     ),
     Panel(
         "Cleaner throughput",
@@ -311,7 +311,7 @@ GROUPS: Final = (
             f"max by (group) (increase(quorumlog_group_changes_total{{{_GROUPS}}}[$__rate_interval]))",
             "{{group}}",
         ),
-        about="A partition pauses while it is reassigned. Constant changes indicate unstable consumers.",
+        about="How often each consumer group changes. Constant rebalances indicate unstable consumers.",
     ),
     Panel(
         "Queue jobs by state",
@@ -340,13 +340,13 @@ GROUPS: Final = (
             "{{clients}} {{kind}}",
         ),
         "s",
-        about="Seconds of throttling per second, summed over all clients.",
+        about="How long quotas delay requests, in seconds per second, summed over the clients.",
         width=12,
     ),
     Panel(
         "Quotas",
         query(f"max by (clients, kind) (quorumlog_quota_limit{{{_ALL}}})", "{{clients}} {{kind}}"),
-        about="The quota of each client, per second.",
+        about="The configured quota of each client, in bytes or requests per second.",
         width=12,
     ),
 )

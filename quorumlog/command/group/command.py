@@ -212,7 +212,8 @@ def _seconds_or_default(text: str) -> float | str:
     "--expires-after",
     metavar="DURATION",
     type=_seconds_or_default,
-    help="delete the group once unused for this long, such as 90d; pass 0s for never, `default` for 30d",
+    help="delete the group once unused for this long, such as 90d; pass 0s to keep it forever, or "
+    "`default` to restore the default of 30d",
 )
 @click.option(
     "--stall",
@@ -246,7 +247,7 @@ def _seconds_or_default(text: str) -> float | str:
     "--max-per-second", type=int, metavar="N", help="for queues, maximum jobs per second (0 for no limit)"
 )
 @click.option(
-    "--max-age", metavar="DURATION", type=seconds, help="for queues, skip jobs above this age; 0s is off"
+    "--max-age", metavar="DURATION", type=seconds, help="for queues, skip older jobs (0s for no limit)"
 )
 @click.option(
     "--weight",

@@ -141,7 +141,7 @@ def parse_offsets(content: bytes) -> dict[TopicPartition, int]:
 
 def _fields(line: str) -> list[str]:
     delimiter = re.search(r"[,;\t|]|$", line)  # none of them occurs in a topic's name
-    assert delimiter is not None, "the delimiter pattern must match every line"
+    assert delimiter is not None, "the regex for the CSV delimiter must match every line"
     row = next(csv.reader([line], delimiter=delimiter[0] or ",", skipinitialspace=True))
     fields = [each.strip() for each in row]
     while fields and not fields[-1]:
@@ -173,7 +173,7 @@ async def _check(client: AsyncClient, offsets: dict[TopicPartition, int]) -> Non
         if number >= len(partitions):
             raise UnknownPartition(f"{name} has partitions 0 to {len(partitions) - 1}, got {number}")
         if offset > (end := partitions[number].high_watermark):
-            raise InvalidRequest(f"{name}/{number}: offset: at most {end}, got {offset}")
+            raise InvalidRequest(f"{name}/{number}: offset {offset} is beyond the end offset, {end}")
 
 
 @command(

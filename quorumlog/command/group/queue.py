@@ -45,7 +45,7 @@ _one = click.argument("group", metavar="GROUP", shell_complete=complete_groups)
     type=seconds,
     help="how long to pause, such as 2h (default: until it is resumed)",
 )
-@click.option("--reason", default="", metavar="TEXT", help="reason for the pause, for `group describe`")
+@click.option("--reason", default="", metavar="TEXT", help="reason for the pause, shown by `group describe`")
 async def pause(options: Options) -> int:
     """Stop delivering a queue's jobs, but let those in flight finish."""
     async with client_of(options) as client:
@@ -138,7 +138,7 @@ async def _redrive(options: Options) -> int:
 
 
 def describe_queue(group: Group) -> None:
-    """Print a queue's partitions, counters and pause, for `group describe`."""
+    """Print a queue's partitions, its job counts and whether it is paused, for `group describe`."""
     queue = group.queue
     assert queue is not None, "describe_queue() needs a group that is a queue"
     rows = [
@@ -150,9 +150,7 @@ def describe_queue(group: Group) -> None:
     totals = f"delayed: {queue.delayed}, dead letters: {queue.dead}, expired: {queue.expired}"
     print_info(f"open: {group.lag if rows else 'unknown'}, {totals}")
     if not rows:
-        print_info(
-            "no worker has joined yet: the first one decides which topics the queue reads, and from where"
-        )
+        print_info("no worker has joined yet: the first worker sets the queue's topics and starting offsets")
     if not queue.dead_letters:
         print_info("no dead-letter topic: failed jobs are retried indefinitely")
     if queue.paused_for_ms != 0:

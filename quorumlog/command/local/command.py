@@ -39,7 +39,7 @@ from quorumlog.command.shell.parser import Options, command
 @click.option(
     "--once",
     is_flag=True,
-    help="kill the leader halfway, stop at the end, and print the result as a JSON line",
+    help="test a failover: kill the leader halfway through the input, print the result as JSON, and exit",
 )
 @click.option("--tls", is_flag=True, help="use mutual TLS, with new certificates in DIR/certs")
 @click.option("--kafka", is_flag=True, help="serve Kafka clients, and create the topics that they use")

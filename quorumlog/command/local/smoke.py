@@ -374,7 +374,7 @@ class Acknowledgements:
 
     @asynccontextmanager
     async def counted(self) -> AsyncIterator[None]:
-        """Count acknowledgements while the block runs, then wait for the rest."""
+        """Count acknowledgements during the `async with` block, and await the outstanding ones at exit."""
         task = asyncio.create_task(self._count())
         try:
             yield

@@ -47,7 +47,8 @@ Placeholders for templates in -f, separated by literal text:
     "--output",
     type=OneOf(("text", "wide", "json", "pretty", "yaml")),
     default="text",
-    help="print each acknowledgement as a line (wide), JSON or YAML; the default, text, prints none",
+    help="format for printing each acknowledgement; wide is a plain line (default: text, which "
+    "prints no acknowledgements)",
 )
 @click.option(
     "-i",

@@ -15,14 +15,14 @@ _DELIMITERS: Final = ",;\t|"
 
 
 class BadTable(Exception):
-    """The rest of the file cannot be read. A single bad row is a ValueError instead."""
+    """A CSV error that makes the rest of the file unreadable. A single bad row raises ValueError instead."""
 
 
 class CsvFormat:
     """Converts CSV rows to records with JSON values. It is fed line by line; a row may span lines."""
 
     def __init__(self, delimiter: str | None, key_field: str | None, row_size_max: int) -> None:
-        """If `delimiter` is None, it is detected in each file."""
+        """Create a CSV parser. If `delimiter` is None, it is detected from each file's header row."""
         self._given, self._key_field, self._row_size_max = delimiter, key_field, row_size_max
         self._delimiter = delimiter
         self._names: list[str] = []
@@ -131,7 +131,7 @@ class CsvFormat:
 
 
 def _delimiter_of(header: str) -> str | None:
-    """Return the delimiter that yields the most columns; None if there is only one. Raises ValueError."""
+    """Guess the CSV delimiter that gives the most columns; None for a single column. Raises ValueError."""
     widths = Counter({each: _width(header, each) for each in _DELIMITERS})
     (best, most), (second, fewer) = widths.most_common(2)
     if most == fewer > 1:

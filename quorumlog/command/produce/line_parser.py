@@ -147,7 +147,7 @@ class InputFormat:
             found[name], separated, rest = rest.partition(separator)
             matches = matches and bool(separated)
         if not matches or len(line) < len(self._before) + len(after):
-            raise ValueError(f"does not match {self._template!r}")
+            raise ValueError(f"the line does not match {self._template!r}")
         return {**found, letter: rest}
 
 
@@ -158,7 +158,7 @@ def _of_one_line(parts: Sequence[Part]) -> list[Part]:
         kept[-1] = kept[-1].removesuffix(b"\n")
         kept = kept if kept[-1] else kept[:-1]
     if any(b"\n" in part for part in kept if isinstance(part, bytes)):
-        raise ValueError(r"each record is one line: \n is allowed only at the end")
+        raise ValueError(r"each record is one line: \n is allowed only at the end of the template")
     return kept
 
 
@@ -197,7 +197,7 @@ class LineEnds(TextStream):
         self._has_warned = False
 
     def feed(self, chunk: bytes, *, final: bool = False) -> bytes:
-        """Add a chunk and return the text that is complete. Raises BadText."""
+        """Convert the line endings in a chunk of input, and return the text that is ready. Raises BadText."""
         text = super().feed(chunk, final=final)
         if self._is_structured:
             if not self._first_end and (end := re.search(rb"[\r\n]", text)):
@@ -216,7 +216,7 @@ class LineParser:
     """Converts input lines to records."""
 
     def __init__(self, options: Options) -> None:
-        """Raises UnknownOption if the input options are invalid or contradict each other."""
+        """Choose the input format from the options. Raises UnknownOption if they are invalid or conflict."""
         _check_combination(options)
         self._options = options
         self._key = None if options.key is None else os.fsencode(options.key)
@@ -278,7 +278,7 @@ def _check_combination(options: Options) -> None:
     is_csv, has_format = options.format == "csv", options.as_json or options.format is not None
     has_delimiter, splits_key = given("delimiter") is not None, options.key_delimiter is not None
     for is_wrong, problem in (
-        (has_format and splits_key, "--key-delimiter: --format already determines the key"),
+        (has_format and splits_key, "--key-delimiter: cannot be combined with --format or -J"),
         (options.as_json and options.format not in (None, "json"), "-J: cannot be combined with --format"),
         (has_delimiter and options.whole, "--delimiter: cannot be combined with --whole"),
         (has_delimiter and options.values, "--delimiter: applies only to stdin or --input, not to a VALUE"),
@@ -303,7 +303,7 @@ def _check_combination(options: Options) -> None:
     if options.key_delimiter == "":
         warn_ignored("if the delimiter is empty", "key_delimiter")
     if options.key_delimiter == r"\t":
-        print_stderr(r"warning: --key-delimiter has no escapes; for a tab, use --format '%k\t%v'")
+        print_stderr(r"warning: --key-delimiter takes \t literally; for a tab, use --format '%k\t%v'")
 
 
 def _input_format(options: Options) -> InputFormat | JsonFormat | KeyedJson | CsvFormat | None:

@@ -73,7 +73,7 @@ class LineProducer:
     """Sends the input, and counts acknowledged, failed and skipped records."""
 
     def __init__(self, options: Options) -> None:
-        """Raises UnknownOption if the input options are invalid or contradict each other."""
+        """Prepare to send the input. Raises UnknownOption if the options are invalid or conflict."""
         self._options = options
         self._lines = LineParser(options)
         # Deliveries in flight, with the position in the input after each; None: the end. put() never blocks,
@@ -260,7 +260,7 @@ class LineProducer:
 
 
 def _too_long(line: SkippedLine, limit: int) -> str:
-    return f"{line.size} bytes; a record may have at most {limit}"
+    return f"the line has {line.size} bytes; a record may have at most {limit}"
 
 
 def _print_acks(metadata: RecordMetadata | BatchMetadata, options: Options) -> None:
@@ -327,7 +327,7 @@ async def read_chunks(path: str | None) -> AsyncIterator[bytes]:
 
 
 def check_input(path: str) -> None:
-    """Raise OSError if the file cannot be read. Called before the first request."""
+    """Raise OSError if an input file cannot be read, so that `produce` fails before it sends anything."""
     if stat.S_ISDIR(os.stat(path).st_mode):
         raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), path)
     if not os.access(path, os.R_OK):

@@ -24,7 +24,7 @@ CONNECTION = (
         ["--ca"],
         metavar="FILE",
         shell_complete=complete_files,
-        help="CA certificate; enables TLS, with a client certificate, user or token",
+        help="connect over TLS, and trust this CA certificate; also requires --cert, --user or a token",
     ),
     CommonOption(["--cert"], metavar="FILE", shell_complete=complete_files, help="the client's certificate"),
     CommonOption(["--cert-key"], metavar="FILE", shell_complete=complete_files, help="private key of --cert"),

@@ -123,7 +123,7 @@ def _auth_method(settings: dict[str, Setting | None]) -> str:
         from quorumlog.client.base.errors import UnknownOption
 
         both = " and ".join(f"a {way} ({source})" for _, way, source in given[:2])
-        raise UnknownOption(f"expected one way to identify the client, got {both}")
+        raise UnknownOption(f"expected only one authentication method, got {both}")
     return given[0][1] if given else "cert"
 
 

@@ -162,7 +162,7 @@ def _why_unsafe(text: str, time: dt.datetime) -> str | None:
     if time > dt.datetime.now(dt.UTC) + _CLOCK_SKEW:
         return f"is {time.isoformat(' ', 'seconds')}, in the future"
     if _DATE_WITH_ZONE.match(text):
-        return "is ambiguous: a zone needs a time of day"
+        return "is ambiguous: a date with a time zone also needs a time of day"
     try:
         typed = dt.datetime.fromisoformat(text[1:].removesuffix(":"))
         is_ambiguous = typed.timestamp() != typed.replace(fold=1).timestamp()

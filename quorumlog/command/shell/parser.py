@@ -31,7 +31,7 @@ class Options(SimpleNamespace):
 
 
 def options_of(context: click.Context) -> Options:
-    """Merge the options of all levels: `quorumlog -s HOST topic ls` equals `quorumlog topic ls -s HOST`."""
+    """Merge a subcommand's options with its parents', so `-s HOST topic ls` equals `topic ls -s HOST`."""
     values = dict(context.params)
     while context.parent is not None:
         context = context.parent
@@ -96,7 +96,7 @@ class Command(click.Command):
     def __init__(
         self, name: str | None, *, text: str = "", aliases: Sequence[str] = (), **settings: Any
     ) -> None:
-        """`text` is the summary in the command list. It defaults to the one-sentence help text."""
+        """Create a command. `text` is its summary in the list of commands (default: its help text)."""
         super().__init__(name, add_help_option=False, **settings)
         has_common = any(isinstance(each, CommonOption) for each in self.params)
         self.params[:0] = [_HELP, _HELP_ALL] if has_common else [_HELP]
@@ -219,10 +219,10 @@ class Entry:
 
 
 class CommandTable(Group):
-    """The group of all commands. It loads a module to run or complete its command, or to show its help."""
+    """The top-level click group. It imports a command's module only when that command is needed."""
 
     def __init__(self, name: str, about: str, table: Mapping[str, Mapping[str, Entry]], **more: Any) -> None:
-        """`table` maps each section title of the help page to its commands, by name."""
+        """Create the top-level group. `table` maps each section title in --help to its commands, by name."""
         super().__init__(name, about, **more)
         self.table = table
         self.entries = {name: entry for entries in table.values() for name, entry in entries.items()}

@@ -87,7 +87,7 @@ def parse_profiles(saved: bytes) -> Profiles:
     if content:
         raise ValueError(f"expected `use` and `[profile.NAME]`, got {next(iter(content))!r}")
     if not isinstance(in_use, str) or not isinstance(tables, dict):
-        raise ValueError("expected a name for `use`, and tables in `profile`")
+        raise ValueError("expected a name for `use`, and a [profile.NAME] section for each profile")
     return Profiles({name: _profile(name, table) for name, table in tables.items()}, in_use)
 
 
@@ -104,7 +104,7 @@ def profiles_text(profiles: Profiles) -> str:
 def _profile(name: str, table: Any) -> Profile:
     known = [each.name for each in fields(Profile)]
     if not isinstance(table, dict):
-        raise ValueError(f"profile.{name}: expected a table")
+        raise ValueError(f"profile.{name}: expected a TOML table")
     for key, value in table.items():
         if key not in known:
             raise ValueError(f"profile.{name}: expected {', '.join(known)}; got {key!r}")

@@ -70,7 +70,7 @@ async def cluster_loss(client: AsyncClient, key: str, value: str) -> str:
     from quorumlog.proto.units import duration_us, size_bytes
 
     if value == "default":
-        return f"the nodes' own {key} will apply, and may delete records if it is below the current limit"
+        return f"{key} reverts to each node's configured value, which may delete records if it is lower"
     is_age = key == "log.retention_age"
     try:
         limit = duration_us(value) // 1000 if is_age else size_bytes(value)

@@ -42,7 +42,7 @@ def parse_template(text: str, letters: Letters, inner_letters: Letters | None = 
 
 
 def parse_escapes(text: str) -> bytes:
-    """Return the bytes of a text with escapes but no fields. Raises ValueError."""
+    """Decode the backslash escapes in a text that has no %-placeholders. Raises ValueError."""
     return b"".join(part for part in parse_template(text.replace("%", "%%"), {}) if isinstance(part, bytes))
 
 
@@ -87,7 +87,7 @@ class _Parser:
     def _field(self, at: int) -> tuple[Field, int]:
         letter = self.text[at : at + 1]
         if letter not in self.letters:
-            what = f"unknown placeholder %{letter}" if letter else "a % at the end must be %%"
+            what = f"unknown placeholder %{letter}" if letter else "the template ends with a lone %"
             raise ValueError(
                 f"{what}; valid placeholders: {describe_letters(self.letters)}; %% is a percent sign"
             )

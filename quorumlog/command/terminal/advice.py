@@ -10,7 +10,7 @@ _ADVICE = (
     ),
     (
         "connection refused",
-        "nothing is listening there: check that the node is running, and that this is its client port",
+        "nothing listens on the port: check that the node is running, and that this is its client port",
     ),
     ("no route", "check the network between this machine and the node"),
     ("unreachable", "check the network between this machine and the node"),
@@ -26,9 +26,9 @@ _ADVICE = (
     ("not a gRPC server", "the port is another service's, or the node's HTTP port: use the client port"),
     (
         "incompatible version",
-        "another service listens there, or the versions of client and node do not match",
+        "another service uses the port, or the versions of client and node do not match",
     ),
-    ("no response to the handshake", "another service listens there, or the node's process is paused"),
+    ("no response to the handshake", "another service uses the port, or the node's process is paused"),
     ("connection timed out", "the machine is down, or a firewall drops packets"),
     ("request timed out", "the node's process hangs or is paused, or a firewall drops packets"),
 )

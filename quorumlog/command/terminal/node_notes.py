@@ -33,7 +33,7 @@ def address_mismatch(status: ClusterStatus, node: NodeStatus) -> tuple[str, str]
     own = node.peer_address
     if not (node.reachable and own) or len(known) == 1 or known.get(node.node_id, own) == own:
         return None
-    problem = f"its peer address is {own}, but the cluster has {known[node.node_id]}"
+    problem = f"the node's peer address is {own}, but the other nodes dial {known[node.node_id]}"
     return problem, f"quorumlog cluster set-address {node.node_id} {own}"
 
 

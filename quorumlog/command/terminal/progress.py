@@ -17,7 +17,7 @@ LINE_EVERY_S = 5.0
 
 
 class Progress:
-    """Shows how much of `total` bytes is acknowledged. `start_s` is the start time on update()'s clock."""
+    """Shows how much of an input of `total` bytes the cluster has acknowledged since time `start_s`."""
 
     def __init__(self, total: int, start_s: float) -> None:
         self._total = total

@@ -81,7 +81,7 @@ async def top(options: Options) -> int:
 
 
 async def _on_a_screen(watcher: Watcher, options: Options) -> None:
-    """Update the screen until q, or for the given number of intervals."""
+    """Redraw the live view until the user presses q, or the requested number of intervals has passed."""
     import asyncio
 
     from rich.console import Console

@@ -45,9 +45,10 @@ LIMITS = click.option(
     "config",
     multiple=True,
     metavar="KEY=VALUE",
-    help="a topic setting; may be repeated: retention=7d, retention_bytes=10GB, "
-    "retention_records=1000000, cleanup=compact, max_record_bytes=100KB, key_guards=true; retention"
-    " applies per partition; Kafka's names also work",
+    help="a topic setting (may be repeated), such as retention=7d, retention_bytes=10GB, "
+    "retention_records=1000000, cleanup=compact, max_record_bytes=100KB or key_guards=true "
+    "(conditional writes per key); retention"
+    " applies per partition; Kafka's setting names also work",
 )
 _one = click.argument("topic", metavar="NAME", shell_complete=complete_topics)
 
@@ -172,7 +173,12 @@ async def _alter(config: dict[str, Any], options: Options) -> int:
     metavar="N",
     help="the new total number of partitions",
 )
-@click.option("--force", is_flag=True, help="proceed even if the topic is compacted or has key_guards set")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="proceed even if the topic is compacted or has per-key conditional writes (key_guards), "
+    "although keys may move to other partitions",
+)
 async def add_partitions(options: Options) -> int:
     """Add partitions to a topic.
 
