@@ -107,7 +107,9 @@ def make_consensus(
     hard_state = directory.open_hard_state(log, refuse_copies=fatal is None)
     if fatal is None and (unnoticed := why_copies_go_unnoticed(directory.path)):
         logger.warning(
-            "replacing data directory %s with an old copy would go undetected: %s", directory.path, unnoticed
+            "this node would not notice if its data directory %s were replaced with an old copy: %s",
+            directory.path,
+            unnoticed,
         )
     raft_config = RaftConfig(
         node_id=config.node_id,

@@ -46,7 +46,7 @@ class TcpListener(Generic[_C]):
     def __init__(
         self, section: str, config: Config, grants: Grants, certificates: Certificates | None
     ) -> None:
-        """Create the listener. Messages name it by `section`, its configuration section, such as `kafka`."""
+        """Set up a TCP listener for clients. `section`, such as `kafka`, is its name in logs and errors."""
         self.logins: Logins | None = None  # None: password authentication is off
         self._section = section
         self._limits = config.limits

@@ -259,7 +259,7 @@ class Verifier:
         slots = ReadSlots(source.read(0, SEGMENT_HEADER_BYTES), base)
         if slots.bad_count == 2:
             self.report.add_finding(
-                Corrupt(source.name, 1024, None, "both copies of the segment's fsync position are corrupt")
+                Corrupt(source.name, 1024, None, "both fsync positions in the segment header are corrupt")
             )
         if slots.is_followed:
             reason = "the next segment is missing, although this segment's header says that it exists"
@@ -313,7 +313,7 @@ class _Replay:
                 else:
                     self._machine = None
         except UnknownEntry as error:
-            self._report.notes.append(f"stopped comparing offset indexes and snapshots: {error}")
+            self._report.notes.append(f"cannot verify the remaining offset indexes and snapshots: {error}")
 
     def archived(self) -> set[int]:
         """Return the archive files that must exist after replaying the whole log; none if replay failed."""
@@ -371,7 +371,9 @@ class _Replay:
                 (at for at, pair in enumerate(zip(found, expected, strict=False)) if pair[0] != pair[1]),
                 min(len(found), len(expected)),
             )
-            self._report.add_finding(Corrupt(name, position, None, "the file differs from a log replay"))
+            self._report.add_finding(
+                Corrupt(name, position, None, "the file differs from a copy rebuilt by replaying the log")
+            )
 
     def _read(self, base: int, suffix: str) -> bytes | None:
         return read_file(self._directory.files, self._directory.file(base, suffix))
@@ -413,7 +415,7 @@ def text_of(report: Report) -> str:
         f"{report.directory}: node {report.node} of cluster {report.cluster}, term {report.term}",
         f"entries {report.first_index} to {report.last_index}, {report.segments} segments, {report.bytes} B",
         (
-            f"compared with a replay: {report.views_replayed} offset indexes, "
+            f"verified by replaying the log: {report.views_replayed} offset indexes, "
             f"{report.states_replayed} snapshots"
         ),
     ]

@@ -124,7 +124,8 @@ class _Term:
         blockers += self._lag.problems(0 if is_paused else plan.due_bytes, began_s)
         if plan.drop is not None and not self._consensus.may_start_at(plan.drop.base):
             blockers.append(
-                "deleting segments must wait until a majority has fsynced and this node has all archive files"
+                "old segments are kept until a majority has fsynced the log and this node "
+                "has all archive files"
             )
             plan.drop = None
         await self._carry_out(plan, facts)
@@ -183,7 +184,7 @@ class _Term:
         return ""
 
     def _is_outdated(self, facts: Facts) -> bool:
-        """Return whether a retention limit or topic setting changed while `facts` were being collected."""
+        """Return whether a retention limit or topic setting changed while the cleaner inspected the log."""
         if facts.limits != self._config.retention.agreed(self._machine.log_limits):
             return True
         topics = ((self._machine.topics.with_id(each.topic_id), each) for each in facts.topics.values())
@@ -243,7 +244,7 @@ class _Term:
             if self._alarm:
                 self._consensus.set_alarm(self._alarm, "")
             if alarm:
-                self._consensus.set_alarm(alarm, "the cleaner is not making progress")
+                self._consensus.set_alarm(alarm, "retention or compaction is not making progress")
             self._alarm = alarm
 
 

@@ -80,7 +80,7 @@ def _start(topic: TopicFacts, files: Sequence[File], compaction: Compaction) -> 
 
 
 def _groups_by_file(topic: TopicFacts, files: Sequence[File], group_size: int) -> list[set[int]]:
-    """Return which partitions each archive file covers, as a set of `partition // group_size` values."""
+    """Return the partition ranges that each archive file covers. A range is `group_size` partitions."""
     groups, begins = [], topic.starts
     for file in files:
         held = layout.beyond(file.ends, begins) | {number for number, size in enumerate(file.sizes) if size}
@@ -98,7 +98,7 @@ def _sizes_by_group(topic: TopicFacts, files: Sequence[File], group_size: int) -
 
 
 def _linked(group: int, shared: Set[frozenset[int]]) -> set[int]:
-    """Return the groups of partitions that share archive files with `group`, directly or transitively."""
+    """Return the partition ranges that must be compacted with `group`, as they share archive files."""
     linked = {group}
     while more := [each for each in shared if each & linked and not each <= linked]:
         linked.update(*more)

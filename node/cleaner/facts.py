@@ -34,7 +34,7 @@ class Segment(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """An estimate of how many bytes of a segment are still needed. No deletion relies on its accuracy."""
+    """An estimate of a segment's live bytes. It guides the cleaner, but an error cannot cause data loss."""
 
     next_base: int
     size: int
@@ -55,7 +55,7 @@ class File(NamedTuple):
 
 
 class Backlog(NamedTuple):
-    """A compacted topic's records in sealed segments that are not archived yet, and old enough to compact."""
+    """The records of a compacted topic that are old enough to compact, but are still in log segments."""
 
     next_base: int  # they are in segments before this one
     size: int = 0
@@ -82,7 +82,7 @@ class TopicFacts:
     sized_from: Sequence[int] = ()
 
     def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
-        """Return whether the segment `base` must be kept because of this topic's record range `run`."""
+        """Return whether this topic's records (`run`) prevent the deletion of the log segment `base`."""
         return archived is not None and archived.next_base <= base and run.end > self.starts[run.partition]
 
 

@@ -33,9 +33,9 @@ class LoggedRecords(NamedTuple):
 
 
 def has_gap(topic: TopicFacts, files: Mapping[int, File]) -> bool:
-    """Return whether some offsets are covered by neither the archive files nor the log.
+    """Return whether some of a topic's offsets are covered by neither its archive files nor the log.
 
-    This can happen because an early version (35a39b7) deleted archive files whose records were all removed.
+    An early version (35a39b7) left such gaps: it deleted archive files whose records had all been removed.
     """
     last = files.get(topic.archived.files[-1]) if topic.archived.files else None
     if (last is None and topic.archived.files) or topic.archived.progress:  # a compaction closes gaps
@@ -44,7 +44,7 @@ def has_gap(topic: TopicFacts, files: Mapping[int, File]) -> bool:
 
 
 def released(topic: TopicFacts, files: Mapping[int, File]) -> Layout | None:
-    """Return the topic's file layout without its fully trimmed files, or None if no file is fully trimmed."""
+    """Plan to delete a topic's archive files that hold only trimmed records. Return None if it has none."""
     archived = topic.archived
     candidates = archived.files if archived.progress and any(topic.starts) else archived.files[:1]
     if all(file is not None and not _covers(topic.starts, file.ends) for file in map(files.get, candidates)):
@@ -110,7 +110,7 @@ def untrimmed(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:
 
 
 def compacted(topic: TopicFacts, kept: Sequence[File], next_base: int) -> Layout:
-    """Return the file layout for compacting all of a topic's records before entry `next_base`."""
+    """Plan the archive files that result from compacting a topic's records before entry `next_base`."""
     piece = Piece(kept, topic.starts, takes_log=True)
     through = topic.hidden.raft_index if topic.hidden else topic.archived.redacted_through
     return Layout([piece], max(next_base, topic.archived.next_base), through)
@@ -128,12 +128,12 @@ def beyond(offsets: Sequence[int], others: Sequence[int]) -> set[int]:
 
 
 def reached(offsets: Sequence[int], files: Sequence[File]) -> list[int]:
-    """Return for each partition the maximum of its offset in `offsets` and its end offsets in `files`."""
+    """Return `offsets` (one per partition), each raised to the highest end offset in these archive files."""
     return list(map(max, zip_longest(offsets, *(file.ends for file in files), fillvalue=0)))
 
 
 def highest(offsets: Sequence[int], others: Sequence[int]) -> list[int]:
-    """Return the higher offset for each partition. Older files lack the partitions that were added later."""
+    """Return the element-wise maximum of two lists of partition offsets, which may differ in length."""
     return list(map(max, zip_longest(offsets, others, fillvalue=0)))
 
 
@@ -212,7 +212,7 @@ def _cleaned(
 
 
 def _is_unclean(topic: TopicFacts, archived: ArchivedTopic, begins: Sequence[int], file: File) -> bool:
-    """Return whether a file that starts at these offsets may hold data that must be erased."""
+    """Return whether an archive file may hold redacted records or use a retired encryption key."""
     hidden, ends = topic.hidden, file.ends
     clean_through = max(archived.redacted_through, file.planned_after)
     if hidden is None or clean_through >= hidden.raft_index:

@@ -48,7 +48,7 @@ class Compaction(NamedTuple):
 
 
 class Rewrite(NamedTuple):
-    """A change of one topic's archive files. Without `compaction` it keeps every readable record."""
+    """A planned replacement of one topic's archive files, which compacts them if `compaction` is set."""
 
     topic: TopicFacts
     layout: Layout

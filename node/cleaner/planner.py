@@ -128,7 +128,7 @@ def _is_expired(facts: Facts, last_ms: int, newer_bytes: int) -> bool:
 
 
 def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
-    """Split the segments at each snapshot. The log must start at one, so each group is deleted as a whole."""
+    """Split the log's segments into ranges that end at a snapshot. Only whole ranges can be deleted."""
     first = 0
     for after, segment in enumerate(segments, start=1):
         if segment.is_boundary:
@@ -140,7 +140,7 @@ def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
 
 
 def _drop(facts: Facts, result: Plan, *, is_held: bool) -> bool:
-    """Plan to delete the oldest segments. Return whether an expired one must first be archived."""
+    """Plan to delete the oldest segments. Return True if an expired segment has records to archive first."""
     rest, starts = facts.log_bytes, dict[int, list[int]]()
     last_purge, overhead = max(facts.purges, default=0), facts.overhead_bytes
     for group in _groups(facts.oldest_segments):
@@ -259,7 +259,7 @@ def _size_cutoff_ms(facts: Facts) -> float:
 
 
 def _tidy(facts: Facts, topic: TopicFacts, result: Plan) -> None:
-    """Plan to delete a topic's fully trimmed archive files, or its expired files from before a compaction."""
+    """Plan to delete archive files that are fully trimmed, or no longer kept for undoing a compaction."""
     undo, is_level_3 = topic.archived.before, facts.feature_level >= 3
     if undo is not None and (
         undo.archived_ms + facts.limits.clean_undo_s * 1000 <= facts.now_ms
@@ -352,7 +352,7 @@ def _may_compact(facts: Facts, topic: TopicFacts, young_after_ms: int) -> bool:
 
 
 def _is_free(facts: Facts, topic: TopicFacts, result: Plan) -> bool:
-    """Return whether a topic's archive may be rewritten now: no retry backoff, no planned file deletion."""
+    """Return whether a topic's archive files may be rewritten: not during a retry backoff or a deletion."""
     return topic.topic_id not in facts.resting and topic.topic_id not in result.releases
 
 
@@ -430,7 +430,7 @@ def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
 
 
 def _worthwhile_base(facts: Facts) -> int:
-    """Return the Raft index up to which segments hold enough garbage to be worth archiving, or 0."""
+    """Return the Raft index up to which archiving live records would free enough disk space, or 0."""
     least_bytes = FREED_BYTES if facts.free_bytes >= LOW_BYTES else 1
     most_bytes = facts.log_bytes - _replay_bytes(facts)
     found = size = freed = 0

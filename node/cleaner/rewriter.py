@@ -162,7 +162,6 @@ class Rewriter:
         return bases[bisect_left(bases, first) : bisect_left(bases, layout.log_end)]
 
     def _ends(self, rewrite: Rewrite, layout: Layout, piece: Piece) -> Sequence[int]:
-        """Return the end offset by partition of the records to write; 0 for partitions that are left out."""
         ends, offset_indexes = [0] * len(piece.starts), self._log.offset_indexes
         for number in _partitions(piece):
             ends[number] = max(
@@ -204,7 +203,7 @@ class Rewriter:
         return written
 
     def _is_wanted(self, rewrite: Rewrite) -> bool:
-        """Return False if the topic's files or, for a compaction, its settings changed since planning."""
+        """Return whether a planned rewrite of archive files still matches the topic's files and settings."""
         topic = self._machine.topics.with_id(rewrite.topic.topic_id)
         archived = self._machine.archives.topics.get(rewrite.topic.topic_id, NOT_ARCHIVED)
         if topic is None or archived.raft_index != rewrite.topic.archived.raft_index:
@@ -224,7 +223,11 @@ class Rewriter:
                 done = "compacted" if rewrite.compaction else "archived"
                 size = sum(sum(each.sizes) for each in rewritten)
                 logger.info(
-                    "%s: %s up to entry %d, wrote %d bytes", rewrite.topic.name, done, change.next_base, size
+                    "topic %s: %s its records up to entry %d, wrote %d bytes",
+                    rewrite.topic.name,
+                    done,
+                    change.next_base,
+                    size,
                 )
             elif refusal is not None and self._machine.topics.with_id(change.topic_id) is not None:
                 failures[change.topic_id] = str(refusal)
@@ -280,7 +283,7 @@ def _add_results(change: entry_pb2.ArchiveTopic, rewritten: Sequence[RewriteResu
 def _add_step(
     change: entry_pb2.ArchiveTopic, pieces: Sequence[Piece], rewritten: Sequence[RewriteResult]
 ) -> None:
-    """Record the partitions just compacted in `change.progress`, and recompute the topic's totals."""
+    """Record in the operation `change` how far an incremental compaction has come, and the topic's totals."""
     progress = change.progress
     young = set(progress.young)
     for piece, result in zip(pieces, rewritten, strict=True):

@@ -341,7 +341,7 @@ class Overhead:
         self._total = 0
 
     async def add_to(self, facts: Facts) -> None:
-        """Store in `facts` the sizes of the index and snapshot files of the retained segments."""
+        """Report to the cleaner (in `facts`) how much disk space the log's indexes and snapshots use."""
         log, sizes = self._log, self._sizes
         while sizes and next(iter(sizes)) < facts.log_start:
             self._total -= sizes.popitem(last=False)[1]

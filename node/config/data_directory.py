@@ -106,7 +106,7 @@ class Identity:
         text = content.decode("utf-8", errors="replace")
         first = _FORMAT.match(text)
         if first is not None and int(first[1]) not in _TEXTS:
-            raise DirectoryRefused(f"{file}: format: expected at most {FORMAT}, got {first[1]}")
+            raise DirectoryRefused(f"{file} has format version {first[1]}; this release reads up to {FORMAT}")
         match = _TEXTS[int(first[1])].fullmatch(text) if first is not None else None
         if match is None:
             raise DirectoryCorrupt(f"{file}: not a valid node identity file: {text[:80]!r}")
@@ -244,7 +244,7 @@ def open_directory(
 
 
 def why_copies_go_unnoticed(path: str | os.PathLike[str]) -> str:
-    """Return why a copy of the directory would not be detected; empty if it would be."""
+    """Return why a node could not tell this data directory from a copy of it, or "" if it could."""
     try:
         descriptor = os.open(path, os.O_RDONLY)
     except OSError as error:
@@ -268,7 +268,7 @@ def _create(
     group = path / "group-0"
     if any(files.exists(each) for each in (group, group / MANIFEST_NAME, group / "term")):
         # Generating a new id here would let a node forget which data it represents.
-        raise DirectoryCorrupt(f"{path / _NAME}: missing, though the directory holds data")
+        raise DirectoryCorrupt(f"{path / _NAME}: missing identity file, though the directory holds data")
     directory = NodeDirectory(path, Identity(node_id, cluster, draw(DIRECTORY_ID_BYTES), NEW), files)
     directory._save(directory.directory_id, NEW)
     return directory

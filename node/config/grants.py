@@ -87,7 +87,7 @@ class Entry(NamedTuple):
 
 @dataclass(slots=True)
 class GrantTable:
-    """A table of grants. Patterns are compiled on demand, per client."""
+    """A list of access control grants. Their name patterns are compiled when a client is looked up."""
 
     entries: Sequence[Entry] = ()
     _known: dict[str, Sequence[Grant]] = field(default_factory=dict)
@@ -139,7 +139,7 @@ def why_allowed(grants: Sequence[Grant], client: str, role: str, kind: str, name
         if covers[kind](name) if kind else grant.topics is None:
             return True, grant.source
     if not grants:
-        return False, f"no grant names {client}"
+        return False, f"no grant applies to {client}"
     if not of_role:
         return False, f"no grant gives {client} the role {role}"
     about = f"{kind} {name}" if kind else "the whole cluster"
@@ -185,7 +185,7 @@ def load(file: Path) -> GrantTable:
 
 def _parsed(entry: object, where: str) -> Entry:
     if not isinstance(entry, dict):
-        raise BadTable(f"expected a table, got {entry!r}")
+        raise BadTable(f"expected a TOML table for each grant, got {entry!r}")
     for key in entry:
         if key not in _KEYS:
             raise BadTable(f"unknown key {key!r}; valid keys are {', '.join(_KEYS)}")

@@ -76,7 +76,7 @@ class Endpoint:
 
 @dataclass(frozen=True, slots=True)
 class KafkaConfig:
-    """The Kafka listener. Several ports serve clients in different networks."""
+    """The settings of the Kafka listener, which may have one port for each client network."""
 
     endpoints: tuple[Endpoint, ...]
     rack: str
@@ -389,7 +389,7 @@ class _Builder:
 
     def _wrong(self, key: str, expected: str) -> ConfigError:
         entry = _entry(self._given, SETTINGS[key])
-        assert entry is not None, f"setting {key} was reported as invalid, but is not set"
+        assert entry is not None, f"only a setting that has a value can be invalid, but {key} has none"
         return ConfigError(entry.source, key, f"expected {expected}, got {entry.value!r}")
 
     def _advertised(self, section: str, listen: Address) -> Address:
@@ -397,7 +397,7 @@ class _Builder:
         address = self._optional(key, Address)
         if address is None:
             if listen.is_wildcard:
-                problem = f"must be set, because others cannot connect to {section}.listen ({listen})"
+                problem = f"must be set, because {section}.listen ({listen}) is a wildcard address"
                 raise ConfigError("configuration", key, problem)
             return listen
         if address.is_wildcard:
@@ -447,7 +447,7 @@ class _Builder:
 
     def _check_members(self, members: dict[str, Address], node_id: str) -> None:
         if node_id not in members:
-            raise self._wrong("peers", f"this node ({node_id}) among the members")
+            raise self._wrong("peers", f"a member list that includes this node ({node_id})")
         for member, address in members.items():
             if address.is_wildcard:
                 raise self._wrong("peers", f"an address for {member} that others can connect to")
@@ -521,7 +521,9 @@ class _Builder:
     def _keys(self) -> KeySource | None:
         file, line = self._optional(KeyFile.setting, str), self._optional(KeyCommand.setting, str)
         if file is not None and line is not None:
-            raise ConfigError("configuration", KeyCommand.setting, f"set either this or {KeyFile.setting}")
+            raise ConfigError(
+                "configuration", KeyCommand.setting, f"cannot be combined with {KeyFile.setting}"
+            )
         if file is not None:
             return KeyFile(Path(file).absolute())
         return None if line is None else KeyCommand(line)
@@ -533,7 +535,7 @@ class _Builder:
         for name, file in files.items():
             if file is None:
                 raise ConfigError(
-                    "configuration", f"tls.{name}", "must be set: mutual TLS needs all three files"
+                    "configuration", f"tls.{name}", "must be set: mutual TLS needs a certificate, key and CA"
                 )
             if not Path(file).is_file():
                 raise self._wrong(f"tls.{name}", "an existing file")

@@ -34,7 +34,7 @@ _RANGE: Final = re.compile(rf"([A-Za-z0-9-]*)\{{(\d{{1,9}})\.\.(\d{{1,9}})\}}(?:
 
 
 class BadValue(ValueError):
-    """The text is not valid. `expected` describes valid text."""
+    """Raised for an invalid configuration value. `expected` describes what a valid one looks like."""
 
     def __init__(self, expected: str) -> None:
         super().__init__(f"expected {expected}")
@@ -176,7 +176,7 @@ def parse_members(value: object) -> dict[str, Address]:
             raise BadValue(f"node=host:port for each member, got {item!r}")
         node_id = parse_name(name)
         if node_id in members:
-            raise BadValue(f"each member once, got {node_id} twice")
+            raise BadValue(f"each member to be listed once, got {node_id} twice")
         members[node_id] = parse_address(address)
     return members
 
@@ -213,7 +213,7 @@ class PeerNames:
         stem = node_id.rstrip(digits) if self.stem is None else self.stem
         if not node_id.startswith(stem) or not node_id.removeprefix(stem).isdigit():
             example = (self.stem or "quorumlog-") + self.numbers[0]
-            raise BadValue(f"DNS names that fit this node's id ({node_id}); these fit ids like {example}")
+            raise BadValue(f"a DNS pattern that yields this node's id ({node_id}), not ids like {example}")
         return stem
 
     def _address(self, node_id: str) -> Address:

@@ -63,7 +63,7 @@ _TABLE = (
         None,
         "gRPC address for clients outside the cluster's network, such as a published port",
     ),
-    Setting("peer.listen", parse_address, "127.0.0.1:9651", "address of the port for other nodes"),
+    Setting("peer.listen", parse_address, "127.0.0.1:9651", "listen address for Raft traffic"),
     Setting(
         "peer.advertised",
         parse_address,
@@ -111,7 +111,7 @@ _TABLE = (
     ),
     Setting("raft.election_timeout_min", parse_duration, "400ms", "minimum election timeout"),
     Setting("raft.election_timeout_max", parse_duration, "800ms", "maximum election timeout"),
-    Setting("raft.heartbeat", parse_duration, "100ms", "interval of an idle leader's heartbeats"),
+    Setting("raft.heartbeat", parse_duration, "100ms", "time between heartbeats from an idle leader"),
     Setting("log.segment_bytes", parse_size, "64MiB", "maximum size of a segment"),
     Setting("log.segment_entries", parse_count, "100000", "maximum entries in a segment"),
     Setting(
@@ -150,7 +150,7 @@ _TABLE = (
     Setting(
         "log.clean_mb_per_s", parse_count, "32", "maximum compaction rate in MB/s; 0 disables compaction"
     ),
-    Setting("log.scrub_period", parse_duration, "24h", "minimum interval of background checksum scans"),
+    Setting("log.scrub_period", parse_duration, "24h", "minimum time between checksum scans of the log"),
     Setting("encryption.key_file", parse_text, None, "file with the keys that encrypt records on disk"),
     Setting("encryption.key_command", parse_text, None, "shell command that prints the encryption keys"),
     Setting("limits.record_bytes", parse_size, "1MiB", "maximum size of a record"),
@@ -183,7 +183,7 @@ _TABLE = (
         "login.listen",
         parse_address,
         None,
-        "address of the port for users with a password or token (needs tls)",
+        "listen address for clients that log in with a password or token (requires TLS)",
     ),
     Setting("login.advertised", parse_address, None, "advertised login port address (default: login.listen)"),
     Setting("logging.level", parse_text, "info", "debug, info, warning or error; logs go to stderr"),

@@ -40,7 +40,7 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):
     """
 
     def __init__(self, cluster: str, grants: Grants, is_member: Callable[[str], bool]) -> None:
-        """Create the interceptor. `is_member` returns whether a node id is currently in the cluster."""
+        """Set up authorization of gRPC calls. `is_member` returns whether a node id is in the cluster."""
         from quorumlog.node.security.tls import (
             CertificateParser,  # imported late: only TLS needs it
         )

@@ -110,7 +110,7 @@ class GrpcCall:
         return ((LEADER, f"{leader[0]} {leader[1]}"),) if leader is not None else ()
 
     def close(self) -> None:
-        """Release buffer space that was reserved and not used."""
+        """Release any memory quota that this call reserved for a response that it did not send."""
         if self._slot is not None:
             self._slot.release()
             self._slot = None
@@ -119,7 +119,7 @@ class GrpcCall:
         await self.context.send_initial_metadata(ACCEPTED)
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        """Ignore the callback `take`: with gRPC, requests can only be received by awaiting `read`."""
+        """Do nothing, because gRPC cannot deliver requests to a callback. Handlers must await `read`."""
 
     def try_write(self, message: bytes) -> bool:
         """Return False: gRPC cannot send synchronously, so the caller must await `write`."""

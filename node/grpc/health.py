@@ -28,7 +28,7 @@ class Health:
         self._reported: dict[str, bool] = {}  # the last reported status, by service name
 
     def add_to(self, server: grpc.aio.Server) -> None:
-        """Register the service; nothing is SERVING yet."""
+        """Register the health service with a gRPC server. Checks do not report SERVING yet."""
         health_pb2_grpc.add_HealthServicer_to_server(self._servicer, server)
 
     async def start(self) -> None:

@@ -185,7 +185,7 @@ class GrpcListener:
         self.add_to(port)
 
     def add_to(self, port: ClientPort) -> None:
-        """Register the handlers on a port."""
+        """Register the node's RPC handlers with the gRPC server of this port."""
         port.server.add_generic_rpc_handlers([self._handlers])
         self.health.add_to(port.server)
 

@@ -51,7 +51,7 @@ class TopicSizes:
         self._rests_until: dict[bool, float] = {}
 
     def of(self, topic: Topic) -> int | None:
-        """Return the last measured size, or None if there is none yet."""
+        """Return a topic's stored bytes as last measured, or None if it has not been measured yet."""
         found = self._sizes.get(topic.topic_id)
         return None if found is None else found.size
 

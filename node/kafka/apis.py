@@ -43,7 +43,7 @@ async def api_versions(call: KafkaCall, request: Fields) -> Fields:
 
 
 def versions_of(api: Api) -> Fields:
-    """Return an entry of an ApiVersions response."""
+    """Return one Kafka API's key and supported version range, for an ApiVersions response."""
     return {"api_key": api.key, "min_version": api.lowest, "max_version": api.highest}
 
 

@@ -100,7 +100,7 @@ class Brokers:
         return True
 
     def view(self, listener: int) -> ClusterView:
-        """Return the cluster as a client of the listener with this index sees it."""
+        """Return the brokers and the leader, with their addresses for the Kafka port at index `listener`."""
         consensus = self._consensus
         members, peers = consensus.members, consensus.peers
         found = {consensus.node_id: _broker(self.number, self.addresses, listener, self._rack)}

@@ -101,7 +101,7 @@ class IdleRequest(Protocol):
     response: list[bytes]
 
     def is_current(self, call: KafkaCall) -> bool:
-        """Return whether an identical request would get the same response now."""
+        """Return whether the cached empty response is still valid for a repeat of the same long poll."""
 
     def watch(self, call: KafkaCall) -> asyncio.Future[None]:
         """Return a future that completes when the long poll should end."""
@@ -149,7 +149,7 @@ class KafkaCall:
         return [each for each in topics if self.caller.sees(each.name) and queue_id_of(each) is None]
 
     async def native(self, method: Method, request: Message, response: type[_Response]) -> _Response:
-        """Run the handler of a gRPC method, with its authorization, audit and forwarding to the leader."""
+        """Serve a Kafka request by calling a gRPC handler, which authorizes it and may forward it."""
         call = replace(self, caller=self.caller.calling(method))
         call.caller.admit()
         raw = await self.context.services.runner.handlers[method](request.SerializeToString(), call)

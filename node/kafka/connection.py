@@ -193,7 +193,7 @@ class KafkaConnection(asyncio.Protocol):
     # Requests.
 
     def advance(self) -> None:
-        """Start the buffered requests that may run now."""
+        """Start handling the requests that this connection has received, as far as order and limits allow."""
         if self._is_advancing:  # reentered by a request that completed synchronously
             return
         self._is_advancing = True

@@ -50,7 +50,7 @@ class Sasl:
     async def _plain(self, logins: Logins, message: str) -> bytes:
         acting_as, user, password = message.split("\0")
         if acting_as not in ("", user) or ":" in user:
-            raise ValueError("the authorization id differs from the user")
+            raise ValueError("the SASL authorization id differs from the user name")
         self.user = await logins.authenticate(basic(user, password), self._peer)
         return b""
 

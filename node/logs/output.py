@@ -111,7 +111,7 @@ class _Json(logging.Formatter):
 
 
 class _Folding(logging.StreamHandler[TextIO]):
-    """Logs a message once per FOLD_S, and then how often it was repeated."""
+    """A log handler that writes a repeated message once per FOLD_S seconds, followed by a repeat count."""
 
     def __init__(self, stream: TextIO, clock: Callable[[], float] = time.monotonic) -> None:
         super().__init__(stream)
@@ -135,7 +135,6 @@ class _Folding(logging.StreamHandler[TextIO]):
             self.handleError(record)
 
     def _end_before(self, moment: float) -> None:
-        """Log the repeat counts of the messages that were written before this time."""
         while self._logged and (logged := next(iter(self._logged.values()))).since <= moment:
             del self._logged[next(iter(self._logged))]
             if logged.repeats:

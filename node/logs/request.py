@@ -64,7 +64,7 @@ class Request:
         return task is not None and self._task is not None and self._task() is task
 
     def received(self, message: bytes) -> None:
-        """Record the trace context of a message."""
+        """Remember the trace context in a client's message, so that log lines can show its trace id."""
         self._head = message[:_TRACE_BYTES] if message.startswith(_TRACES_TAG) else b""
 
     def _given(self, key: str) -> str:

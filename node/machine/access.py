@@ -28,7 +28,7 @@ MAX_NAME_BYTES: Final = 249
 
 
 class Access(Part):
-    """Stores grants, named roles and users. A change replaces the `grants` or `roles` tuple."""
+    """Stores the cluster's grants, custom roles and users. Grants and roles are copy-on-write tuples."""
 
     def __init__(self, _parts: Parts) -> None:
         self.grants: tuple[entry_pb2.Grant, ...] = ()  # ascending by id
@@ -60,7 +60,7 @@ class Access(Part):
 
     def _check_grant(self, grant: entry_pb2.Grant, _context: Context) -> Refused | None:
         if len(self.grants) >= MAX_GRANTS:
-            return table_full("grants", f"grants: the limit of {MAX_GRANTS} is reached")
+            return table_full("grants", f"the cluster has reached its limit of {MAX_GRANTS} grants")
         named = {role.name for role in self.roles}
         for role in grant.rights.roles:
             if role not in ROLES and role not in named:
@@ -105,7 +105,7 @@ class Access(Part):
         if role.name in ROLES:
             return _refused(f"role {role.name} is built in and cannot be changed")
         if len(self.roles) >= MAX_ROLES and not is_there:
-            return table_full("roles", f"roles: the limit of {MAX_ROLES} is reached")
+            return table_full("roles", f"the cluster has reached its limit of {MAX_ROLES} roles")
         for each in role.rights.roles:
             if each not in ROLES:
                 return _refused(f"role: expected {', '.join(ROLES)}, got {each[:64]!r}")
@@ -127,7 +127,7 @@ class Access(Part):
             if not user.verifiers:
                 return _refused(f"user {user.name!r} does not exist")
             if len(self.users) >= MAX_USERS:
-                return table_full("users", f"users: the limit of {MAX_USERS} is reached")
+                return table_full("users", f"the cluster has reached its limit of {MAX_USERS} users")
         if user.ByteSize() > MAX_BYTES:
             return _refused(f"user credentials too large: at most {MAX_BYTES} bytes, got {user.ByteSize()}")
         if len({each.mechanism for each in user.verifiers}) < len(user.verifiers):
@@ -160,7 +160,7 @@ def _check_name(field: str, name: str) -> Refused | None:
 
 def _check_rights(rights: entry_pb2.Rights) -> Refused | None:
     if not rights.roles:
-        return _refused("roles: expected at least one")
+        return _refused("roles: a grant or a custom role must list at least one role")
     if rights.ByteSize() > MAX_BYTES:
         return _refused(f"grant or role too large: at most {MAX_BYTES} bytes, got {rights.ByteSize()}")
     patterns = (*rights.topics, *rights.groups, *rights.producers)

@@ -44,7 +44,7 @@ class Commands:
         needed = self.level_of(command)
         if needed <= level:
             return None
-        problem = f"this requires feature level {needed}, but the log is at level {level}"
+        problem = f"this operation requires feature level {needed}, but the log is at level {level}"
         advice = "when every node runs this version, run `quorumlog cluster upgrade`"
         return Refused(Reason.UNSUPPORTED, f"{problem}: {advice}; for an embedded log, call log.upgrade()")
 
@@ -89,7 +89,6 @@ class Commands:
         return tuple(results)
 
     def _step(self, operation: entry_pb2.Operation, context: Context) -> _Step:
-        """Return an operation's handler, its message, and the position of its batch in the segment file."""
         name = operation.WhichOneof("operation")
         handler = self._handlers.get(name)
         if handler is None or handler.level > self._level.newest:
@@ -143,10 +142,11 @@ def _check(steps: Sequence[_Step], context: Context) -> list[Any] | Refused:
 
 
 def _handlers(parts: Parts) -> dict[str | None, Handler[Any, Any]]:
-    """Return the table of operations, by their names in entry.proto."""
     handlers: dict[str | None, Handler[Any, Any]] = {}
     for part in parts:
         for name, handler in part.operations().items():
-            assert name not in handlers, f"operation {name} has a second handler in {type(part).__name__}"
+            assert name not in handlers, (
+                f"operation {name} must have one handler, but {type(part).__name__} adds a second"
+            )
             handlers[name] = handler
     return handlers

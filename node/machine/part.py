@@ -118,7 +118,7 @@ class Part:
         """Handle a change of a topic's settings."""
 
     def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
-        """Drop the state below the new start offsets of these topics' partitions."""
+        """React to a trim of these topics: discard any state that refers to their deleted records."""
 
     def rewind_time(self, context: Context) -> None:
         """Cap the timestamps used for expiry at `context.time_ms`, after an operator set the time back."""
@@ -127,7 +127,7 @@ class Part:
         """Evict state that exceeds its size limit. This hook runs after a command, never during one."""
 
     def save(self) -> Saved:
-        """Capture the state for a snapshot. This runs on the event loop: copy little, encode nothing."""
+        """Copy this component's state for a snapshot. It must be quick: another thread serializes it."""
         return _save_nothing
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:

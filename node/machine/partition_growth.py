@@ -35,10 +35,16 @@ class PartitionGrowth(Part):
             )
         added = wanted - present
         if added and topic.settings.is_compacted and not request.force:
-            problem = f"{topic.name} is compacted: keys that change partition would keep stale values"
+            problem = (
+                f"{topic.name} is compacted: adding partitions moves keys, and their old values "
+                "would never be removed from their previous partitions"
+            )
             return Refused(Reason.BAD_REQUEST, f"{problem}; force the change if that is acceptable")
         if added and topic.settings.key_guards and not request.force:
-            problem = f"{topic.name} has key guards: they can miss writes to keys that change partition"
+            problem = (
+                f"{topic.name} allows conditional writes per key (key_guards): adding partitions "
+                "moves keys, so a condition could miss an earlier write of its key"
+            )
             return Refused(Reason.BAD_REQUEST, f"{problem}; force the change if that is acceptable")
         return self._topics.why_full(added) or self._groups.why_not_grow(topic, added) or topic
 

@@ -44,7 +44,9 @@ class Retention(Part):
     def _check_move(self, move: entry_pb2.MoveLogStart, context: Context) -> Refused | None:
         active = context.offset_index.base
         if move.HasField("archived_at") and move.archived_at != self._archives.changed_at:
-            return Refused(Reason.BAD_REQUEST, "segments not deleted: archive files have changed; retry")
+            return Refused(
+                Reason.BAD_REQUEST, "archive files changed after segment deletion was planned; retry"
+            )
         if self.log_start < move.raft_index <= active:
             return None
         problem = f"invalid log start index: expected {self.log_start + 1} to {active}, got {move.raft_index}"
@@ -68,7 +70,7 @@ class Retention(Part):
             for number, start in enumerate(each.start_offsets):
                 end = topic.partitions[number].next_offset
                 if start > end:
-                    problem = f"{topic.name}/{number}: new log start: expected at most {end}, got {start}"
+                    problem = f"{topic.name}/{number}: cannot trim to {start}, past the end offset {end}"
                     return Refused(Reason.BAD_REQUEST, problem)
         return None
 

@@ -68,7 +68,7 @@ class Settings(Part):
             problem = f"clients: expected 1 to {MAX_CLIENTS_BYTES} bytes without control characters"
             return Refused(Reason.BAD_REQUEST, problem)
         if len(self.quotas) >= MAX_QUOTAS and all(each.clients != clients for each in self.quotas):
-            return table_full("quotas", f"quotas: the limit of {MAX_QUOTAS} is reached")
+            return table_full("quotas", f"the cluster has reached its limit of {MAX_QUOTAS} quotas")
         return None
 
     def _set_quota(self, setting: entry_pb2.SetQuota, _finding: None, _context: Context) -> QuotaSet:

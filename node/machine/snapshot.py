@@ -66,7 +66,7 @@ class SnapshotInterval:
         self._segments = 0
 
     def start(self, previous_bytes: int, newest_bytes: int) -> None:
-        """Start from a loaded snapshot, given its size and the size of the snapshot before it."""
+        """Resume scheduling snapshots after one was loaded, given the sizes of the last two snapshots."""
         self._previous_bytes, self._newest = previous_bytes, newest_bytes
         self._log_bytes = self._segments = 0
 

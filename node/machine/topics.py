@@ -164,11 +164,12 @@ class Topics(Part):
         self._partition_count = 0
 
     def _check(self) -> None:
-        assert len(self._by_id) == len(self._by_name), "the topic indexes by id and by name differ in size"
+        assert len(self._by_id) == len(self._by_name), "every topic must be indexed both by id and by name"
         if len(self._by_id) <= 100:  # it runs after every append
             counted = sum([len(topic.partitions) for topic in self._by_id.values()])
             assert self._partition_count == counted, (
-                f"the cached partition count is {self._partition_count}, but the topics have {counted}"
+                f"the cached partition count ({self._partition_count}) must equal the actual "
+                f"count ({counted})"
             )
 
     def __iter__(self) -> Iterator[Topic]:
@@ -334,7 +335,7 @@ class Topics(Part):
             self._add(topic)
 
     def mark_filtered(self, topic_id: int, context: Context) -> None:
-        """Record that the current entry removes or restores records within a topic, as compaction does."""
+        """Record that the entry being applied changes a topic's existing records, as compaction does."""
         self._by_id[topic_id].thinned_at = context.raft_index
 
     def move_starts(self, starts: Iterable[entry_pb2.TopicStart]) -> None:
@@ -344,7 +345,7 @@ class Topics(Part):
             if topic is not None:  # else it was deleted meanwhile
                 for partition, start in zip(topic.partitions, each.start_offsets, strict=False):
                     assert start <= partition.next_offset, (
-                        f"topic {each.topic_id}: start offset {start} is beyond the end of {partition}"
+                        f"topic {each.topic_id}: start offset {start} must not exceed the end of {partition}"
                     )
                     partition.start_offset = max(partition.start_offset, start)
 

@@ -99,12 +99,12 @@ class Metrics:
 
     def _about_the_node(self) -> Iterator[Metric]:
         version = {"version": self._statuses.version, "python": platform.python_version()}
-        yield gauge("build_info", "Always 1; the labels contain the versions.", [(version, 1)])
+        yield gauge("build_info", "Always 1; labels give the quorumlog and Python versions.", [(version, 1)])
         raised = {alarm.split(" ")[0] for alarm in self._consensus.alarms}
         alarms: list[tuple[Labels, float]] = [
             ({"alarm": alarm.lower()}, float(alarm in raised)) for alarm in Alarm
         ]
-        yield gauge("alarm", "1 while the alarm is raised.", alarms)
+        yield gauge("alarm", "1 while the alarm named by the label is raised on this node, else 0.", alarms)
         loop = self._consensus.loop_watch.histogram
         yield histogram("loop_lag_seconds", "Event loop lag, sampled ten times per second.", [({}, loop)])
         if self._certificates is not None:
@@ -158,7 +158,9 @@ class Metrics:
             [({"stage": stage}, each) for stage, each in counted.stages.items()],
         )
         yield counter(
-            "snapshots_sent", "Snapshot transfers to peers that were started.", [({}, counted.snapshots_sent)]
+            "snapshots_sent",
+            "Snapshots that this node began sending to peers.",
+            [({}, counted.snapshots_sent)],
         )
         yield counter(
             "snapshots_installed", "Snapshots installed from a leader.", [({}, counted.snapshots_installed)]
@@ -200,10 +202,12 @@ class Metrics:
             "damaged_files", "Files quarantined until they are repaired.", [({}, counted.damaged_files)]
         )
         scrub = status.scrub
-        yield counter("scrubs", "Completed scrubs of all sealed segments.", [({}, scrub.walks)])
-        yield counter("scrub_damaged_files", "Corrupt files found by scrubbing.", [({}, scrub.found)])
+        yield counter("scrubs", "Completed checksum scans of all sealed segments.", [({}, scrub.walks)])
+        yield counter("scrub_damaged_files", "Corrupt files found by checksum scans.", [({}, scrub.found)])
         yield gauge(
-            "scrub_overdue_seconds", "Time by which the checksum scrub is overdue.", [({}, scrub.overdue_s)]
+            "scrub_overdue_seconds",
+            "Seconds by which the log's checksum scan is overdue.",
+            [({}, scrub.overdue_s)],
         )
 
     def _about_calls(self) -> Iterator[Metric]:
@@ -226,7 +230,7 @@ class Metrics:
         everything = list(self._machine.topics)
         yield gauge("topics", "Topics.", [({}, len(everything))])
         partitions = sum(len(topic.partitions) for topic in everything)
-        yield gauge("partitions", "Partitions of all topics.", [({}, partitions)])
+        yield gauge("partitions", "Total number of partitions.", [({}, partitions)])
         seen = [topic for topic in self._machine.topics.by_name() if caller.sees(topic.name)]
         shown = _bounded(seen)
         yield gauge(

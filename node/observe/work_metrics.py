@@ -27,7 +27,7 @@ GROUP_TOPICS_MAX: Final = 2_000
 
 
 class WorkMetrics:
-    """Collects the metrics of groups, queues, the cleaner and quotas, yielding after each group."""
+    """Collects the metrics of groups, queues, the cleaner and quotas without blocking the event loop."""
 
     def __init__(self, machine: LogMachine, services: Services) -> None:
         self._machine = machine
@@ -87,7 +87,7 @@ class WorkMetrics:
         )
         yield gauge(
             "group_members",
-            "Consumers of the group.",
+            "Number of consumers in the group.",
             [(label, len(each.members)) for label, each in labelled],
         )
         yield counter(
@@ -120,10 +120,12 @@ class WorkMetrics:
         stats = self._cleaner
         yield counter("cleaner_passes", "Completed retention and compaction passes.", [({}, stats.passes)])
         yield counter(
-            "cleaner_failures", "Cleaner passes that failed or skipped a topic.", [({}, stats.failures)]
+            "cleaner_failures",
+            "Retention and compaction passes that failed or skipped a topic.",
+            [({}, stats.failures)],
         )
-        yield counter("cleaner_read_bytes", "Bytes read by the cleaner.", [({}, stats.read_bytes)])
-        yield counter("cleaner_written_bytes", "Bytes written by the cleaner.", [({}, stats.written_bytes)])
+        yield counter("cleaner_read_bytes", "Bytes read to compact or archive.", [({}, stats.read_bytes)])
+        yield counter("cleaner_written_bytes", "Bytes written to archive files.", [({}, stats.written_bytes)])
         yield gauge(
             "cleaner_waiting_bytes",
             "Bytes of compacted topics that await compaction; 0 unless this node is the leader.",
@@ -131,14 +133,14 @@ class WorkMetrics:
         )
         yield gauge(
             "cleaner_last_pass_timestamp_seconds",
-            "End of the last cleaner pass on this node, in Unix seconds; 0 if there was none.",
+            "Unix time at which this node's last retention and compaction pass ended; 0 if none has.",
             [({}, stats.last_pass_ms / 1000)],
         )
 
     def _about_quotas(self) -> Iterator[Metric]:
         throttle = self._throttle
         limits = {(clients, kind): limit for clients, kind, limit in throttle.limits}
-        yield gauge("quota_limit", "Limit of a client quota, per second.", _by_quota(limits, limits))
+        yield gauge("quota_limit", "Rate per second that a client quota allows.", _by_quota(limits, limits))
         yield counter(
             "throttled_seconds",
             "Time for which clients were throttled by a quota.",

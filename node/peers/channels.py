@@ -62,7 +62,7 @@ class ChannelLease:
 
     def release(self) -> None:
         """Give the channel back after the stream has ended or failed to start."""
-        assert self._lent[self.channel] > 0, "the channel lease was released twice"
+        assert self._lent[self.channel] > 0, "a borrowed gRPC channel must be released only once"
         self._lent[self.channel] -= 1
         if not self._lent[self.channel]:
             del self._lent[self.channel]
@@ -161,7 +161,7 @@ class Channels:
         return grpc.aio.secure_channel(address, self._shown, options=_OPTIONS)
 
     def _renew(self) -> None:
-        """Use new channels for new calls once the certificates were replaced; old calls finish."""
+        """If the TLS certificates were replaced, use new channels from now on. Calls in flight continue."""
         if self._credentials is None:
             return
         generation, shown = self._credentials()

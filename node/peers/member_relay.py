@@ -24,7 +24,7 @@ from quorumlog.raft.consensus import Consensus
 
 
 class MemberRelay:
-    """Routes requests by their `node_id`."""
+    """Forwards a request to the cluster member that its `node_id` field names."""
 
     def __init__(self, node_id: str, consensus: Consensus, channels: Channels) -> None:
         self._node_id = node_id

@@ -148,7 +148,6 @@ class _Relay:
                 raise
 
     async def _read(self) -> bytes | None:
-        """Return the caller's next message, or None at the end. A read error is kept in `_failure`."""
         try:
             return await self._call.read()
         except Exception as failure:  # noqa: BLE001 - an expired certificate, a caller that is gone: run() raises it
@@ -161,4 +160,4 @@ class _Relay:
             return refusal
         if self._is_stopped:
             return not_leader(self._consensus)
-        return Refusal(Reason.NO_LEADER, "the connection to the leader closed with no request pending; retry")
+        return Refusal(Reason.NO_LEADER, "the idle connection to the leader was closed; it is safe to retry")

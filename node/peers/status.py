@@ -35,7 +35,7 @@ class StatusCollector:
         client_address: str,
         describe_host: Callable[[service_pb2.NodeStatus], None] | None = None,
     ) -> None:
-        """Create the collector. `describe_host`, if given, adds disk and clock statistics to a status."""
+        """Set up this node's status reports. `describe_host`, if given, adds disk and clock statistics."""
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._encryption = raft_group.encryption

@@ -41,7 +41,7 @@ class BackupLeases:
         return ["a backup has postponed retention and compaction for over an hour"] if is_long else []
 
     def renew(self, lease_id: int, *, has_progressed: bool = False) -> bool:
-        """Acquire or renew a lease. Return False if there are too many, or retention is long overdue."""
+        """Let a backup pause retention. Return False if too many do so, or the pause has lasted too long."""
         now_s = self._now_s()
         for expired in [each for each, expiry_s in self._expiry_s.items() if expiry_s <= now_s]:
             self.release(expired)
@@ -56,7 +56,7 @@ class BackupLeases:
         return True
 
     def release(self, lease_id: int) -> None:
-        """End a lease, if there is one."""
+        """End a backup's lease, so that it no longer pauses retention and compaction."""
         self._progressed_s.pop(lease_id, None)
         if lease_id in self._expiry_s:
             self._released_s = max(self._released_s, min(self._expiry_s.pop(lease_id), self._now_s()))

@@ -43,7 +43,7 @@ class Encryption:
         return self.key_id not in (0, *self.keyring.ids)
 
     def hashes(self, record_keys: Iterable[bytes | None]) -> tuple[int, ...]:
-        """Hash record keys for guards, salted by the current encryption key. Raises KeyMissing."""
+        """Hash record keys for conditional writes, salted with the encryption key. Raises KeyMissing."""
         secret = self.keyring.hash_secret(self.key_id)
         return tuple(key_hash(each, secret) for each in record_keys)
 

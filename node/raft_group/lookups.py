@@ -87,7 +87,7 @@ class Lookups:
             return AppendTimes(*self._reader.read_batch(located))
 
         holder, row = located
-        assert not isinstance(holder, int), "a merged batch must be in an archive file, not in a segment"
+        assert not isinstance(holder, int), "only archive files may hold batches merged from several appends"
         key, kept = (holder.name, row), self._append_times
         kept[key] = times = kept.pop(key, None) or await asyncio.get_running_loop().run_in_executor(
             self._executor, load

@@ -32,7 +32,7 @@ class ReadReadiness:
     """Measures how far this node lags behind acknowledged writes, to decide whether it may serve reads."""
 
     def __init__(self, consensus: Consensus, leader_wait_s: float) -> None:
-        """Set the staleness limit so that an election of up to `leader_wait_s` does not exceed it."""
+        """Set how long this node may lag and still serve reads: longer than an election (`leader_wait_s`)."""
         self.is_stale = False
         self.on_stale: list[Callable[[], None]] = []
         self._consensus = consensus

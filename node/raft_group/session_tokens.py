@@ -23,7 +23,6 @@ def token_at(machine: LogMachine, raft_index: int) -> Token:
 
 @lru_cache(maxsize=16)
 def _token_head(birth_id: bytes) -> bytes:
-    """Return a token's bytes before its raft index."""
     return Token.of(birth_id, {RAFT_GROUP: 0})[:-1]
 
 

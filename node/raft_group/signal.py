@@ -27,7 +27,7 @@ class Signal:
         return bool(self._waiters)
 
     def fire(self) -> None:
-        """Wake all waiters, except those whose `serve` callback handles the change and returns True."""
+        """Wake all waiting tasks. A task's callback, if any, runs first and can keep the task asleep."""
         self.count += 1
         if not self._waiters:
             return

@@ -24,7 +24,7 @@ _AGE_PARTS: Final = 100  # a merged run covers at most 1% of its age
 
 @dataclass(slots=True)
 class _Run:
-    """Consecutive entries with about the same difference between append time and the monotonic clock."""
+    """A range of log entries whose append times convert to this node's monotonic time by one offset."""
 
     raft_index: int  # the index and both times are those of the run's last entry
     time_ms: int
@@ -51,7 +51,7 @@ class ApplyTimes:
         return self._runs[-1].offset_ms_max if self._runs else math.inf
 
     def add(self, raft_index: int, time_ms: int, now_ms: float) -> None:
-        """Record that an entry with commands is applied now."""
+        """Record that the entry with append time `time_ms` was applied at the monotonic time `now_ms`."""
         runs, offset_ms = self._runs, time_ms - now_ms
         if runs and time_ms < runs[-1].time_ms:  # a rewind has changed the times of these entries
             for each in runs:

@@ -134,7 +134,7 @@ class Access:
         roles = self._permission.roles
         grants = [grant for grant in self._grants.of(self.identity) if grant.roles & roles]
         if not any(grant.covers_producer(name) for grant in grants):
-            self.deny("none of the client's grants lists this name in `producers`", producer=name)
+            self.deny("none of the client's grants lists this producer name in `producers`", producer=name)
         return any(grant.producers is not None and grant.covers_producer(name) for grant in grants)
 
     def grants_of(self, client: str) -> Sequence[Grant]:

@@ -91,7 +91,7 @@ class AuditTopic(logging.Handler):
         """Keep auditing while the node prepares to shut down, because it still serves requests."""
 
     async def stop(self, grace_s: float) -> None:
-        """Write the remaining events, if the cluster accepts them immediately."""
+        """At shutdown, make one brief attempt to write the buffered audit events to the audit topic."""
         logging.getLogger(audit.NAME).removeHandler(self)
         if self._task is not None:
             self._task.cancel()

@@ -105,7 +105,7 @@ class Certificates:
     # HTTP
 
     def serving(self) -> ssl.SSLContext:
-        """Return the context for a new connection whose client may have no certificate."""
+        """Return the server's SSL context for a port on which client certificates are optional."""
         return self.current().serving
 
     # gRPC

@@ -40,7 +40,7 @@ class AccessService:
         request = parse(pb.ChangeAccessRequest, raw)
         kind = request.WhichOneof("change")
         if kind is None:
-            raise Refusal(Reason.BAD_REQUEST, "change: expected a grant, a role or a user")
+            raise Refusal(Reason.BAD_REQUEST, "the request must specify a grant, role or user to change")
         operation = entry_pb2.Operation(**{kind: getattr(request, kind)})
 
         async def apply(left_s: float) -> bytes:
@@ -84,7 +84,7 @@ class AccessService:
         else:
             roles = [each for each in roles if each.name != operation.set_role.name] + [operation.set_role]
         if access.grants and not grants and in_file is None and not may_open:
-            problem = "this is the last grant: without grants, a certificate without roles has full access"
+            problem = "removing the last grant gives full access to every client certificate without roles"
             raise Refusal(
                 Reason.BAD_REQUEST, f"{problem}; to remove it anyway, pass --last (in Python, last=True)"
             )
@@ -132,13 +132,13 @@ class AccessService:
             raise Refusal(Reason.BAD_REQUEST, f"role: expected {', '.join(ROLES)}, got {request.role[:64]!r}")
         given = [kind for kind in _KINDS if getattr(request, kind)]
         if len(given) > 1:
-            raise Refusal(Reason.BAD_REQUEST, f"expected one of topic, group and producer, got {len(given)}")
+            raise Refusal(Reason.BAD_REQUEST, "specify at most one of topic, group and producer")
         if grants is None:
             answer.reason = "TLS is off, so clients are not identified and have full access"
         elif client != own_name and not self._machine.access.grants and caller.grants_in_file() is None:
             answer.reason = "no grants are defined, so only the roles in the client's certificate apply"
             if client in self._machine.access.users:
-                answer.allowed, answer.reason = False, f"no grant names the user {client}"
+                answer.allowed, answer.reason = False, f"no grant applies to the user {client}"
         else:
             kind = given[0] if given else ""
             name = getattr(request, kind) if kind else ""

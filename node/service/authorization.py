@@ -39,11 +39,17 @@ def require_topic(caller: Caller, machine: LogMachine, topic: str) -> None:
         return
     if int(number) >> STAMP_BITS > machine.applied_index:
         raise Refusal(
-            Reason.NOT_CAUGHT_UP, f"topic {topic}: this node does not know the queue that owns this topic yet"
+            Reason.NOT_CAUGHT_UP,
+            f"topic {topic} stores a queue's delayed jobs, but this node has not yet "
+            "replicated the creation of that queue; retry",
         )
     group = machine.groups.find(int(number))
     if isinstance(group, Refused):  # the sender has to find the queue of that name again
-        raise Refusal(Reason.UNKNOWN_TOPIC, f"topic {topic}: its queue was deleted", topic=topic)
+        raise Refusal(
+            Reason.UNKNOWN_TOPIC,
+            f"topic {topic} stored the delayed jobs of a queue that was deleted",
+            topic=topic,
+        )
     with hiding_names(topic):
         caller.require_group(group.name)
     require_queue_topics(caller, machine, group)
@@ -113,7 +119,10 @@ def trusted_subscription(
         names += [each.name for each in topics if each.topic_id != group.settings.dead_letters] or [glob]
         globs.remove(glob)
     for name in filterfalse(is_trusted, names):
-        problem = f"queue creator {group.creator} has no grant for {name}, but would see its dead letters"
+        problem = (
+            f"the queue's creator {group.creator} has no grant for topic {name}, but could read "
+            "that topic's failed jobs in the queue's dead-letter topic"
+        )
         raise Refusal(Reason.PERMISSION_DENIED, f"queue {group.name}: {problem}: use another queue")
     return list(dict.fromkeys(names)), globs
 
@@ -136,7 +145,8 @@ def require_changeable(caller: Caller, machine: LogMachine, topic: str) -> None:
     if is_user_topic(machine.topics.named(topic)):
         if caller.identity == AUDITOR:  # of a node that lags, and does not know the topic yet
             raise Refusal(
-                Reason.PERMISSION_DENIED, f"topic {topic}: cannot write audit events to a user topic"
+                Reason.PERMISSION_DENIED,
+                f"topic {topic}: cannot write audit events: a user created this topic",
             )
     elif caller.identity != AUDITOR:
         why = "only nodes can write to or change this topic; see the setting logging.audit_topic_bytes"

@@ -50,7 +50,7 @@ class BatchContents:
             position, names, values = each.position, each.names, each.values
             if not previous < position < self.batch.count or len(names) != len(values):
                 raise BadBatch(
-                    f"headers of record {position}: expected ascending positions and one value per name"
+                    f"headers of record {position} must be listed in record order, with one value per name"
                 )
             previous = position
             await self._budget.spend(_HEADER_US)

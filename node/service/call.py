@@ -138,7 +138,7 @@ class StreamCall(Call, Protocol):
     """A call with a stream of responses, and of requests if the method has one."""
 
     async def accept(self) -> None:
-        """Acknowledge the stream to the caller, since the first response may take a long time."""
+        """Tell the client that its stream was accepted, since the first response may take a long time."""
 
     async def read(self) -> bytes | None:
         """Return the next request, None after the last one."""
@@ -147,7 +147,7 @@ class StreamCall(Call, Protocol):
         """Send a response, and wait for buffer space for the next. Raises Refusal (SLOW_READER)."""
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        """Offer a callback that the transport may pass requests to. Those that it accepts bypass `read`."""
+        """Let the transport pass incoming requests to `take`. `read` returns only those that it declines."""
 
     def try_write(self, message: bytes) -> bool:
         """Send a response without waiting, if possible. Return False if the caller must await `write`."""

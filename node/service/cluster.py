@@ -77,7 +77,7 @@ class ClusterService:
         config: Config,
         probe_address: Callable[[str, float], Awaitable[str]] | None = None,
     ) -> None:
-        """Create the service. `probe_address`, if given, checks that a member's new address is reachable."""
+        """Set up the status and membership RPCs. `probe_address` tests whether a peer can be reached."""
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine

@@ -66,7 +66,7 @@ class ResponseBudget:
     """Accounts for the unsent responses of one node. Used only on the event loop."""
 
     def __init__(self, write_timeout_s: float, disconnect: Callable[[str], None]) -> None:
-        """Create the budget. `disconnect` is run in a thread to close a slow client's connection."""
+        """Limit the memory of unsent responses. `disconnect` runs in a thread to drop a slow client."""
         self.write_timeout_s = write_timeout_s
         self.held_bytes = 0
         self._disconnect = disconnect

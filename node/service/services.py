@@ -44,7 +44,7 @@ class LeaderTask(Protocol):
         """Return the coroutine for one term. It is cancelled when the term ends."""
 
     def resign(self) -> None:
-        """Discard leader-only state when the node's role changes, before the cancelled task has exited."""
+        """Discard the state that this task keeps as leader. Called as soon as the node's role changes."""
 
 
 class LeaderTasks:
@@ -81,7 +81,7 @@ class Services:
         probe_address: Callable[[str, float], Awaitable[str]] | None = None,
         to_member: Callable[[Method, Handler], Handler] | None = None,
     ) -> None:
-        """Create all request handlers and leader-only tasks.
+        """Create all of the node's request handlers, and the tasks that run while it is the leader.
 
         `probe_address` checks that a new member's address is reachable. `to_member` wraps a handler so that
         requests addressed to another node are forwarded there.

@@ -101,7 +101,8 @@ class SettingsService:
             key=SYNC,
             value=policy,
             source="the cluster",
-            help="when nodes fsync: always (before a record is acknowledged), interval or os",
+            help="fsync policy: always (before each acknowledgement), interval (periodic) or os "
+            "(left to the OS)",
             replicated=True,
         )
         return service_pb2.DescribeSettingsResponse(

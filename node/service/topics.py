@@ -81,7 +81,7 @@ class TopicService:
 
         def change(topic: Topic) -> entry_pb2.Operation:
             if topic.name == AUDIT_TOPIC and request.settings.retention_bytes:
-                problem = "a user topic with the audit topic's name cannot have a size limit; limit its age"
+                problem = "a size limit would mark this topic as the audit log; use time-based retention"
                 raise Refusal(Reason.BAD_REQUEST, f"topic {topic.name}: retention_bytes: {problem}")
             if request.undo_compaction:
                 undone = entry_pb2.SettleArchive(topic_id=topic.topic_id, undo=True)
@@ -127,7 +127,7 @@ class TopicService:
         call.caller.require(request.name)
         require_changeable(call.caller, self._machine, request.name)
         if not request.records:
-            raise Refusal(Reason.BAD_REQUEST, "records to redact: expected at least one")
+            raise Refusal(Reason.BAD_REQUEST, "specify at least one record to redact")
 
         async def apply(left_s: float) -> bytes:
             topic = self._reader.topic(request.name)
@@ -354,7 +354,6 @@ async def offsets_to_redact(reader: Reader, place: TopicPartition, offset: int) 
 async def _fetched(
     reader: Reader, place: TopicPartition, offset: int, max_bytes: int
 ) -> tuple[list[service_pb2.FetchedBatch], int]:
-    """Return batches from `offset` on, and the offset after them."""
     selected = await reader.select(place, offset, max_bytes)
     response = service_pb2.FetchResponse.FromString(await reader.message(selected))
     return list(response.batches), max(selected.next_offset, offset + 1)

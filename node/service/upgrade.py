@@ -71,7 +71,7 @@ class UpgradeService:
         return group.machine.birth_id or birth_id_of(b"", group.machine.membership)
 
     def _first_membership(self) -> bytes:
-        """Read the first membership entry, which closely follows the first election."""
+        """Read the log's first membership entry, from which the cluster's unique id is derived."""
         index = 1
         while (frame := self._raft_group.log.read(index)).kind != KIND_MEMBERSHIP:
             index += 1

@@ -118,7 +118,7 @@ def parents_in(traces: Sequence[BatchTrace]) -> dict[int, Context]:
 
 
 def trace_of(span: Span, batch: int) -> BatchTrace:
-    """Encode a span as the trace context of the batch at this position."""
+    """Encode a span's trace context for a produce request. `batch` is the traced batch's index in it."""
     fields: dict[str, str] = {}
     _PROPAGATOR.inject(fields, set_span_in_context(span))
     return BatchTrace(batch=batch, **fields)

@@ -74,7 +74,7 @@ class WireListener(TcpListener[NodeConnection]):
 
     async def authenticate(self, connection: NodeConnection, authorization: str) -> Principal:
         """Authenticate a connection that has no certificate, and return its user. Raises Refusal."""
-        assert self.logins is not None, "a client has no certificate, but sign-in is not configured"
+        assert self.logins is not None, "logins must be enabled to accept a client without a certificate"
         user = await self.logins.authenticate(authorization, connection.peer)
         self.mark_authenticated(connection)
         return user

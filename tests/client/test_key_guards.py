@@ -43,7 +43,7 @@ async def test_a_guard_sees_the_keys_of_any_producer(log: AsyncClient) -> None:
 async def test_without_hashes_any_write_fails_a_guard(log: AsyncClient) -> None:
     with patch.object(append_request, "KEY_HASHES_MAX", 0):
         await put_if_unchanged(log, "ada", 0)
-    with pytest.raises(GuardFailed, match="before offset 1: older keys are no longer tracked"):
+    with pytest.raises(GuardFailed, match="before offset 1: older writes are no longer tracked"):
         await put_if_unchanged(log, "bob", 0)
     await log.alter_topic("users", key_guards=False)
     await put_if_unchanged(log, "ada", 1)
@@ -73,7 +73,7 @@ async def test_no_update_is_lost_while_segments_end_and_the_setting_changes(tmp_
 
 
 async def test_more_partitions_must_be_forced(log: AsyncClient) -> None:
-    with pytest.raises(InvalidRequest, match="has key guards"):
+    with pytest.raises(InvalidRequest, match="conditional writes per key"):
         await log.add_partitions("users", 2)
     assert len((await log.add_partitions("users", 2, force=True)).partitions) == 2
 

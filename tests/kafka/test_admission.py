@@ -42,7 +42,7 @@ def test_the_limit_on_key_hashes_applies_to_the_whole_request(quorumlog_kafka, e
         topics = [{"name": "t", "partition_data": partitions}]
         (response,) = wire.call("Produce", 9, acks=-1, timeout=15_000, topic_data=topics).responses
         assert [each.error_code for each in response.partition_responses] == [0, 0]
-        refusal = pytest.raises(GuardFailed, match="changed before offset") if extra else nullcontext()
+        refusal = pytest.raises(GuardFailed, match="written before offset") if extra else nullcontext()
         with refusal, client.transaction() as transaction:
             transaction.expect_unchanged("t", 1, b"mine", 0)
             transaction.send("t", b"v", b"mine", partition=1)

@@ -49,7 +49,7 @@ def test_each_change_follows_the_one_before(node: MachineOnLog) -> None:
     assert node.one(archive(0, 5, 7)) == (TopicArchived(TOPIC),)
     first = archived(node)
     assert (first.files, first.next_base, first.before) == ((7,), 5, None)
-    assert "changed concurrently" in refusal(node, archive(0, 9, 8))
+    assert "changed them first" in refusal(node, archive(0, 9, 8))
     assert node.one(archive(first.raft_index, 9, 7, 8)) == (TopicArchived(TOPIC),)
     assert archived(node).files == (7, 8)
 
@@ -57,8 +57,8 @@ def test_each_change_follows_the_one_before(node: MachineOnLog) -> None:
 def test_what_is_archived_does_not_go_back(node: MachineOnLog) -> None:
     node.one(archive(0, 9, 7))
     replaces = archived(node).raft_index
-    assert "archive must end at entry 9 to" in refusal(node, archive(replaces, 5, 8))
-    assert "archive must end at entry 9 to" in refusal(node, archive(replaces, 10_000, 8))
+    assert "must end within entries 9 to" in refusal(node, archive(replaces, 5, 8))
+    assert "must end within entries 9 to" in refusal(node, archive(replaces, 10_000, 8))
 
 
 def test_bad_lists_are_refused(node: MachineOnLog) -> None:
@@ -109,7 +109,7 @@ def test_a_compaction_can_be_undone_until_it_is_settled(node: MachineOnLog) -> N
     assert topic is not None
     assert not topic.settings.is_compacted
     assert "no compaction" in refusal(node, settle())
-    assert "no longer compacted" in refusal(node, archive(archived(node).raft_index, 9, 9, newest_only=True))
+    assert "was turned off" in refusal(node, archive(archived(node).raft_index, 9, 9, newest_only=True))
     node.one(compacted())
     node.one(archive(archived(node).raft_index, 9, 9, newest_only=True))
     node.one(settle())

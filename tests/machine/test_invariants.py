@@ -15,7 +15,7 @@ def test_a_stream_that_is_not_counted_is_noticed() -> None:
     producers = Parts([Producers])[Producers]
     producer = producers.open(entry_pb2.OpenProducer(), None, 0)
     producer.streams[1, 0] = Stream(0)
-    with pytest.raises(AssertionError, match="stream count is 0, expected 1"):
+    with pytest.raises(AssertionError, match="pairs must be 1, not 0"):
         producers.use(producer.producer_id)
 
 
@@ -23,5 +23,5 @@ def test_a_topic_without_its_name_is_noticed() -> None:
     topics = Parts([Topics])[Topics]
     topics.create(1, "orders", 3, 0)
     topics._by_name.clear()
-    with pytest.raises(AssertionError, match="by id and by name differ"):
+    with pytest.raises(AssertionError, match="both by id and by name"):
         topics.with_id(1)

@@ -131,5 +131,5 @@ def test_two_parts_cannot_have_the_same_operation(tmp_path: Path, monkeypatch: p
         pass
 
     monkeypatch.setattr(machine_module, "PARTS", (*PARTS, Rival))
-    with pytest.raises(AssertionError, match="create_topic has a second handler in Rival"):
+    with pytest.raises(AssertionError, match="create_topic must have one handler, but Rival"):
         MachineOnLog(tmp_path)

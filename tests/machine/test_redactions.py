@@ -50,10 +50,10 @@ def test_only_records_that_are_there_are_redacted(
 
 
 def test_they_are_done_when_the_log_begins_behind_them(node: MachineOnLog) -> None:
-    assert "not erased yet" in refusal(node, redact(0, done=True))
+    assert "not yet erased" in refusal(node, redact(0, done=True))
     node.one(redact(0, 1))
     at = node.machine.applied_index
-    assert "not erased yet" in refusal(node, redact(0, done=True))
+    assert "not yet erased" in refusal(node, redact(0, done=True))
     node.machine.redactions.log_starts_at(at)
     assert not node.machine.redactions.is_done(TOPIC, at)
     node.machine.redactions.log_starts_at(at + 1)
@@ -122,8 +122,8 @@ def test_the_oldest_round_is_done_while_more_arrive(node, rewrites_first):
     found.load(entry_pb2.StateSnapshot.FromString(node.machine.snapshot()))()
     assert found.topics == before
     found.log_starts_at(first + 2)
-    assert "not erased yet" in refusal(node, finish(first + 1))
-    assert "not erased yet" in refusal(node, finish(0))
+    assert "not yet erased" in refusal(node, finish(first + 1))
+    assert "not yet erased" in refusal(node, finish(0))
     node.one(finish(first))
     assert (found.hidden(TOPIC, 0), found.hidden(TOPIC, 1)) == ((1,) if rewrites_first else (), (2,))
     assert found.topics[TOPIC].changes_key != rewrites_first

@@ -534,7 +534,7 @@ async def test_quotas_limit_groups_and_their_members(
         async with shop.consumer("own-a", group="shop-2"):
             pass
         with pytest.raises(
-            InvalidRequest, match="shop has 2 consumer groups, the maximum that the quota of sh"
+            InvalidRequest, match="shop has 2 consumer groups, the maximum that the quota for sh"
         ):
             await shop.consumer("own-a", group="shop-3").start()
         await admin.consumer("own-a", group="another").start()

@@ -77,7 +77,7 @@ async def test_with_the_first_grant_the_rest_is_denied(
             await ops.revoke(for_shops)
         with pytest.raises(PermissionDenied):
             await shop.grant("shop-1", ["admin"])
-        with pytest.raises(InvalidRequest, match="this is the last grant"):
+        with pytest.raises(InvalidRequest, match="removing the last grant"):
             await ops.revoke(for_ops)
         await ops.revoke(for_ops, last=True)  # without any grant it is as in the beginning
         await shop.describe_topic("orders")
@@ -166,7 +166,7 @@ async def test_a_check_explains_itself(node: LocalNode, ops: AsyncClient, author
         found = await ops.check_access(asked[0], client="billing", topic=asked[1])
         assert not found.allowed
         assert found.reason.startswith(why)
-    assert (await ops.check_access("admin", client="nobody")).reason == "no grant names nobody"
+    assert (await ops.check_access("admin", client="nobody")).reason == "no grant applies to nobody"
     with pytest.raises(InvalidRequest, match="role: expected"):
         await ops.check_access("root")
     async with AsyncClient(node.address, tls=authority.client("billing")) as billing:

@@ -133,7 +133,7 @@ async def test_a_topic_is_trimmed(start_node: StartNode) -> None:
         assert await starts() == [5, 8]
         await client.trim_topic("orders", -4)
         assert await starts() == [5, 16]
-        with pytest.raises(InvalidRequest, match="start: expected at most 20, got 21"):
+        with pytest.raises(InvalidRequest, match="trim to 21, past the end offset 20"):
             await client.trim_topic("orders", 21, partition=1)
         with pytest.raises(UnknownPartition):
             await client.trim_topic("orders", 0, partition=2)

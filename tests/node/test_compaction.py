@@ -205,7 +205,7 @@ async def test_a_compaction_is_undone(node: LocalNode, client: AsyncClient) -> N
 
 async def test_more_partitions_of_a_compacted_topic_must_be_forced(client: AsyncClient) -> None:
     await client.create_topic("users", 2, cleanup="compact")
-    with pytest.raises(InvalidRequest, match="keys that change partition"):
+    with pytest.raises(InvalidRequest, match="adding partitions moves keys"):
         await client.add_partitions("users", 3)
     assert len((await client.add_partitions("users", 3, force=True)).partitions) == 3
 

@@ -93,9 +93,7 @@ def test_the_dns_has_names_for_members(
 
 
 def test_a_node_without_a_number_is_no_pod(tmp_path: Path) -> None:
-    with pytest.raises(
-        ConfigError, match=r"names that fit this node's id \(first\); these fit ids like quorumlog-0"
-    ):
+    with pytest.raises(ConfigError, match=r"yields this node's id \(first\), not ids like quorumlog-0"):
         load(tmp_path, 'node_id = "first"\ndata = "x"\npeers = "dns:pods:9651"\n')
 
 
@@ -167,11 +165,11 @@ def test_variables_of_other_programs_are_left_alone(tmp_path: Path) -> None:
         ('client.listen = "::1:9650"', "client.listen: expected an IPv6 address in brackets"),
         (
             'client.listen = "0.0.0.0:9650"',
-            "client.advertised: must be set, because others cannot connect to client.listen",
+            "client.advertised: must be set, because client.listen",
         ),
         ('client.advertised = "0.0.0.0:1"', "expected an address that others can connect to"),
-        ('peers = ["n2=10.0.0.1:1"]', r"peers: expected this node \(n1\) among the members"),
-        ('peers = ["n1=10.0.0.1:1", "n1=10.0.0.2:1"]', "each member once, got n1 twice"),
+        ('peers = ["n2=10.0.0.1:1"]', r"peers: expected a member list that includes this node \(n1\)"),
+        ('peers = ["n1=10.0.0.1:1", "n1=10.0.0.2:1"]', "each member to be listed once, got n1 twice"),
         ('peers = ["n1=10.0.0.1:1", "n2=10.0.0.1:1"]', "a different address for each member"),
         ('peers = ["n1=0.0.0.0:1"]', "an address for n1 that others can connect to"),
         ('peers = ["n1"]', "node=host:port for each member, got 'n1'"),
@@ -182,7 +180,7 @@ def test_variables_of_other_programs_are_left_alone(tmp_path: Path) -> None:
         ('peers = "dns::9651"', "peers: expected names such as dns:"),
         ('peers = "dns:n{3..1}:9651"', "an ascending range"),
         ('peers = "dns:n{1..999999999}:9651"', "an ascending range of at most 32 members"),
-        ('peers = "dns:log{1..3}:9651"', r"names that fit this node's id \(n1\); these fit ids like log1"),
+        ('peers = "dns:log{1..3}:9651"', r"yields this node's id \(n1\), not ids like log1"),
         ('peers = "dns:n{1..3}:9651"\npeer.advertised = "n1:1"', "the address of this node in peers"),
         (
             'peers = ["n1=10.0.0.1:1"]\npeer.advertised = "10.0.0.2:1"',
@@ -191,7 +189,7 @@ def test_variables_of_other_programs_are_left_alone(tmp_path: Path) -> None:
         ('cluster = "../x"', "cluster: expected 1 to 64 letters"),
         ('cluster = ""', "cluster: expected 1 to 64 letters"),
         ('logging.level = "loud"', "logging.level: expected debug or info or warning or error"),
-        ('tls.key = "key.pem"', "tls.certificate: must be set: mutual TLS needs all three files"),
+        ('tls.key = "key.pem"', "tls.certificate: must be set: mutual TLS needs a certificate, key and CA"),
         ('tls.key = "a"\ntls.certificate = "b"\ntls.authority = "c"', "expected an existing file"),
     ],
 )

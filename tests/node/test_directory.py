@@ -63,7 +63,7 @@ def test_a_newer_format_is_refused(tmp_path: Path) -> None:
     open_directory(tmp_path, "n1", "test")
     file = tmp_path / "node-id"
     file.write_text(file.read_text().replace("directory 2", "directory 3", 1))
-    with pytest.raises(DirectoryRefused, match="format: expected at most 2, got 3"):
+    with pytest.raises(DirectoryRefused, match="format version 3; this release reads up to 2"):
         open_directory(tmp_path, "n1", "test")
 
 
@@ -115,7 +115,7 @@ def test_a_directory_that_lost_its_group_is_no_new_one(tmp_path: Path) -> None:
     start(None, tmp_path).close()
     shutil.rmtree(tmp_path / "group-0")
     for _ in range(2):  # what the first refusal leaves there makes no difference
-        with pytest.raises(Corrupt, match="the directory is not new"):
+        with pytest.raises(Corrupt, match="directory has been used before"):
             start(None, tmp_path)
 
 
@@ -231,7 +231,7 @@ def test_one_of_format_1_is_taken_over() -> None:
         start(again)
     for path in [path for path in without_log.names if path.parent.name == "log" or path.name == "manifest"]:
         del without_log.names[path]
-    with pytest.raises(Corrupt, match="the directory is not new"):
+    with pytest.raises(Corrupt, match="directory has been used before"):
         start(without_log)
 
 

@@ -51,7 +51,7 @@ def test_grants_of_one_client_add_up(tmp_path: Path) -> None:
         ("x", "not a TOML file"),
         ("grants = 1", "expected \\[\\[grant\\]\\]"),
         ("grant = 1", "expected \\[\\[grant\\]\\]"),
-        ("grant = [1]", "grant 1: expected a table"),
+        ("grant = [1]", "grant 1: expected a TOML table"),
         ('[[grant]]\nclients = ["a"]\nroles = ["root"]', "grant 1: roles: expected"),
         ('[[grant]]\nclients = ["a"]\nroles = []', "roles: expected a list"),
         ('[[grant]]\nroles = ["admin"]', "clients: expected a list"),

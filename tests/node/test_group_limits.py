@@ -53,7 +53,7 @@ async def test_the_cluster_setting_expires_groups(node, client):
 @pytest.mark.parametrize(
     ("module", "limit", "logged"),
     [
-        (groups, "MAX_GROUPS", "groups: the limit of 0"),
+        (groups, "MAX_GROUPS", "the limit of 0 groups"),
         (classic_manager, "MAX_MEMBERS", "0 members in all groups"),
         (classic_manager, "GROUP_BYTES_MAX", "0 bytes of subscriptions in one group"),
         (rebalance, "MAX_MEMBERS_PER_GROUP", "0 members in one group"),

@@ -108,7 +108,7 @@ async def test_topics_and_the_cleaner_make_events(node: LocalNode) -> None:
         for start, now_s in ((2, 5), (3, 10), (4, 400)):
             await client.trim_topic("orders", start, partition=0)
             await sample(now_s)
-        assert await told(node, "cleaner") == [f"orders Deleted old records: {n} so far" for n in (2, 4)]
+        assert await told(node, "cleaner") == [f"orders Deleted old records ({n} in total)" for n in (2, 4)]
         await client.delete_topic("orders")
         await client.create_topic("users", 2, cleanup="compact")
         await send(client, 60, 5, seed=1)

@@ -139,7 +139,7 @@ class PeerSampler:
 
 
 class Rates(NamedTuple):
-    """A topic's rates per second: writes applied on this node (in), and reads from any node (out)."""
+    """A topic's traffic per second: its writes as applied on this node, and its reads on all nodes."""
 
     records_in: float = 0.0
     records_out: float = 0.0
@@ -220,7 +220,7 @@ class TopicSampler:
         trimmed_s = self._trimmed_s.get(topic.topic_id, -math.inf)
         if now.starts > before.starts and self._sampled_s - trimmed_s >= _TRIMS_S:
             self._trimmed_s[topic.topic_id] = self._sampled_s
-            self._events.add("cleaner", f"Deleted old records: {now.starts:,} so far", topic=topic.name)
+            self._events.add("cleaner", f"Deleted old records ({now.starts:,} in total)", topic=topic.name)
         archived = self._machine.archives.topics.get(topic.topic_id)
         if archived is not None and now.archived_ms != before.archived_ms:
             was_compacted = topic.thinned_at == archived.raft_index and topic.settings.is_compacted

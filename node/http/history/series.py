@@ -15,7 +15,7 @@ Columns: TypeAlias = dict[str, list[float | None]]
 
 
 class Series:
-    """Named columns of at most POINTS values, oldest first. NaN means no value."""
+    """The data of a status page chart: up to POINTS samples per metric, oldest first; NaN if missing."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._columns = {name: array("f") for name in names}
@@ -28,7 +28,7 @@ class Series:
             del column[:-POINTS]
 
     def columns(self) -> Columns:
-        """Return the columns, for JSON."""
+        """Return each metric's samples by name, in a form that can be encoded as JSON."""
         return {
             name: [None if math.isnan(value) else round(value, 2) for value in column]
             for name, column in self._columns.items()
@@ -51,7 +51,7 @@ class SeriesSet:
         return list(self._series)
 
     def add(self, values: Mapping[int, Sequence[float]]) -> None:
-        """Add a point to every series; an id that is left out gets zeros."""
+        """Append a sample to each topic's or group's time series; zeros if its id is not in `values`."""
         for key in values:
             if len(self._series) >= SERIES_MAX:
                 break

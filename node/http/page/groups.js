@@ -72,7 +72,7 @@ export function groupView({ group: name }) {
         shown ? table(POSITIONS, group.positions) : empty("No partitions to show."),
         heading("Members"),
         group.consumers.length ? table(MEMBERS, group.consumers) : empty("No consumer is connected."),
-        heading("Reset offsets", "a dry run; add --execute to apply it"),
+        heading("Reset offsets", "this command is a dry run; add --execute to apply it"),
         command(["group", "seek", "--to", "start"], [name]),
         heading("Events"),
         eventList(group.events.map((event) => ({ ...event, text: [event.member, event.reason].filter(Boolean).join(": ") }))));

@@ -106,7 +106,7 @@ export class RecordBrowser {
     if (left === undefined) return "";
     return [
       found === scanned ? plural(found, "record") : `${plural(found, "match", "matches")} in ${plural(scanned, "record")}`,
-      left ? `up to ${count(left)} more to read` : "reached the end",
+      left ? `up to ${count(left)} more records to search` : "reached the end",
       unreadable && `${count(unreadable)} could not be decoded`,
       too_large && `${count(too_large)} too large for the JSON filter`,
     ].filter(Boolean).join(" · ");
@@ -122,7 +122,7 @@ export class RecordBrowser {
     const tail = this.#tail = new EventSource(`${topicPath(this.#topic.name)}/tail?${query({ partition })}`);
     let skipped = 0;
     const tell = () => {
-      this.#note.textContent = "Following, without filters" + (skipped ? ` · skipped ${count(skipped)} to keep up` : "");
+      this.#note.textContent = "Following new records, without filters" + (skipped ? ` · skipped ${count(skipped)} to keep up` : "");
     };
     const fail = (message) => {
       this.stop();
@@ -138,7 +138,7 @@ export class RecordBrowser {
     });
     tail.addEventListener("refused", (event) => fail(JSON.parse(event.data).message));
     tail.addEventListener("error", () => {
-      if (tail.readyState === EventSource.CLOSED) fail("The node refused the live tail: too many are open, or the topic or your grant was deleted.");
+      if (tail.readyState === EventSource.CLOSED) fail("Cannot follow this topic: too many browsers are following topics on this node, or the topic or your grant was deleted.");
       else this.#note.textContent = "Connection lost, reconnecting …";
     });
   }

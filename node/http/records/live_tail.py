@@ -62,7 +62,7 @@ class LiveTails:
             problem = f"the topic has more than {MAX_PARTITIONS} partitions; select one"
             raise Refusal(Reason.BAD_REQUEST, problem)
         if self._count >= MAX_TAILS:
-            raise Refusal(Reason.BUSY, f"too many live tails are open on this node ({self._count})")
+            raise Refusal(Reason.BUSY, f"too many browsers ({self._count}) are following topics on this node")
         each = -(-last // len(places))
         positions = [
             max(place.partition.start_offset, place.partition.next_offset - each) for place in places
@@ -129,7 +129,6 @@ class LiveTails:
         return list(heapq.merge(*by_partition, key=lambda record: record["time_ms"])), skipped
 
     async def _read(self, place: TopicPartition, first: int, count: int) -> tuple[list[Json], int]:
-        """Return at most `count` records from `first` on, and the offset after them."""
         selected = await self._reader.select(place, first, _READ_BYTES)
         if not selected.located:
             return [], selected.gap_end or first

@@ -99,7 +99,7 @@ class RecordViews:
         return StreamingResponse(events, media_type="text/event-stream")
 
     async def _run(self, viewer: Caller, scan: Scan, cursors: Sequence[PartitionCursor]) -> None:
-        """Run a scan. All bytes that it reads count against the viewer's quota, whether they match or not."""
+        """Run a record search, and charge all bytes that it reads to the user's read quota."""
         owner = viewer.identity.name if viewer.identity is not None else HttpCall.owner
         await self._throttle.allow(owner, ASKING, 1)
         await self._throttle.allow(owner, READING, 0)
@@ -124,7 +124,7 @@ class RecordViews:
     async def _positions(
         self, request: Request, viewer: Caller, places: Sequence[TopicPartition], backwards: bool
     ) -> list[int]:
-        """Return each partition's start position. A given offset or time is inclusive in both directions."""
+        """Return where a record search starts in each partition, including the requested offset or time."""
         topic = places[0].topic
         if (cursor := request.query_params.get("cursor")) is not None:
             topic_id, *positions = (query.as_number("cursor", each) for each in cursor.split("."))

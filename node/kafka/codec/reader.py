@@ -69,7 +69,7 @@ class Cursor:
             raise BadRequest("a string is not UTF-8") from None
 
     def view(self, is_flexible: bool) -> memoryview:
-        """Read bytes without a copy; null is empty."""
+        """Read a length-prefixed byte string without copying it. A null value is returned as empty."""
         size = max(0, self._length(is_flexible))
         return memoryview(self.data)[self._skip(size) : self.at]
 
@@ -96,7 +96,7 @@ class Cursor:
         self.elements += count
         if self.elements > self.elements_max or count > len(self.data) - self.at:
             raise BadRequest(
-                f"an array of {count} elements exceeds the frame, or the limit of {ELEMENTS_MAX} per request"
+                f"array length {count} exceeds the request's size or its limit of {ELEMENTS_MAX} elements"
             )
 
     def _skip(self, size: int) -> int:

@@ -217,7 +217,7 @@ async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s:
 
 
 async def _select(call: KafkaCall, wanted: list[_Wanted], bytes_left: int, min_bytes: int) -> bool:
-    """Select batches for each partition, and return whether to respond now."""
+    """Choose each partition's batches for a Fetch response. Return False if the fetch should keep waiting."""
     size, rows, is_ready, budget = 0, 0, False, YieldBudget()
     reader, redirect = call.context.raft_group.reader, _redirect_error(call)
     for each in wanted:

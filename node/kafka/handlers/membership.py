@@ -48,7 +48,7 @@ async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def coordinating(call: KafkaCall, name: str) -> ClassicManager:
-    """Return the group manager. Raises if the caller lacks access or this node is not the coordinator."""
+    """Return the coordinator of Kafka groups. Raises if this node does not lead, or access is denied."""
     call.caller.require_group(name)
     manager, consensus = call.context.services.classic, call.context.raft_group.consensus
     if not manager.is_ready and consensus.leader_id == consensus.node_id:
@@ -58,7 +58,7 @@ async def coordinating(call: KafkaCall, name: str) -> ClassicManager:
 
 
 def audit_operator(call: KafkaCall, name: str) -> None:
-    """Require the audited permission to reset the group's offsets, unless the caller may join the group."""
+    """If the caller may not join the group, require its permission to reset offsets, and audit the call."""
     if not call.caller.calling(Method.JOIN_GROUP).sees_group(name):
         call.caller.calling(Method.SEEK_GROUP).require_group(name)
 

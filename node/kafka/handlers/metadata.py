@@ -146,7 +146,7 @@ async def describe_cluster(call: KafkaCall, request: Fields) -> Fields:
     if request.get("endpoint_type", _BROKERS) != _BROKERS:
         return {
             "error_code": ErrorCode.mismatched_endpoint_type,
-            "error_message": "only broker endpoints are supported",
+            "error_message": "DescribeCluster supports only broker endpoints, not controller endpoints",
         }
     await call.context.brokers.confirm()
     return _cluster(call, request, call.view)

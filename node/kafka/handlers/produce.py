@@ -212,7 +212,7 @@ class ProduceHandler:
 
 
 def endpoint_tags(leader: Broker) -> bytes:
-    """Return the tagged field that gives the address of the leader that a response names (KIP-951)."""
+    """Encode the leader's address as a tagged field (KIP-951), to redirect a Kafka client to the leader."""
     endpoint = _INT32.pack(leader.node_id) + writer.string(leader.host, True) + _INT32.pack(leader.port)
     return writer.tags({0: writer.length(1, True) + endpoint + writer.string(leader.rack, True) + b"\x00"})
 

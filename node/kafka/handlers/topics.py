@@ -34,7 +34,9 @@ async def create_topics(call: KafkaCall, request: Fields) -> Fields:
     async def create(topic: Fields) -> Fields:
         await yield_now()
         if len(request["topics"]) > _CREATIONS_MAX:
-            raise KafkaError(ErrorCode.policy_violation, f"create at most {_CREATIONS_MAX} topics at once")
+            raise KafkaError(
+                ErrorCode.policy_violation, f"one request may create at most {_CREATIONS_MAX} topics"
+            )
         name, configs = topic["name"], given_configs(topic["configs"])
         call.caller.require(name)
         _check_once(name, repeated)
@@ -69,7 +71,9 @@ def _partitions(call: KafkaCall, topic: Fields) -> int:
             )
         count = len(assignments)
         if {each["partition_index"] for each in assignments} != set(range(count)):
-            raise KafkaError(ErrorCode.invalid_replica_assignment, f"must assign partitions 0 to {count - 1}")
+            raise KafkaError(
+                ErrorCode.invalid_replica_assignment, f"assignments must cover partitions 0 to {count - 1}"
+            )
     elif factor < 1 and factor != _DEFAULT:
         raise KafkaError(
             ErrorCode.invalid_replication_factor,
@@ -135,7 +139,8 @@ async def create_partitions(call: KafkaCall, request: Fields) -> Fields:
             )
         if topic.settings.key_guards:
             problem = (
-                f"topic {topic.name} has key guards: adding partitions would move keys to other partitions"
+                f"cannot add partitions to topic {topic.name}: it allows conditional writes "
+                "per key (key_guards), which need each key to stay in its partition"
             )
             raise KafkaError(ErrorCode.invalid_request, problem)
         if not request["validate_only"]:

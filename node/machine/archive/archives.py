@@ -50,7 +50,7 @@ class Archives(Part):
 
     @property
     def changed_at(self) -> int:
-        """Return the index of the last entry that changed a topic's file list, or 0."""
+        """Return the Raft index of the last change to any topic's archive files, or 0 if there was none."""
         return max((topic.raft_index for topic in self.topics.values()), default=0)
 
     def settle(self, topic_id: int) -> None:
@@ -106,16 +106,18 @@ class Archives(Part):
             return unknown_id(change.topic_id)
         present = self.topics.get(change.topic_id)
         if change.newest_only and not topic.settings.is_compacted:
-            return Refused(Reason.BAD_REQUEST, f"{topic.name}: the topic is no longer compacted")
+            return Refused(Reason.BAD_REQUEST, f"cannot compact {topic.name}: compaction was turned off")
         replaces, next_base = (present.raft_index, present.next_base) if present is not None else (0, 1)
         if change.replaces != replaces:
             return Refused(
-                Reason.BAD_REQUEST, f"{topic.name}: archive files changed concurrently (entry {replaces})"
+                Reason.BAD_REQUEST,
+                f"cannot replace the archive files of {topic.name}: entry {replaces} changed them first",
             )
         if not next_base <= change.next_base <= context.offset_index.base:
             expected = f"{next_base} to {context.offset_index.base}"
             return Refused(
-                Reason.BAD_REQUEST, f"archive must end at entry {expected}, not {change.next_base}"
+                Reason.BAD_REQUEST,
+                f"archive files must end within entries {expected}, not at {change.next_base}",
             )
         if len(change.files) != len(change.sizes):
             return Refused(
@@ -183,7 +185,7 @@ class Archives(Part):
         if change.undo and present.before is not None:
             self._put(change.topic_id, present.before._replace(raft_index=context.raft_index))
             topic = self._topics.with_id(change.topic_id)
-            assert topic is not None, "the topic disappeared after the operation was validated"
+            assert topic is not None, "a topic must still exist when its compaction is undone"
             topic.settings = topic.settings._replace(cleanup=entry_pb2.CLEANUP_DELETE)
             self._topics.mark_filtered(change.topic_id, context)
         else:
@@ -215,7 +217,7 @@ def _rewound(archived: ArchivedTopic, time_ms: int) -> ArchivedTopic:
 def _with_tombstones(
     archived: ArchivedTopic, present: ArchivedTopic | None, change: entry_pb2.ArchiveTopic, context: Context
 ) -> ArchivedTopic:
-    """After a compaction, record which tombstones it removed and when the others' retention period began."""
+    """Update a topic's archive state after a compaction with what is needed to expire its tombstones."""
     last = present or NOT_ARCHIVED
     if change.progress.pending or (last.alone_before and not change.tombstones_before):
         archived = archived._replace(

@@ -108,7 +108,7 @@ class Redactions(Part):
             self.deleted_before = self.deleted_ms = 0
 
     def needs_snapshot_after(self, base: int) -> bool:
-        """Return whether erasure needs this segment deleted, which requires a snapshot at its end."""
+        """Return whether to take a snapshot after this segment, so that it can be deleted to erase data."""
         oldest = 1 if self._level.level >= CLEANER_LEVEL else base
         return bool(self.topics) or self.deleted_before >= oldest
 
@@ -164,7 +164,7 @@ class Redactions(Part):
             expected = (
                 f"{first} to {partition.next_offset - 1}"
                 if first < partition.next_offset
-                else "none, because the partition is empty"
+                else "no offsets, because the partition is empty"
             )
             return Refused(
                 Reason.BAD_REQUEST,
@@ -184,7 +184,10 @@ class Redactions(Part):
                 change.topic_id, index
             ):
                 return None
-        problem = f"cannot finish redaction in topic {change.topic_id}: none pending, or not erased yet"
+        problem = (
+            f"cannot mark a redaction in topic {change.topic_id} as finished: no such redaction "
+            "is pending, or its records are not yet erased from disk"
+        )
         return Refused(Reason.BAD_REQUEST, problem)
 
     def _redact(self, change: entry_pb2.Redact, topic: Topic | None, context: Context) -> RecordsRedacted:
@@ -193,7 +196,7 @@ class Redactions(Part):
                 # Backups must not reuse files of an older key.
                 self._topics.mark_filtered(topic.topic_id, context)
             return RecordsRedacted(change.topic_id)
-        assert topic is not None, "the topic disappeared after the redaction was validated"
+        assert topic is not None, "a topic must still exist when a validated redaction is applied to it"
         hidden = self._next_round(topic.topic_id, context)
         offsets = tuple(sorted({*hidden.offsets.get(change.partition, ()), *change.offsets}))
         self.topics[topic.topic_id] = hidden._replace(offsets={**hidden.offsets, change.partition: offsets})

@@ -63,7 +63,10 @@ class Assignments(Part):
             if member_id and member_id not in group.members:
                 return unknown_member(group, member_id)
             if member_id and partition in stopped:
-                problem = f"{topic.name}/{partition} is stopped: unread records were deleted; seek to resume"
+                problem = (
+                    f"consumption of {topic.name}/{partition} is stopped because unread records "
+                    "were deleted; reset the group's offset to resume"
+                )
                 return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
         return None
 
@@ -74,7 +77,7 @@ class Assignments(Part):
         for moves in request.topics:
             ownership = group.topics[moves.topic_id]
             topic = self._topics.with_id(moves.topic_id)
-            assert topic is not None, f"topic {moves.topic_id} disappeared after validation"
+            assert topic is not None, f"topic {moves.topic_id} must exist when its partitions are assigned"
             offsets = moves.offsets or [0] * len(moves.partitions)
             for partition, member_id, offset in zip(moves.partitions, moves.members, offsets, strict=True):
                 _move(ownership, partition, member_id, context.stamp)

@@ -43,7 +43,7 @@ class Member(NamedTuple):
 
     @property
     def size(self) -> int:
-        """The total length of the member's strings."""
+        """The total length of this consumer's ids, subscription, metadata and assignment."""
         texts = *self.topics, *self.globs, self.client_id, self.identity, self.host, self.kafka_id
         return sum(map(len, texts)) + len(self.metadata) + len(self.assignment)
 
@@ -128,7 +128,7 @@ class FrozenGroup:
         self._content: tuple[entry_pb2.GroupState, dict[int, Ownership]] | bytes = head, topics
 
     def fragment(self) -> bytes:
-        """Return a serialized StateSnapshot of this group alone. Fragments concatenate into one snapshot."""
+        """Serialize this consumer group as protobuf bytes, which are concatenated into a snapshot."""
         content = self._content
         if not isinstance(content, bytes):
             head, topics = content

@@ -76,11 +76,11 @@ class Totals:
         return Usage(**self._total)
 
     def users(self, name: str) -> KeysView[int]:
-        """Return the ids of the groups whose last counted usage of a resource, such as members, is not 0."""
+        """Return the ids of the groups that used the resource `name` (such as members) when last counted."""
         return self._counted[name].keys()
 
     def adjust(self, name: str, differences: Mapping[int, int]) -> None:
-        """Add `differences`, by group id, to the usage of the resource `name` without a full recount."""
+        """Adjust the groups' usage of a limited resource, such as partitions, by an amount per group id."""
         counted = self._counted[name]
         for group_id, difference in differences.items():
             counted[group_id] = counted.get(group_id, 0) + difference
@@ -123,15 +123,19 @@ class Groups(Part):
         assert {group.name for group in self._by_id.values()} == self._by_name.keys(), "group indexes differ"
         for group in self._by_id.values():
             if group.deferred:
-                assert group.is_idle, f"group {group.name} is active, so it must have no deferred changes"
+                assert group.is_idle, f"only idle groups may defer topic updates, but {group.name} is active"
                 continue
             for topic_id, ownership in group.topics.items():
-                assert self._topics.with_id(topic_id) is not None, f"{group.name} reads a deleted topic"
+                assert self._topics.with_id(topic_id) is not None, (
+                    f"group {group.name} must not read a deleted topic"
+                )
                 assert group.group_id in self._readers[topic_id], (
                     f"group {group.name} is missing from the index of readers of topic {topic_id}"
                 )
                 named = {*ownership.owners, *ownership.pending} - {0, 2**64 - 1}
-                assert named <= group.members.keys(), f"{group.name}: owners {named} must be group members"
+                assert named <= group.members.keys(), (
+                    f"partition owners {named} must be in group {group.name}"
+                )
             assert list(group.topics) == sorted(group.topics), f"group {group.name}: topics must be sorted"
 
     def __iter__(self) -> Iterator[Group]:
@@ -181,7 +185,7 @@ class Groups(Part):
         del self._readers[topic_id][group.group_id]
 
     def find(self, group_id: int) -> Group | Refused:
-        """Return the group, or the refusal for an unknown id."""
+        """Return the consumer group or queue with this id, or an error result if it does not exist."""
         group = self._by_id.get(group_id)
         if group is None:
             return Refused(
@@ -226,7 +230,7 @@ class Groups(Part):
         for topic_id in topic_ids:
             if topic_id not in group.topics:
                 topic = self._topics.with_id(topic_id)
-                assert topic is not None, f"topic {topic_id} disappeared after validation"
+                assert topic is not None, f"topic {topic_id} must exist when it is added to a group"
                 added[topic_id] = Ownership(len(topic.partitions))
         if added:  # ascending, as in a snapshot: iteration order must be the same on every node
             group.topics = dict(sorted((group.topics | added).items()))
@@ -269,7 +273,7 @@ class Groups(Part):
     def _why_full(self, added: int, what: str) -> Refused | None:
         if not added or self.usage.partitions + added <= self.max_partitions:
             return None
-        problem = f"{added} more partitions exceed the limit of {self.max_partitions} for all groups"
+        problem = f"all groups together may read {self.max_partitions} partitions; {added} more do not fit"
         return table_full("group_partitions", f"{what}: {problem}: delete a group")
 
     # Hooks ------------------------------------------------------------------------------------
@@ -399,10 +403,10 @@ class Groups(Part):
             metadata = (("group_id", str(existing.group_id)),)
             return Refused(Reason.GROUP_EXISTS, f"group {name} already exists", metadata)
         if len(self._by_id) >= self.max_groups:
-            problem = f"groups: the limit of {self.max_groups} is reached: delete unused groups"
+            problem = f"the limit of {self.max_groups} groups is reached: delete unused groups"
             return table_full("groups", problem)
         if creation.kind == entry_pb2.GROUP_QUEUE and self.usage.queues >= MAX_QUEUES:
-            return table_full("queues", f"queues: the limit of {MAX_QUEUES} is reached: delete unused queues")
+            return table_full("queues", f"the limit of {MAX_QUEUES} queues is reached: delete unused queues")
         # Only sync_group creates classic groups.
         if creation.kind not in (entry_pb2.GROUP_ORDERED, entry_pb2.GROUP_QUEUE):
             return Refused(

@@ -60,7 +60,8 @@ class JobAcks(Part):
         key = settle.group_id, settle.topic_id, settle.partition, "settle"
         if key in context.staged:
             return Refused(
-                Reason.BAD_REQUEST, f"{topic.name}/{settle.partition}: acknowledged twice in one command"
+                Reason.BAD_REQUEST,
+                f"one log entry may acknowledge jobs of {topic.name}/{settle.partition} only once",
             )
         context.staged[key] = True
         runs = list(runs_of(settle.first, settle.runs))
@@ -88,7 +89,7 @@ class JobAcks(Part):
             _follow(after, found.ownership.offset(settle.partition) or 0, settle, found.runs, context.time_ms)
             size = len(after)
             if size > before and not self._has_capacity(before, size - before):
-                problem = f"too many out-of-order acknowledgements and failed jobs: {size}"
+                problem = f"the queue cannot track {size} failed jobs and out-of-order acknowledgements"
                 problem += f" (at most {MAX_SETTLED} per partition, and {MAX_ALL_SETTLED} in all queues)"
                 return table_full("queue_acks", f"{where}: {problem}")
         return None

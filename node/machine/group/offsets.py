@@ -111,7 +111,7 @@ class GroupOffsets(Part):
     ) -> Group | Refused:
         """Validate offsets to commit or reset; return the group or an error. `why_not` is an extra check."""
         if any(len(each.partitions) != len(each.offsets) for each in topics):
-            return Refused(Reason.BAD_REQUEST, "offsets: expected one for each partition")
+            return Refused(Reason.BAD_REQUEST, "the request must have one offset for each partition")
         for step in _steps(topics):
             topic = self._topics.with_id(step.topic_id)
             if topic is None:
@@ -185,9 +185,8 @@ class GroupOffsets(Part):
         return steps
 
     def _readable(self, step: _Step) -> int:
-        """Return the offset, or the partition's start offset if that is higher."""
         topic = self._topics.with_id(step.topic_id)
-        assert topic is not None, f"topic {step.topic_id} disappeared after validation"
+        assert topic is not None, f"topic {step.topic_id} must exist when its group offsets are set"
         return max(step.offset, topic.partitions[step.partition].start_offset)
 
 

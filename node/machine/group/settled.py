@@ -82,7 +82,7 @@ class Settled:
         self._forget_failures(*run)
 
     def advance(self, offset: int) -> int:
-        """Return the committed offset `offset` advanced over completed jobs, and forget those jobs."""
+        """Advance a queue's committed offset past consecutive completed jobs, and return the new offset."""
         reached = self.done_until(offset)
         below = bisect_right(self._firsts, offset)
         del self._firsts[:below], self._ends[:below]

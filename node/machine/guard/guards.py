@@ -55,8 +55,8 @@ class Guards(Part):
         elif guard.since > end:
             problem = f"the partition ends at offset {end}, before the guard's offset {guard.since}"
         else:
-            why = "older keys are no longer tracked" if topic.settings.key_guards else "key_guards is off"
-            problem = f"the guarded key may have changed before offset {window.start}: {why}"
+            why = "older writes are no longer tracked" if topic.settings.key_guards else "key_guards is off"
+            problem = f"cannot check whether the guarded key was written before offset {window.start}: {why}"
         stale = "false" if last >= guard.since else "true"
         return _failed("unchanged", topic, guard.partition, guard.since, problem, stale=stale)
 

@@ -26,7 +26,7 @@ def check_sequence(producer: Producer, append: Sequenced) -> Appended | Refused 
         if producer.has_lost_streams:
             return None
     elif append.epoch < stream.epoch:
-        problem = f"producer {append.producer_id}: epoch {append.epoch} was replaced by {stream.epoch}"
+        problem = f"producer {append.producer_id}: epoch {append.epoch} is fenced by epoch {stream.epoch}"
         return Refused(Reason.FENCED_PRODUCER, problem)
     elif append.epoch == stream.epoch:
         if (first := stream.first_result(append.sequence, append.span)) is not None:

@@ -61,7 +61,9 @@ class Transactions(Part):
         if isinstance(producer, Refused) or not transaction.mark:
             return producer
         if not producer.name:
-            return Refused(Reason.BAD_REQUEST, "mark: only a named producer can store an outbox position")
+            return Refused(
+                Reason.BAD_REQUEST, "only a named producer can set `mark`, the last outbox row written"
+            )
         if transaction.mark > producer.mark:
             return producer
         problem = f"producer {producer.name!r}: outbox row {transaction.mark} was already written"

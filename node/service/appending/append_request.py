@@ -116,7 +116,7 @@ class AppendRequest:
         return append
 
     def needs_contents(self, caller: Caller) -> bool:
-        """Return True if the batch must pass `check_contents` before it is proposed."""
+        """Return whether validating this batch requires decoding its records, and not only its header."""
         return self.topic.settings.key_guards or self._must_decode() or is_restricted_in(caller, self.topic)
 
     def _must_decode(self) -> bool:
@@ -166,7 +166,7 @@ class AppendRequest:
         return BatchContents(parsed, budget)
 
     def operation(self, raft_group: RaftGroup) -> entry_pb2.Operation:
-        """Return the append operation, for a command with several operations."""
+        """Return the log operation that appends this batch to its partition."""
         operation = entry_pb2.Operation()
         append = operation.append
         append.topic_id = self.topic.topic_id

@@ -187,9 +187,9 @@ def _check_size(request: service_pb2.TransactRequest) -> None:
     """Raise Refusal if a transaction is incomplete, or exceeds a limit on its batch count or size."""
     batches: Sequence[service_pb2.TopicBatch] = request.batches
     if not request.producer_id or not request.number:
-        raise Refusal(Reason.BAD_REQUEST, "a transaction requires a producer id and a number of at least 1")
+        raise Refusal(Reason.BAD_REQUEST, "a transaction's `producer_id` and `number` must both be nonzero")
     if not batches:
-        raise Refusal(Reason.BAD_REQUEST, "batches: expected at least one")
+        raise Refusal(Reason.BAD_REQUEST, "a transaction must contain at least one batch")
     others = len(request.guards) + len(request.commit.offsets) + len(request.settles)
     if len(batches) + others > TRANSACTION_BATCHES_MAX:
         problem = f"expected at most {TRANSACTION_BATCHES_MAX} batches, guards, offsets and job acks in total"
@@ -200,5 +200,5 @@ def _check_size(request: service_pb2.TransactRequest) -> None:
         raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"transaction: {problem}")
     ((topic, partition), most), *_ = Counter((each.topic, each.partition) for each in batches).most_common(1)
     if most > RECENT_BATCHES:
-        problem = f"at most {RECENT_BATCHES} batches for one partition, got {most} for {topic}/{partition}"
+        problem = f"{topic}/{partition} has {most} batches, but the limit per partition is {RECENT_BATCHES}"
         raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"transaction: {problem}")

@@ -121,7 +121,7 @@ class Coordinator:
             self._due_s[group_id] = now_s
 
     def topics_changed(self, now_s: float) -> None:
-        """Retry pending rebalances now, because a topic deletion may have freed the capacity they need."""
+        """Retry pending rebalances, as deleting a topic may bring the groups below their partition limit."""
         self._due_s.update(dict.fromkeys(self._unsettled, now_s))
 
     @property
@@ -134,7 +134,7 @@ class Coordinator:
         return [group_id for group_id, at_s in self._due_s.items() if at_s <= now_s]
 
     def decide(self, group_id: int, now_s: float) -> entry_pb2.Operation | None:
-        """Return the next operation to propose for a group, if there is one."""
+        """Return a group's next change to replicate, such as a member's expiry or an assignment, or None."""
         group = self._groups.find(group_id)
         if isinstance(group, Refused) or group.is_classic:  # Kafka consumers assign partitions themselves
             self._due_s.pop(group_id, None)

@@ -36,7 +36,7 @@ def expired(groups: Iterable[Group], machine: LogMachine, now_ms: int) -> Iterat
 
 
 def unused_names(producers: Iterable[Producer], now_ms: int) -> Iterator[entry_pb2.ForgetProducers]:
-    """Yield a deletion for each long-unused named producer. It has no effect if that is used meanwhile."""
+    """Yield operations that delete long-unused named producers, unless they are used again meanwhile."""
     for producer in producers:
         if producer.name and not producer.mark and producer.used_ms + UNUSED_NAME_MS <= now_ms:
             yield entry_pb2.ForgetProducers(producer_ids=[producer.producer_id], used_ms=producer.used_ms)

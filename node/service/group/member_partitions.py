@@ -34,7 +34,7 @@ class MemberPartitions:
         held: Iterable[service_pb2.GroupOffset],
         owner: str,
     ) -> None:
-        """Start from `held`, the partitions that the consumer reports to own from before it reconnected."""
+        """Track one consumer's assignment. `held` lists the partitions that it owned before reconnecting."""
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._manager = manager
@@ -121,7 +121,7 @@ class MemberPartitions:
         self, into: service_pb2.PartitionsGiven, group: Group, topic_id: int, partition: int
     ) -> None:
         topic, ownership = self._machine.topics.with_id(topic_id), group.topics[topic_id]
-        assert topic is not None, f"group {group.name} refers to the deleted topic {topic_id}"
+        assert topic is not None, f"group {group.name} must not refer to the deleted topic {topic_id}"
         self._names[topic_id] = topic.name
         described = into.partitions.add(
             topic=topic.name,

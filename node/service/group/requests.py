@@ -49,7 +49,7 @@ def require_quota(raft_group: RaftGroup, name: str, kind: str, count: int, what:
     """Raise Refusal if the client has reached this quota."""
     limit, pattern = lowest_limit(raft_group.machine.quotas, name, kind)
     if limit and count >= limit:
-        problem = f"{name} has {count} {what}, the maximum that the quota of {pattern} allows"
+        problem = f"client {name} has {count} {what}, the maximum that the quota for {pattern} allows"
         raise Refusal(Reason.BAD_REQUEST, problem)
 
 

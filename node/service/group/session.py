@@ -38,7 +38,7 @@ _ALIVE: Final = pb.GroupMessage(alive=pb.MemberAlive())
 
 
 class MemberWork(Protocol):
-    """Handles what differs between the streams of consumers (partitions) and of queue workers (jobs)."""
+    """The interface for giving a group member its work: partitions to a consumer, or jobs to a worker."""
 
     async def take(self, message: service_pb2.MemberMessage) -> service_pb2.GroupMessage | None:
         """Handle a message from the group member. Return the response, or None if there is none yet."""
@@ -131,7 +131,6 @@ class MemberSession:
             self._manager.on_heartbeat(member)
 
     def _held(self, join: service_pb2.MemberJoin) -> MemberWork:
-        """Return the object that manages the member's partitions or, in a queue, its jobs."""
         group = self._group()
         if group.kind == entry_pb2.GROUP_QUEUE:
             queues, wake = self._manager.queues, self.awake.fire

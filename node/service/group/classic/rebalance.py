@@ -179,7 +179,7 @@ class Rebalancer:
     def sync(
         self, member: ClassicMember, assignments: Mapping[str, bytes], on_sync: OnSync, now_s: float
     ) -> None:
-        """Handle a SyncGroup. The caller has checked the member's generation with `current`."""
+        """Handle a SyncGroup request. The member's generation must already have been validated."""
         if self.state is State.PREPARING:
             raise GroupError("rebalance_in_progress")
         self._renew_session(member, now_s)
@@ -195,13 +195,13 @@ class Rebalancer:
             self._change()
 
     def heartbeat(self, member: ClassicMember, now_s: float) -> None:
-        """Handle a Heartbeat. The caller has checked the member's generation with `current`."""
+        """Handle a Heartbeat request. The member's generation must already have been validated."""
         self._renew_session(member, now_s)
         if self.state is State.PREPARING:
             raise GroupError("rebalance_in_progress")
 
     def check_commit(self, member: ClassicMember, now_s: float) -> None:
-        """Handle an OffsetCommit. The caller has checked the member's generation with `current`."""
+        """Check that a member of the current generation may commit offsets in the group's present state."""
         if self.state is State.COMPLETING:
             raise GroupError("rebalance_in_progress")
         self._renew_session(member, now_s)

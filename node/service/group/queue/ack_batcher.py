@@ -109,7 +109,7 @@ class AckBatcher:
             gathered.proposed.set_result(None)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """When a replication task ends, start one for the waiting acks; if it was cancelled, fail them."""
+        """After one batch of job acks, replicate the next; fail it instead if `task` was cancelled."""
         self._task = None
         if not task.cancelled() and self._gathered:  # it arrived after the last check
             self._begin()

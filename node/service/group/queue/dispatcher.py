@@ -62,7 +62,7 @@ class Backlog:
             del self._ready[topic_id]
 
     def begin_round(self) -> None:
-        """Normalize the counts of jobs delivered per topic, so that an idle topic builds up no priority."""
+        """Reset the baseline for fair scheduling, so that a topic that was idle cannot starve the others."""
         served = {topic_id: self._served.get(topic_id, 0.0) for topic_id in self._ready}
         least = min(served.values(), default=0.0)
         self._served = {topic_id: records - least for topic_id, records in served.items()}
@@ -227,7 +227,7 @@ class Dispatcher:
             partition.extend(job.member_id, _offsets(job), self._until_s(now_s))
 
     def begin(self, job: Job) -> None:
-        """Record that a member has started processing these records."""
+        """Record that a worker has started these jobs, to identify the culprit if the worker crashes."""
         partition = self._partitions.get(job.place)
         if partition is not None and partition.granted_at == job.granted_at:
             partition.begin(job.member_id, _offsets(job))
@@ -269,7 +269,7 @@ class Dispatcher:
             self.breaker.settled(settle, now_s)
 
     def _follow_topic(self, topic_id: int, ownership: Ownership, now_s: float) -> Iterator[Job]:
-        """Adopt a topic's new partitions, offset resets and trims. Yield the jobs that a reset revoked."""
+        """Sync the queue with a topic's partitions and offsets. Yield the jobs revoked by an offset reset."""
         for number in range(len(ownership)):
             place, offset = (topic_id, number), ownership.offset(number)
             known = self._partitions.get(place)
@@ -389,7 +389,7 @@ class Dispatcher:
         return self._partitions
 
     def is_source(self, place: PartitionKey) -> bool:
-        """Return whether workers get jobs from this partition; they do not if delayed jobs wait in it."""
+        """Return whether workers read this partition, as opposed to one that stores jobs not yet due."""
         topic = self._topics.with_id(place[0])
         return topic is not None and (place[1] == READY or not topic.name.startswith(PREFIX))
 
@@ -402,12 +402,12 @@ class Dispatcher:
         return topic.partitions[place[1]].next_offset if topic is not None else 0
 
     def _next(self, member_id: int, most: int, now_s: float) -> Job | None:
-        """Take up to `most` jobs for a worker, from the topic that was served least for its weight."""
+        """Take up to `most` ready jobs for a worker, choosing the topic by weighted fair scheduling."""
         with closing(self._backlog.in_turn(self._read.get(member_id, frozenset()))) as places:
             for place in places:
                 partition = self._active[place] = self._partitions[place]
                 topic, end = self._topics.with_id(place[0]), self._end(place)
-                assert topic is not None, f"queue {self.group.name} refers to the deleted topic {place[0]}"
+                assert topic is not None, f"queue {self.group.name} must not read deleted topic {place[0]}"
                 isolated = partition.has_isolated and not any(
                     member_id in each.isolating for each in self._active.values()
                 )

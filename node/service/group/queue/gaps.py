@@ -57,7 +57,7 @@ class Gaps:
                 position = bisect_left(deltas, offset - row.base_offset)
                 present = row.base_offset + deltas[position] if position < len(deltas) else row.next_offset
                 following = min(present + 1, row.next_offset)
-            assert following > offset, f"the dispatched job at offset {offset} is beyond the partition's end"
+            assert following > offset, f"a job's offset ({offset}) must be before the end of its partition"
             if present > offset:
                 gaps.add((offset, present))
             offset = following

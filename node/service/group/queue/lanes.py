@@ -51,7 +51,7 @@ class Lanes:
         self._moving: dict[AckTarget, asyncio.Task[None]] = {}
 
     def forward_due(self, dispatcher: Dispatcher) -> None:
-        """Start moving a queue's delayed jobs to the partition for ready jobs, or for a shorter delay."""
+        """Start moving delayed jobs whose wait is over to the next of the queue's internal partitions."""
         topic = self._machine.topics.named(topic_of(dispatcher.group.group_id))
         if topic is None:
             return

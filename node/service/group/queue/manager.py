@@ -209,7 +209,7 @@ class QueueManager:
                 task.cancel()
 
     async def _serve_due(self, clock: LeaseClock, lanes: Lanes) -> None:
-        """Dispatch jobs in the queues that were woken, and periodically check for timeouts and expiry."""
+        """Dispatch jobs in queues with new activity, and periodically check for timed-out or expired jobs."""
         now_s, budget = clock(), YieldBudget()
         expires, settles = now_s >= self._expires_s, now_s >= self._overdue_s
         self._expires_s = now_s + _EXPIRE_S if expires else self._expires_s
@@ -259,7 +259,7 @@ class QueueManager:
         ranges = list(islice(dispatcher.dispatch(now_s), _RANGES_MAX))
         for job in ranges:
             topic, first = self._machine.topics.with_id(job.place[0]), job.records.first
-            assert topic is not None, f"a job was dispatched from the deleted topic {job.place[0]}"
+            assert topic is not None, f"jobs must not be dispatched from the deleted topic {job.place[0]}"
             place, member = TopicPartition(topic, job.place[1]), self._members.get(job.member_id)
             if member is not None and self._gaps.are_possible(place, first, first + job.records.count):
                 task = self._spawn(self._give_without_gaps(dispatcher, member, job, place))
@@ -283,7 +283,7 @@ class QueueManager:
             gaps = await self._gaps.find(place, offsets.start, offsets.stop)
         except Exception:  # the member reads from any replica, and reports what it cannot read
             logger.debug(
-                "queue %s: the check for compacted or redacted jobs failed; delivering the jobs unchecked",
+                "queue %s: failed to check whether jobs were compacted or redacted; delivering them anyway",
                 dispatcher.group.name,
                 exc_info=True,
             )
@@ -388,6 +388,8 @@ class QueueManager:
         except (Refusal, RaftError, NotReplicated) as error:
             logger.debug("queue: %s", error)
         except KeyMissing as error:
-            logger.warning("cannot move a delayed or failed job without its encryption key: %s", error)
+            logger.warning(
+                "cannot copy a delayed or failed job to another topic without its encryption key: %s", error
+            )
         except Exception:
             logger.exception("unexpected error while replicating a queue job's outcome; will retry")

@@ -124,7 +124,7 @@ class MemberJobs:
         return [*others, *answers]
 
     def leaving(self, leave: service_pb2.MemberLeave) -> Sequence[entry_pb2.Operation]:
-        """Release the member's unfinished jobs to other members."""
+        """Requeue the unfinished jobs of a worker that leaves the queue, so that other workers get them."""
         found = self._manager.dispatcher(self.group_id)
         if found is not None:
             found[0].release(self.member_id)

@@ -115,7 +115,7 @@ class QueuePartition:
 
     @property
     def isolating(self) -> set[int]:
-        """The ids of the workers that hold a job which was running when an earlier worker died."""
+        """The ids of the workers that hold a job suspected of having crashed another worker."""
         return {self.in_flight[offset].member_id for offset in self._isolated if offset in self.in_flight}
 
     @property
@@ -155,7 +155,9 @@ class QueuePartition:
         found = self._take_ready(most, isolated=isolated) or self._take_new(most, end)
         if found is not None:
             offsets = range(found.first, found.first + found.count)
-            assert self.in_flight.keys().isdisjoint(offsets), f"jobs {found} are already in flight"
+            assert self.in_flight.keys().isdisjoint(offsets), (
+                f"jobs in flight must not be dispatched: {found}"
+            )
             self.take(member_id, found, until_s)
         return found
 
@@ -198,7 +200,7 @@ class QueuePartition:
                 self.in_flight[offset] = held._replace(until_s=until_s)
 
     def begin(self, member_id: int, offsets: Iterable[int]) -> None:
-        """Record that a member has started processing these records."""
+        """Record that a worker has started these jobs, to identify the culprit if the worker crashes."""
         for offset in offsets:
             if self.has(member_id, offset):
                 self.in_flight[offset] = self.in_flight[offset]._replace(is_begun=True)
@@ -349,7 +351,7 @@ class QueuePartition:
 
 
 def _among(first: int, end: int, offsets: Collection[int]) -> Iterable[int]:
-    """Return range(first, end), or only its elements that are in `offsets` if that collection is smaller."""
+    """Return the offsets from `first` to `end` to look up in `offsets`, scanning whichever is smaller."""
     if end - first <= len(offsets):
         return range(first, end)
     return [offset for offset in offsets if first <= offset < end]
