@@ -59,7 +59,7 @@ class _Offsets:
     """The logic that SqlOffsets and AsyncpgOffsets share."""
 
     def __init__(self, connect: Callable[[], Any], table: str = _TABLE) -> None:
-        """`connect` opens a short-lived database connection. Use a separate store for each consumer."""
+        """Create an offset store for one consumer. `connect` opens a short-lived database connection."""
         if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_.]*", table):
             raise UnknownOption(f"table: expected a name without quotes, got {table!r}")
         self._connect = connect

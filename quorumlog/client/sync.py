@@ -2025,7 +2025,7 @@ class Client(Surface):
         return self._thread.run(self._client.list_quotas(consistency=consistency))
 
     def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
-        """Return the named producers (outboxes), each with the position of the last row that it relayed."""
+        """Return the named producers, each with its last committed position in its external data source."""
         return self._thread.run(self._client.list_producers(consistency=consistency))
 
     def forget_producer(self, name: str) -> None:

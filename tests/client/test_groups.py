@@ -284,7 +284,7 @@ async def test_a_second_process_with_the_same_instance_id_replaces_the_first(log
     await take(first, 2)
     async with log.consumer("one", group="billing", instance_id="w1") as second:
         assert await take(second, 1) == numbers(1)
-        with pytest.raises(GroupFenced, match="another process has the instance id 'w1'"):
+        with pytest.raises(GroupFenced, match="with the same instance id 'w1'"):
             await take(first, 10)
     await first.close()
 

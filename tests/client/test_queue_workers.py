@@ -405,7 +405,7 @@ with quorumlog.open(sys.argv[1]) as log:
 def test_a_hung_thread_holds_up_neither_close_nor_the_exit(tmp_path: Path) -> None:
     command = [sys.executable, "-c", _HANGS, str(tmp_path / "log")]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=20 * UNIT_S, check=True)
-    assert "its thread is left running" in ended.stderr
+    assert "handler's thread is left running" in ended.stderr
 
 
 @pytest.mark.integration

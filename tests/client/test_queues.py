@@ -334,7 +334,7 @@ async def test_bad_arguments(log: AsyncEmbeddedLog) -> None:
         await queue.send(b"x", delay=60)  # type: ignore[arg-type]
     with pytest.raises(InvalidRequest, match="delay"):
         await queue.send(b"x", delay="731d")
-    with pytest.raises(UnknownOption, match="one of them"):
+    with pytest.raises(UnknownOption, match="not both"):
         await queue.send(b"x", delay="1s", at=dt.datetime.now(dt.UTC))
     with pytest.raises(UnknownOption, match="several topics"):
         await log.queue("jobs", "dead", group="mail").send(b"x")

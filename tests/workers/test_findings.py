@@ -26,7 +26,7 @@ async def test_a_partition_that_is_being_released_does_not_spoil_the_commit_of_t
             await second.start()
             await revoked.wait()  # the release is sent, and not answered yet
             if commit == "manual":
-                with pytest.raises(quorumlog.client.GroupFenced, match="lost before the commit"):
+                with pytest.raises(quorumlog.client.GroupFenced, match="before committing"):
                     await first.commit()  # says once that the released record is redelivered
                 await first.commit()
         assert (await log.describe_group("g")).lag == (1 if commit == "manual" else 0)

@@ -189,7 +189,7 @@ class AsyncClusterAdmin(Surface):
         answer = await self._connection.write(request)
         if expires_after_ms and not answer.expires_ms:
             raise errors.Unsupported(
-                "expires_after: the leader runs an older version: upgrade every node first"
+                "expires_after: the leader's version does not support expiry: upgrade every node first"
             )
 
     async def issue_token(self, name: str, *, expires_after: str | dt.timedelta | None = None) -> str:
@@ -426,7 +426,7 @@ class AsyncClusterAdmin(Surface):
     # Outboxes.
 
     async def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
-        """Return the named producers (outboxes), each with the position of the last row that it relayed."""
+        """Return the named producers, each with its last committed position in its external data source."""
         answer = await self._connection.call(
             service_pb2.ListProducersRequest(**freshness(self._connection, consistency))
         )

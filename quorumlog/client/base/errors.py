@@ -394,7 +394,7 @@ class GuardFailed(QuorumlogError):
     """
 
     code = "GUARD_FAILED"
-    default_hint = "read the records that were appended in the meantime, then retry"
+    default_hint = "read the records that were appended since your last read, then retry the write"
 
     @property
     def expected(self) -> int:

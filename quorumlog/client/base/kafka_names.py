@@ -18,10 +18,10 @@ _BY_ITSELF: Final = "this call is not needed: the client sends in the background
 INSTEAD: Final = {
     # Consumer groups.
     "Consumer.unsubscribe": "call assign([]) to stop reading",
-    "Consumer.subscription": "assignment() returns the partitions",
+    "Consumer.subscription": "call assignment() to list the consumer's partitions",
     "Consumer.commit_async": "call commit(), which waits for the response",
     "Consumer.store_offsets": "call commit({(topic, partition): offset})",
-    "Consumer.seek_to_committed": "call seek(topic, partition, offset) with the result of committed()",
+    "Consumer.seek_to_committed": "get the committed offsets with committed(), then seek() to each",
     "Client.list_consumer_groups": "call list_groups()",
     "Client.describe_consumer_groups": "call describe_group(name) for each group",
     "heartbeat_interval_ms": "the leader derives the heartbeat interval from session_timeout_ms",
@@ -32,7 +32,7 @@ INSTEAD: Final = {
     "Producer.commit_transaction": _TRANSACTIONS,
     "Producer.abort_transaction": _TRANSACTIONS,
     "Producer.send_offsets_to_transaction": "use `with client.transaction() as tx: tx.commit(consumer)`",
-    "transactional_id": "use client.outbox(name): a producer whose name survives restarts",
+    "transactional_id": "for a producer whose identity survives restarts, use client.outbox(name)",
     "isolation_level": "consumers only ever read committed records",
     # Available under another name or on another class.
     "Client.produce": _PRODUCER,

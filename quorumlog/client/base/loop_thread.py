@@ -37,7 +37,7 @@ def refuse_gevent() -> None:
     replaced = [name for name in _NEEDED if monkey is not None and monkey.is_module_patched(name)]
     if replaced:
         raise WrongEventLoop(
-            f"gevent has monkey-patched {', '.join(replaced)}, which the client needs",
+            f"gevent has monkey-patched {', '.join(replaced)}, which the client needs unpatched",
             hint=(
                 "call gevent.monkey.patch_all(thread=False, select=False, queue=False), or use the client "
                 "in a separate process"
@@ -95,7 +95,7 @@ class _Call(Generic[_Result]):
         make: Callable[[], Coroutine[Any, Any, _Result]],
         drop: Callable[[], None] | None = None,
     ) -> None:
-        """`make` creates the coroutine. If the caller is interrupted first, `drop` is called instead."""
+        """Prepare to run the coroutine `make()`. If Ctrl-C comes before it starts, `drop()` runs instead."""
         self._make = make
         self._drop = drop
         self._task: asyncio.Future[_Result] | None = None

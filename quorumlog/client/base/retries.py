@@ -59,7 +59,7 @@ class Retry:
         return pause_s if now_s + pause_s + ATTEMPT_S_MIN < self.deadline_s else None
 
     def _is_new_foreign_server(self, error: QuorumlogError) -> bool:
-        """Return whether the error reveals a server that is not a quorumlog node, at a new address."""
+        """Return whether the error shows, for the first time, that an address is not a quorumlog node."""
         if not isinstance(error, errors.Unsupported) or error.answered:
             return False
         addresses = {attempt.address for attempt in error.attempts}

@@ -116,7 +116,7 @@ class Endpoints:
         return self._external.get(advertised, advertised)
 
     def use_external(self, node_id: str, advertised: str, external: str) -> None:
-        """Reach a node at its external address from now on."""
+        """From now on, connect to a node at the address that it advertises for external clients."""
         self._external[advertised] = external
         self.learn(external, node_id)
         if advertised != external and advertised not in self.addresses:

@@ -49,7 +49,7 @@ class ResponseStream(Protocol):
         """End the stream, and make a waiting read() raise. It is idempotent."""
 
     def offer_to(self, take: Callable[[Any], bool]) -> None:
-        """Set an optional fast path: responses for which the callback `take` returns True bypass read()."""
+        """Offer each arriving response to the callback `take`; if it returns False, read() gets it."""
         return
 
 
@@ -66,7 +66,7 @@ class ProduceStream(ResponseStream, Protocol):
 
     def put(self, request: bytes) -> None:
         """Send an encoded ProduceRequest without waiting. Requires `is_free`."""
-        assert self.is_free, "put() was called on a full or closed stream"
+        assert self.is_free, "put() requires an open stream with buffer space"
 
     async def feed(self, take: Callable[[Any], None]) -> None:
         """Call `take` with each response when it comes. Raises what read() or `take` raises."""

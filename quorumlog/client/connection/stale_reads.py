@@ -50,7 +50,11 @@ class StaleReads:
     def __init__(
         self, has_current_node: Callable[[float], Awaitable[bool]], request_timeout_s: float
     ) -> None:
-        """`has_current_node` polls for an up-to-date node; reads wait at most 25% of their timeout for it."""
+        """Start with stale reads disallowed.
+
+        `has_current_node` checks whether any up-to-date node is reachable. A read waits at most a quarter of
+        `request_timeout_s` for that check.
+        """
         self._first_poll_s = min(_POLL_S, request_timeout_s / 12)
         self._poll_timeout_s = min(_POLL_TIMEOUT_S, request_timeout_s / 6)
         self._has_current_node = has_current_node

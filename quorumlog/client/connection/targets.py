@@ -122,7 +122,7 @@ async def first_answer(
             if another is not None:
                 running.append(asyncio.create_task(another))
             elif not running:
-                assert failure is not None, "no node was available for the first attempt"
+                assert failure is not None, "a request must be tried on at least one node"
                 raise failure
             await asyncio.wait(running, timeout=silence_s, return_when=asyncio.FIRST_COMPLETED)
             done = [task for task in running if task.done()]

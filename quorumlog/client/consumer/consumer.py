@@ -407,7 +407,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         Raises GroupFenced if one of the partitions has been reassigned to another consumer.
         """
         if offsets is not None and not hasattr(offsets, "items"):
-            expected = "{(topic, partition): next offset}, or nothing for all records that were returned"
+            expected = "{(topic, partition): next offset}, or None to commit all records read so far"
             raise errors.WrongType(f"offsets: expected {expected}, got {type(offsets).__name__}")
         await self._settled()
         chosen = None if offsets is None else {parse_partition(each): end for each, end in offsets.items()}
@@ -452,7 +452,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
 
     @property
     def _may_read_ahead(self) -> bool:
-        """Whether getmany() may decode more records than requested: only without a group or tracing."""
+        """Whether getmany() may decode extra records in advance. Consumer groups and tracing prevent it."""
         return self._options.group is None and self._tracing is None
 
     async def _hand_over(self, max_records: int | None, timeout_ms: int | None = None) -> bool:

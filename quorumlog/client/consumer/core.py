@@ -434,7 +434,7 @@ class ConsumerCore(Generic[K, V]):
             self._effects.append(StopReader(partition))
 
     def _clear(self, partition: TopicPartition) -> None:
-        """Stop reading a partition, and drop everything beyond the user's position."""
+        """Stop fetching a partition, and discard its records that the application has not received."""
         self._stop(partition)
         self._failures.drop(partition)
         self.handover.drop(partition)
@@ -489,7 +489,7 @@ class ConsumerCore(Generic[K, V]):
             self._meet(_Obstacle(error, batch.partition, error.record.offset))
 
     def _put_back(self) -> None:
-        """Move records from the application's queue back into their batch, for a read of a whole batch."""
+        """Return the records queued for the application to their batch, so it can be delivered as a batch."""
         first = next(iter(self.handover.records), None) or self.staging.first
         if first is None:
             return

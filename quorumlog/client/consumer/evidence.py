@@ -32,9 +32,9 @@ _Item = TypeVar("_Item")
 class Ending(Enum):
     """How the application stopped reading."""
 
-    BLOCK = "a `with` block ended normally"
+    BLOCK = "the consumer's `with` block ended normally"
     CLOSE = "close() was called"
-    FAILURE = "an exception is being handled, or ended the program"
+    FAILURE = "the consumer was closed because of an exception"
 
     @classmethod
     def of_block(cls, error: BaseException | None) -> Ending:
@@ -154,8 +154,9 @@ def warn_of_no_progress(count: int) -> None:
     """Warn that the consumer closed without committing its first records, so they will be redelivered."""
     log.warning(
         (
-            "%d record(s) will be redelivered, because they are not known to be processed. Iterate over each "
-            "batch to its end, and break out of a loop over single records only inside a `with` block"
+            "%d record(s) will be redelivered, because the consumer closed without knowing whether they "
+            "were processed. To have them committed, iterate over each batch to its end, and break out of a "
+            "loop over single records only inside a `with` block"
         ),
         count,
     )

@@ -46,9 +46,10 @@ async def check_claim(connection: Connection, group: str, marks: Mapping[TopicPa
 
 
 async def check_refusal(connection: Connection, group: str, fences: Mapping[TopicPartition, int]) -> None:
-    """Raise WrongCluster if a log rollback is why an offset store rejected this consumer's fencing tokens.
+    """Find out why an external offset store rejected this consumer's fencing tokens as outdated.
 
-    If the cluster has issued no newer tokens, the store's higher ones must date from before a rollback.
+    Normally another consumer holds newer tokens. If the cluster has issued none, the log must have been
+    rolled back since the store was written, and this raises WrongCluster.
     """
     topics = {each.topic for each in fences}
     request = pb.DescribeGroupRequest(group=group, topics=topics, consistency=pb.CONSISTENCY_LINEARIZABLE)
@@ -56,7 +57,7 @@ async def check_refusal(connection: Connection, group: str, fences: Mapping[Topi
         (each.topic, each.partition): each.granted_at for each in (await connection.call(request)).partitions
     }
     if all(newest.get(partition) == fence for partition, fence in fences.items()):
-        raise _other_history(group, "a stored fencing token")
+        raise _other_history(group, "a fencing token in the offset store")
 
 
 def _other_history(group: str, what: str) -> errors.WrongCluster:
@@ -65,8 +66,8 @@ def _other_history(group: str, what: str) -> errors.WrongCluster:
             f"group {group}: {what} belongs to a different history of the log, which was rolled back or "
             "restored from a backup"
         ),
-        hint="in the offset store, set the offsets to where the histories diverge (after a restore, the end "
-        "of the backup) and the fences to 0; deleting the group's rows also works, but can repeat records",
+        hint="in your offsets table, set `next_offset` to the first offset the log lost (after a restore, "
+        "the end of the backup) and `fence` to 0; or delete the group's rows, which can redeliver records",
     )
 
 

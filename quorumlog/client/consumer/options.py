@@ -83,7 +83,7 @@ class ConsumerOptions:
         if self.group is not None and (self.end is not None or self.reverse or self.partitions is not None):
             raise errors.UnknownOption("group: cannot be combined with end, reverse or partitions")
         if self.offsets is not None and self.group is None:
-            raise errors.UnknownOption("offsets: requires a group")
+            raise errors.UnknownOption("offsets: an offset store requires a group; also pass group=")
         if self.from_node is not None and not isinstance(self.from_node, str):
             raise WrongType(f"from_node: expected a str or None, got {shown(self.from_node)}")
         callback("key_deserializer", self.key_deserializer)

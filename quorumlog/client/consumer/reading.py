@@ -36,7 +36,7 @@ class Reading(Generic[K, V]):
         core: ConsumerCore[K, V],
         has_begun: Callable[[], None],
     ) -> None:
-        """`has_begun` is called whenever a partition's fetch task starts."""
+        """Set up a consumer's fetching. `has_begun` is called whenever a partition's fetch task starts."""
         replicas = ReplicaChoice(connection, options.from_node)
         self.locator = Locator(connection, options, replicas)
         self.changed = asyncio.Event()  # something came, ended or failed

@@ -1,4 +1,4 @@
-"""The client's gRPC channels: one per address for small calls, and separate ones for records."""
+"""The client's gRPC channels. Each node gets one for control requests, and others for record data."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ FOR_CALLS: Final = 0  # the connection without streams: calls never wait behind 
 
 
 class StreamSlots:
-    """Counts the streams on each connection, which is identified by its address and a number from 1."""
+    """Counts the open streams on each of the numbered gRPC connections to a node, to cap their load."""
 
     def __init__(self) -> None:
         self._streams: Counter[tuple[str, int]] = Counter()
@@ -113,7 +113,7 @@ class Channels:
         return self._channels[address, number][1]
 
     def is_connected(self, address: str) -> bool:
-        """Return whether the channel for small calls is up, which shows that the node answers pings."""
+        """Return whether the main gRPC channel to a node is connected, so the node answers keepalives."""
         if self._open_channel is not None:
             return True
         channel, _ = self._channels.get((address, FOR_CALLS), (None, None))

@@ -143,7 +143,7 @@ class GrpcLink:
         return GrpcStream(self, self._begin(target, method_of), target.address, self._dialled(target))
 
     def _begin(self, target: Target, method_of: Callable[[Methods], Callable[..., Any]]) -> Any:
-        """Start a stream or large call on a bulk-data connection, so that it cannot delay small calls."""
+        """Start a stream or large call on a separate connection, so that it cannot delay other requests."""
         address = self._dialled(target)
         number = self._slots.take(address)
         try:

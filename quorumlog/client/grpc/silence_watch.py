@@ -1,8 +1,8 @@
 """Detects unresponsive nodes, and cancels the streams and large calls to them.
 
 On a connection that carries records, keepalive pings queue behind the data, so they cannot use a short
-timeout. This module watches the separate connection for small calls instead. If that goes down and a health
-check gets no response either, the node counts as unresponsive.
+timeout. The client therefore watches a second connection to each node, which carries no bulk data. If that
+goes down and a health check gets no response either, the node counts as unresponsive.
 
 gRPC answers pings even while a node's event loop is blocked, so nodes with idle Consume streams also get a
 periodic health check. If it times out, only the Consume streams are cancelled, since they are safe to resume.
@@ -45,7 +45,7 @@ class SilenceWatch:
             self._timer = asyncio.get_running_loop().call_later(_LOOK_S, self._look)
 
     def mark_read(self, call: Any) -> None:
-        """Record that a watched call is a Consume stream."""
+        """Mark a gRPC call as a Consume stream, which is safe to cancel if its node fails a health check."""
         self._reads.add(call)
 
     def heard(self, address: str) -> None:

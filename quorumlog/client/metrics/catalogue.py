@@ -39,7 +39,7 @@ RETRIES: Final = Metric(
     "quorumlog.client.retries",
     "{attempt}",
     ("client_id", "error"),
-    "Failed attempts that the client retried.",
+    "Failed request attempts that the client retried.",
 )
 THROTTLED: Final = Metric(
     "quorumlog.client.throttled",
@@ -75,7 +75,7 @@ CONSUMER_BUFFER: Final = Metric(
     "quorumlog.client.consumer.buffer",
     "By",
     ("client_id",),
-    "Size of the fetched responses that are not decoded yet.",
+    "Size of the data that consumers have prefetched but not yet decoded.",
 )
 LAG: Final = Metric(
     "quorumlog.client.consumer.lag",

@@ -197,7 +197,7 @@ class ProducerCore:
             yield batch.topic, batch.partition, batch.count
 
     def batches(self) -> Iterator[Batch]:
-        """Iterate over the unfinished batches. This omits a record that was sent without a batch."""
+        """Iterate over the batches that are neither acknowledged nor failed."""
         for stream in list(
             self._active.values()
         ):  # copy in one step: a blocking producer counts from its own thread
@@ -474,7 +474,7 @@ class ProducerCore:
     def _fast_path_acknowledged(
         self, fast_path: FastPath, response: service_pb2.ProduceResponse, now_s: float
     ) -> bool:
-        """Complete the record that was sent unbatched if this response acknowledges it; else return False."""
+        """Handle the response to a single unbatched record. Return False unless it is an acknowledgement."""
         results = response.results
         if response.correlation != self._next_correlation or len(results) != 1:
             return False

@@ -176,7 +176,7 @@ def _check_home(home: object) -> asyncio.AbstractEventLoop:
     """Return the running loop. Raises ClientClosed unless it is the producer's loop, `home`."""
     loop = asyncio.get_running_loop()
     if home is not None and home is not loop:
-        raise ClientClosed("these records were submitted on another event loop; await them there")
+        raise ClientClosed("the producer runs on another event loop; await its deliveries on that loop")
     return loop
 
 

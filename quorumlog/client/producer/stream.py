@@ -266,7 +266,7 @@ class PartitionStream:
         repair, self._repair = self._repair, Repair.NONE
         if repair is Repair.RESTART:
             for batch in [each for each in self.window if each.ambiguous and not each.done]:
-                batch.finish(None, _unknown(batch, "an earlier batch was lost", ()))
+                batch.finish(None, _unknown(batch, "cannot retry safely after an earlier batch failed", ()))
         self.window = deque(batch for batch in self.window if not batch.done)  # all of them follow the gap
         if repair is Repair.RENUMBER and not any(batch.ambiguous for batch in self.window):
             self._number_from(self._hole_sequence)

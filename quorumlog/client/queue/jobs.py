@@ -69,7 +69,7 @@ class QueueJobs:
         wake: Callable[[], None],
         stream: MemberStream,
     ) -> None:
-        """`least` is the minimum number of jobs to prefetch. `wake` is called when a job may be ready."""
+        """Prepare to prefetch at least `least` jobs. `wake` is called when a job may be ready to process."""
         self.outcomes = Outcomes(stream.send, connection.options.request_timeout_ms / 1000)
         self._reader = JobReader(connection)
         self._tracing = connection.tracing

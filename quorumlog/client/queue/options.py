@@ -122,7 +122,7 @@ def _warn_of_differences(options: QueueOptions, group: service_pb2.DescribeGroup
         if asked is not None and asked != actual:
             flag = "--" + name.replace("_", "-")
             log.warning(
-                "queue %s: %s=%r is ignored, because the group has %r; to change it, run: %s",
+                "queue %s: %s=%r is ignored, because the queue is already set to %r; to change it, run: %s",
                 options.group,
                 name,
                 asked,

@@ -44,7 +44,7 @@ class Failed(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class _Message:
-    """A batch of job results for the leader. The future `answered` gives the partitions that were refused."""
+    """A batch of job results for the leader. `answered` resolves to the partitions that it rejected."""
 
     done: dict[JobPlace, set[int]] = field(default_factory=dict)
     failed: dict[JobPlace, dict[int, Failed]] = field(default_factory=dict)
@@ -81,7 +81,7 @@ class Outcomes:
     def __init__(
         self, send: Callable[[service_pb2.MemberMessage], Awaitable[None]], timeout_s: float
     ) -> None:
-        """`send` sends to the leader. Reports are retried for `timeout_s`, then raise OutcomeUnknown."""
+        """Prepare to report job results through `send`, retrying each report for up to `timeout_s`."""
         self._send_message = send
         self._timeout_s = timeout_s
         self._is_over = False

@@ -26,7 +26,7 @@ class _Response:
     """Consecutive batches of one partition. Only the batch that was read last is kept decompressed."""
 
     def __init__(self, given: service_pb2.JobRange, response: service_pb2.FetchResponse, offset: int) -> None:
-        """`offset` is the requested offset; the first batch may start later if records were deleted."""
+        """Wrap the response to a fetch at `offset`. Its batches start later if records were deleted."""
         self.place = given.topic, given.topic_id, given.partition
         self._batches = response.batches
         self._ends = [each.base_offset + each.header.span for each in self._batches]

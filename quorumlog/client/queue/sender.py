@@ -105,7 +105,7 @@ class JobSender:
 def _delay_ms(delay: str | dt.timedelta | None, at: object, now_ms: int) -> int:
     """Return how long a job is to wait. Raises WrongType, InvalidRequest."""
     if at is not None and delay is not None:
-        raise errors.UnknownOption("delay, at: expected only one of them")
+        raise errors.UnknownOption("pass either `delay` or `at`, not both")
     if at is None:
         delay_ms = 0 if delay is None else duration_ms("delay", delay)
     elif isinstance(at, dt.datetime):

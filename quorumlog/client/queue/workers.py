@@ -58,7 +58,7 @@ class Workers:
         count: int,
         process: Process | None = None,
     ) -> None:
-        """Prepare `count` workers. `next_job` returns None when idle; `process` creates tracing spans."""
+        """Prepare `count` worker tasks, which get their jobs from `next_job` until it returns None."""
         self._next_job = next_job
         self._close = close
         self._count = count
@@ -109,7 +109,7 @@ class Workers:
         for task, slot in list(slots.items()):
             if slot.job is None or slot.job.is_settled or slot.job._left_s > 0:
                 continue
-            fate = "its thread is left running" if slot.is_in_thread else "it was cancelled"
+            fate = "the handler's thread is left running" if slot.is_in_thread else "it was cancelled"
             log.warning("%r failed: the handler timed out, and %s", slot.job, fate)
             slot.job._time_out()
             slot.is_replaced = True

@@ -53,7 +53,7 @@ class FileStore:
 
     @property
     def _database(self) -> sqlite3.Connection:
-        assert self._opened is not None, "the store is not open"
+        assert self._opened is not None, "the table's SQLite file must be opened before it is used"
         return self._opened
 
     def open(self, source: str) -> dict[int, Mark]:

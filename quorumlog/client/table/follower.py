@@ -64,7 +64,7 @@ class TableFollower:
             self._loaded = True
 
     def peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """Return a key's entry (None if absent), or False if the lookup must run on the event loop."""
+        """Look up a key from any thread: return its entry, None if absent, or False if unable to tell."""
         before, task = self._changes, self._task
         if before % 2 or not self._loaded or task is None or task.done():
             return False
@@ -214,7 +214,7 @@ class TableFollower:
     async def _advance(
         self, consumer: AsyncConsumer[bytes, bytes], partitions: Iterable[int], counts: Mapping[int, int]
     ) -> None:
-        """Update the table's positions. Fewer records (`counts`) than offsets read indicate compaction."""
+        """Record how far each partition has been applied, and detect offsets that compaction removed."""
         for partition in partitions:
             before = self.positions.get(partition, 0)
             position = self.positions[partition] = await consumer.position(self._topic, partition)

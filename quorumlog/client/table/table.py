@@ -143,7 +143,7 @@ class AsyncTable(Surface, Generic[K, V]):
         return self._store.get(key)
 
     def _peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """Return a key's entry (None if absent), or False if the lookup must run on the event loop."""
+        """Look up a key from any thread: return its entry, None if absent, or False if unable to tell."""
         found = self._follower.peek(key)
         if self._is_closed or not self._connection.is_usable:  # afterwards: closing empties the store
             return False

@@ -31,7 +31,7 @@ class Tracing:
     """Creates the spans of one client."""
 
     def __init__(self, provider: TracerProvider, client_id: str) -> None:
-        """`provider` is the application's tracer provider, which decides on sampling."""
+        """Create a tracer from the application's OpenTelemetry `provider`, which decides on sampling."""
         try:
             version = metadata.version("quorumlog")
         except metadata.PackageNotFoundError:  # the program was packed without it

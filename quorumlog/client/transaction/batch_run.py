@@ -167,7 +167,7 @@ class BatchRun:
                 await self._commit()
         except (QuorumlogError, TimeoutError) as error:
             log.warning(
-                "the last results may not have been written, so their input records may be redelivered: %r",
+                "the processor's final commit was not confirmed, so its input records may be redelivered: %r",
                 error,
             )
 

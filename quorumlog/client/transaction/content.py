@@ -106,7 +106,7 @@ class Content:
             for run in self._runs(positions)
         ]
         if len(placed) + len(self.guards) > TRANSACTION_BATCHES_MAX:
-            problem = f"the transaction has {len(placed)} partition batches and {len(self.guards)} conditions"
+            problem = f"the transaction has {len(placed)} record batches and {len(self.guards)} conditions"
             raise TransactionTooLarge(f"{problem}; at most {TRANSACTION_BATCHES_MAX} are allowed in total")
         return placed
 

@@ -139,7 +139,7 @@ class _Calls:
             log.warning("%s: sending the record to the dead-letter topic %s", problem, topic)
             return self._dead(topic, record, outcome.attempts, repr(error))
         if topic is not None and outcome.has_record and isinstance(error, RecordTooLarge | EncodingFailed):
-            log.warning("%s: the dead letter contains only the record's location", problem)
+            log.warning("%s: writing a dead letter with the record's location but not its content", problem)
             return self._dead(topic, record, outcome.attempts, outcome.reason, unread=error.message)
         error.message, error.args = problem, (problem,)
         raise error

@@ -243,5 +243,5 @@ class AsyncOutbox(Surface, Generic[K, V]):
         if not self._is_open:
             raise errors.ClientClosed("the outbox is not open: use it with `async with`")
         if mark <= self._last_mark:
-            problem = f"mark (the row's position) must increase: got {mark} after {self._last_mark}"
+            problem = f"mark (the source row's position) must increase: got {mark} after {self._last_mark}"
             raise errors.AlreadyDone(problem, metadata={"mark": str(self._last_mark)})

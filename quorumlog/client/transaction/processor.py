@@ -270,8 +270,8 @@ class AsyncProcessor(Surface, Generic[K, V]):
             self._paced_records = max(1, int(count * slow_s / took_s / 2))
             log.warning(
                 (
-                    "partitions were reassigned while %d records took %.1f s; batch size is now %d; lower "
-                    "max_records to avoid reprocessing"
+                    "partitions were reassigned while a batch of %d records was being processed (%.1f s); "
+                    "the batch size is now %d; lower max_records to avoid reprocessing"
                 ),
                 count,
                 took_s,

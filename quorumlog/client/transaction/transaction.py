@@ -34,7 +34,7 @@ class TransactorPool:
 
     def release(self, transactor: Transactor) -> None:
         """Return a transactional producer to the pool. Its last transaction must have a known outcome."""
-        assert transactor.pending is None, "cannot reuse a producer whose last transaction is unresolved"
+        assert transactor.pending is None, "a transaction's outcome must be known before reusing its producer"
         self._idle.append(transactor)
 
 

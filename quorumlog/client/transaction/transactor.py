@@ -69,7 +69,7 @@ class Transactor:
     """
 
     def __init__(self, connection: Connection, name: str = "") -> None:
-        """With a `name`, the cluster persists this producer, and fences the name's previous owner."""
+        """Create a transactional producer. A `name` acts like Kafka's `transactional.id`."""
         self.name = name
         self.mark = 0  # the highest mark committed under the name
         self.pending: Attempt | None = None

@@ -40,7 +40,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
     """A fast wire connection to one node. It calls `ended(connection)` once when it closes."""
 
     def __init__(self, address: str, hello: bytes, ended: Callable[[ClientConnection], None]) -> None:
-        """`address` is the node's client address, which is used in errors."""
+        """Set up a connection's state. `address`, the node's client address, appears in error messages."""
         super().__init__()
         self.address = address
         self.leader: Leader | None = None  # as last reported by the node

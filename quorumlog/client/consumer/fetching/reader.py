@@ -54,7 +54,7 @@ class Admission:
     """
 
     def __init__(self, core: ConsumerCore[Any, Any], limit: int, fetch_bytes: int) -> None:
-        """`limit` is the buffer size. `fetch_bytes` bounds a response, unless a single batch is larger."""
+        """Limit buffered data to `limit` bytes, and a fetch to `fetch_bytes` or one larger batch."""
         self._core = core
         self._limit = limit
         self._fetch_bytes = fetch_bytes
@@ -223,7 +223,7 @@ class Reader:
     async def _opened(
         self, request: service_pb2.ConsumeRequest, streams: list[ResponseStream], target: Target
     ) -> tuple[ResponseStream, Target]:
-        """Return a stream once its node has accepted it, and add it to `streams`."""
+        """Open a consume stream to `target`, add it to `streams`, and return it once the node accepts it."""
         is_confirmed = bool(self._connection.has_first_release)
         if is_confirmed:  # such a node never says that it accepts a stream; a fetch passes the same checks
             probe = service_pb2.FetchRequest(

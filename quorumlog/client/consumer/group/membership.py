@@ -89,7 +89,7 @@ class Membership(Generic[H]):
         holdings: Callable[[MemberStream], H],
         wake: Callable[[], None],
     ) -> None:
-        """`join` has the group's kind and settings. `wake` unblocks a waiting read after a fatal error."""
+        """Prepare to join a group with the request `join`. A fatal error calls `wake` to unblock readers."""
         self._connection = connection
         self._options = options
         self._join_as = join
@@ -217,7 +217,7 @@ class Membership(Generic[H]):
 
     @property
     def _is_coming_back(self) -> bool:
-        """Whether the stream has broken and is about to be reopened."""
+        """Whether the member's stream to the leader has broken and is about to be reopened."""
         return not self._stream.is_open and self._staying is not None and not self._staying.done()
 
     async def _stay(self) -> None:
@@ -262,7 +262,9 @@ class Membership(Generic[H]):
             self._uuid = _drawn(self._connection)  # rejoin as a new member
             if error.metadata.get("event") != "replaced":
                 return True
-            error = errors.GroupFenced(f"another process has the instance id {self._options.instance_id!r}")
+            error = errors.GroupFenced(
+                f"another process joined the group with the same instance id {self._options.instance_id!r}"
+            )
         elif error.retriable or isinstance(error, _JOIN_AGAIN):
             return True
         await self.holdings.lose()

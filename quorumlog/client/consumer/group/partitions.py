@@ -133,7 +133,7 @@ class MemberPartitions:
 
     @property
     def _read(self) -> Collection[TopicPartition]:
-        """The partitions being read. Empty from when the offset store rejects a save until the rejoin."""
+        """The partitions being read; none if the external offset store has fenced this consumer."""
         return () if self._is_undone else self._reading.partitions & self._assignments.keys()
 
     def _is_read(self, partition: TopicPartition) -> bool:
@@ -425,7 +425,7 @@ class MemberPartitions:
         abandoned, self._abandoned = sorted(self._abandoned), set()
         if abandoned:
             names = ", ".join(f"{each.topic}/{each.partition}" for each in abandoned[:5])
-            problem = f"{names}: the assignment was lost before the commit; the records will be redelivered"
+            problem = f"this consumer lost {names} before committing; the records will be redelivered"
             raise errors.GroupFenced(f"group {self.options.group}: {problem}")
 
     def _assignment(self, partition: TopicPartition) -> _Assignment:
@@ -520,7 +520,7 @@ class MemberPartitions:
             self._reading.rewind(partition, offset)
 
     def _undone(self) -> None:
-        """Make the next read rejoin the group, because the offset store rejected a save. Thread-safe."""
+        """Make the next read rejoin the group: the external offset store fenced this member. Thread-safe."""
         self._is_undone = True
         self._reading.withdraw()
 

@@ -29,7 +29,7 @@ class MemberStream:
         lease_s: float,
         take: Callable[[service_pb2.GroupMessage], None],
     ) -> None:
-        """`lease_s` is the session timeout. `take` receives the leader's assignment messages."""
+        """Create an unconnected stream with session timeout `lease_s`. `take` will receive assignments."""
         self.welcome = asyncio.Event()  # set when the leader first accepts the member
         self.group_id = self.member_id = 0
         self.heartbeat_s = lease_s / 3

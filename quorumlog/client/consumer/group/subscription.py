@@ -126,12 +126,15 @@ class Subscription:
         self._denied = denied
         matching = [name for name in matching if name not in denied]
         if (size := sum(len(name) + _NAME_OVERHEAD for name in matching)) > _NAMES_MAX:
-            problem = f"{len(matching)} topics match; their names take {size} bytes (limit: {_NAMES_MAX})"
+            problem = (
+                f"{len(matching)} topics match, which is too many to subscribe to: their names take {size} "
+                f"bytes (limit: {_NAMES_MAX})"
+            )
             if not self._matching:
                 raise InvalidRequest(
                     f"subscription: {problem}", hint="use a pattern with *, such as 'orders.*'"
                 )
-            log.warning("%s; new topics are not subscribed", problem)
+            log.warning("%s; the consumer will not subscribe to new topics", problem)
             return False
         before, self._matching = self._matching, matching
         return matching != before
