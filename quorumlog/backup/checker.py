@@ -33,7 +33,7 @@ def check_topics(backup: Backup, state: entry_pb2.StateSnapshot) -> None:
     """Raise BackupError if a topic in a backup's index does not match the backup's snapshot."""
     names = {topic.topic_id: topic.name for topic in state.topics}
     if any(names.get(topic.topic_id) != topic.name for topic in backup.topics):
-        raise BackupError(f"the index of backup {backup.id} is corrupt: its topics do not match its snapshot")
+        raise BackupError(f"backup {backup.id} is corrupt: its index lists topics that its snapshot lacks")
 
 
 def check(backup: Backup, target: Target, report: Callable[[int, str], None]) -> None:

@@ -45,7 +45,7 @@ class ClusterReader:
 
     @asynccontextmanager
     async def lease(self) -> AsyncIterator[None]:
-        """Within the `with` block, make the leader postpone retention and compaction after a snapshot."""
+        """Ask the leader to postpone retention and compaction while the `with` block copies records."""
         self._lease_id = 1 + secrets.randbits(63)
         renewing = asyncio.create_task(self._renew())
         try:

@@ -68,7 +68,7 @@ class DirectoryReader:
     ) -> AsyncIterator[service_pb2.FetchedBatch]:
         """Yield the batches of a partition up to an offset. Raises BackupError, StorageError."""
         found = self._machine.topics.with_id(topic.topic_id)
-        assert found is not None, "the topic is missing from the replayed state"
+        assert found is not None, "a topic that is being backed up must exist in the node's log"
         place = TopicPartition(found, partition)
         while (offset := self._after_lost_gap(place, offset)) < end:
             try:
@@ -109,7 +109,8 @@ def read_directory(path: Path, keyring: Keyring = NO_KEYS) -> Iterator[Directory
     lock = files.lock(group / LOCK_NAME) if (group / LOCK_NAME).exists() else None
     if lock is None:
         raise BackupError(
-            f"{path}: in use, or never used by a node; to back up a running cluster, use --servers"
+            f"{path}: the directory is in use, or no node has ever used it; to back up a running "
+            "cluster, use --servers"
         )
     with ExitStack() as opened:
         opened.callback(lock.release)

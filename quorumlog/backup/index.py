@@ -89,7 +89,7 @@ class Backup:
         try:
             fields = json.loads(content)
             if "crc32c" in fields and fields.pop("crc32c") != _checksum(fields):
-                raise BackupError("the index is corrupt: its checksum does not match")
+                raise BackupError("the backup's index is corrupt: its checksum does not match")
             if fields["format"] not in (1, FORMAT, MERGED_FORMAT):
                 raise BackupError("this backup was created by a newer version of quorumlog")
             topics = tuple(_topic(each) for each in fields.pop("topics"))

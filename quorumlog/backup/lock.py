@@ -68,7 +68,7 @@ class Lock:
     def check(self) -> None:
         """Raise BackupError if another process has deleted this lock."""
         if f"{self._stem}.lock" not in self._target.names(LOCKS):
-            problem = "another process deleted this process's lock as stale"
+            problem = "another backup or prune deleted this process's lock as stale"
             raise BackupError(f"{problem}: check the machines' clocks, and retry")
 
     def _renew(self) -> None:

@@ -71,7 +71,7 @@ class Rotation:
 
 
 class Source(Protocol):
-    """The data to back up, as of the last snapshot read: a ClusterReader or a DirectoryReader."""
+    """The cluster or stopped node to back up. Records are read as of the snapshot from state()."""
 
     @property
     def is_agreed(self) -> bool:
@@ -110,10 +110,10 @@ class BackupMaker:
         is_full: bool = False,
         warn: Callable[[str], None] = lambda problem: None,
     ) -> None:
-        """`bytes_per_s` limits the read rate; 0 means no limit. `is_full` disables the reuse of files.
+        """Prepare a backup of `source` into `target`. With `is_full`, no earlier backup's files are reused.
 
-        `report` is called with the bytes read so far and the topic, and `warn` with the reason for each wait
-        or retry.
+        `bytes_per_s` limits the read rate; 0 means no limit. `report` is called with the bytes read so far
+        and the topic, and `warn` with the reason for each wait or retry.
         """
         self._source = source
         self._target = target
@@ -187,7 +187,7 @@ class BackupMaker:
         if overtaken:
             problem = "retention deletes records faster than they are copied: raise --rate or the retention"
             raise BackupError(f"{names}: {problem}")
-        raise BackupError(f"{names}: compacted or deleted during every attempt: try again later")
+        raise BackupError(f"{names}: topic compacted or deleted during every backup attempt: try again later")
 
     async def _attempt(self, backup_id: str, cluster: str, state: entry_pb2.StateSnapshot) -> Backup:
         """Back up a snapshot, and the records up to it that the backup location does not have yet."""
@@ -250,7 +250,7 @@ class BackupMaker:
         return known
 
     def _known_topics(self, backup: Backup) -> dict[int, BackupTopic]:
-        """Return the topics that the newest backup of this cluster has, or an interrupted one."""
+        """Return the topics already saved by this cluster's newest backup, or by an interrupted backup."""
         if self._is_full or not (backup.is_agreed and backup.birth_id):  # a log without an id could be any
             return {}
         newest_first = [index_name(each) for each in reversed(backup_ids(self._target))]

@@ -48,8 +48,8 @@ def prune(
         return _plan(target, keep_last, keep_within)
     with Lock(target, "prune") as lock:
         if rival := lock.find_conflict(lambda kind, began: True):
-            advice = f"try again when it has finished, or {STALE_S / 60:g} minutes after it was killed"
-            raise BackupError(f"{rival} has locked this location: {advice}")
+            advice = f"retry later; the lock of a killed process expires after {STALE_S / 60:g} minutes"
+            raise BackupError(f"{rival} has locked this backup location: {advice}")
         pruned = _plan(target, keep_last, keep_within)
         # Indexes first: an interruption leaves no backup that lacks a file.
         for name in (*map(index_name, pruned.removed), *pruned.files):
@@ -92,7 +92,8 @@ def _read(target: Target, backup_id: str) -> Backup:
         return read_index(target, index_name(backup_id))
     except BackupError as error:
         advice = (
-            "nothing was deleted, since this backup may need any file. If its index is corrupt, delete it"
+            "nothing was deleted, because it is unknown which files this backup needs. If the backup's "
+            "index file is corrupt, delete that file and prune again"
         )
         raise BackupError(f"{error}; {advice}") from error
 

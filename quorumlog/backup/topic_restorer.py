@@ -37,7 +37,7 @@ class TopicRestorer:
     def __init__(
         self, client: AsyncClient, report: Callable[[int, str], None], keyring: Keyring = NO_KEYS
     ) -> None:
-        """`report` is called with the bytes restored so far and the topic."""
+        """Prepare to restore through `client`. `report` receives the bytes restored so far and the topic."""
         self._client = client
         self._report = report
         self._keyring = keyring

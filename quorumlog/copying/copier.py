@@ -166,7 +166,8 @@ class Copier:
                 raise CopyRefused(problem, hint=OTHER_NAME)
             if each.high_watermark < position.target and position == before.get(each.partition):
                 raise CopyRefused(
-                    f"{name}/{each.partition} ends before the saved copy position", hint=OTHER_NAME
+                    f"target partition {name}/{each.partition} has lost records that were copied earlier",
+                    hint=OTHER_NAME,
                 )
         if len(copy.partitions) < count:
             await self._target.add_partitions(name, count, force=True)
@@ -186,9 +187,7 @@ class Copier:
                 return False
             await self._resume(consumer, now)
             if partitions := await diverged(connection_of(self._source), topic.name, ledger.marks):
-                problem = (
-                    f"{topic.name}/{partitions[0]} was rolled back: its records differ from those copied"
-                )
+                problem = f"source {topic.name}/{partitions[0]} was rolled back after its records were copied"
                 raise CopyRefused(problem, hint=OTHER_NAME)
             look_s = time.monotonic() + LOOK_S
             while not consumer.finished:
@@ -211,7 +210,7 @@ class Copier:
                 last = partition.start_offset - 1
                 problem = f"{place}: the source deleted offsets {offset} to {last} before they were copied"
                 if not self._plan.skip_missing:
-                    raise CopyRefused(problem, hint="to continue without them, use --skip-missing")
+                    raise CopyRefused(problem, hint="to skip the deleted records, use --skip-missing")
                 self._warn(problem)
             await consumer.seek(topic.name, number, max(offset, partition.start_offset))
 
@@ -259,5 +258,5 @@ def _shape(topic: Topic) -> tuple[int, int]:
 async def _cluster_id(client: AsyncClient, role: str) -> bytes:
     if cluster_id := await connection_of(client).cluster_id(_CLUSTER_ID_WAIT_MS):
         return cluster_id
-    hint = "check that the cluster has a leader; if 0.1.0 created it, run `quorumlog cluster upgrade`"
-    raise CopyRefused(f"the {role} cluster has no id", hint=hint)
+    hint = "check that the cluster has a leader; if release 0.1.0 created it, run `quorumlog cluster upgrade`"
+    raise CopyRefused(f"the {role} cluster has not been assigned a cluster id yet", hint=hint)

@@ -32,7 +32,7 @@ class CopyRefused(QuorumlogError):
 
 
 class Position(NamedTuple):
-    """The offsets of one record in both clusters."""
+    """A copied record's offset in the source topic and in the target topic."""
 
     source: int = 0
     target: int = 0
@@ -42,7 +42,7 @@ class Ledger:
     """Reads and encodes a copy's checkpoints, and translates source offsets to target offsets."""
 
     def __init__(self, client: AsyncClient, copy: Topic, origin: str) -> None:
-        """`origin` identifies the source's cluster and topic."""
+        """Track the checkpoints of target topic `copy`. `origin` identifies the source cluster and topic."""
         self.name = f"{copy.name}.copy-positions"
         self.copy = copy
         self.marks: dict[int, Mark] = {}  # of the positions in the source, after open()
@@ -108,4 +108,7 @@ class Ledger:
                     yield partition, position
 
     def _foreign(self) -> CopyRefused:
-        return CopyRefused(f"topic {self.name} exists, but does not hold copy checkpoints", hint=OTHER_NAME)
+        return CopyRefused(
+            f"topic {self.name} is needed to store the copy's checkpoints, but holds other data",
+            hint=OTHER_NAME,
+        )

@@ -174,7 +174,7 @@ class LocalStream(ProduceStream):
     def put(self, request: bytes) -> None:
         """Pass a request to the in-process node without waiting. Requires `is_free`."""
         is_passed = self._call.requests.try_write(request)
-        assert is_passed, "put() was called on a full or closed stream"
+        assert is_passed, "put() requires an open stream with buffer space"
 
     def cancel(self) -> None:
         self._over(lost(self._address, "the stream was cancelled"))

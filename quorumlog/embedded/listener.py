@@ -111,7 +111,7 @@ class LocalListener:
     async def dismiss_members(self) -> None:
         """On opening the log, remove the consumer group members left over from the previous process."""
         raft_group = self._raft_group
-        assert raft_group is not None, "the listener is not attached to a node"
+        assert raft_group is not None, "the embedded node must be started before it is used"
 
         async def dismiss(group_id: int, member_ids: list[int]) -> None:
             leaving = entry_pb2.LeaveGroup(
@@ -172,7 +172,7 @@ class LocalListener:
         """Return the node's request dispatcher. Raises Refusal unless the log is open."""
         if self._refusal is not None:
             raise self._refusal
-        assert self._runner is not None, "the listener is not attached to a node"
+        assert self._runner is not None, "the embedded node must be started before it is used"
         return self._runner
 
     def enter(self, end: Callable[[], None]) -> None:

@@ -65,7 +65,7 @@ class Authority:
     """Signs node and client certificates with the CA in a directory."""
 
     def __init__(self, directory: Path, out: Path | None = None) -> None:
-        """New certificates are written to `out`, by default `directory`. Raises UnknownOption."""
+        """Load the CA in `directory`. New certificates go there too, or to `out`. Raises UnknownOption."""
         self._out = out or directory
         self.certificate_file = directory / f"{_AUTHORITY}.pem"
         try:
@@ -76,7 +76,7 @@ class Authority:
             raise UnknownOption(f"directory: {problem}") from error
         except ValueError as error:
             raise UnknownOption(
-                f"directory: {directory}: the authority's files are not in PEM format: {error}"
+                f"directory: {directory}: the CA's files are not in PEM format: {error}"
             ) from error
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise UnknownOption(f"directory: {directory}: not a CA created by `quorumlog certs init`")
@@ -84,7 +84,7 @@ class Authority:
         organizations = certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
         self.cluster = str(organizations[0].value) if organizations else ""
         if not identity.is_name(self.cluster):
-            raise UnknownOption(f"directory: {directory}: the authority's certificate names no cluster")
+            raise UnknownOption(f"directory: {directory}: the CA certificate names no cluster")
 
     def make_node(
         self,

@@ -57,7 +57,7 @@ class ClusterObserver:
                     return status
             return None
 
-        return await self._until(followed, "a majority follows a leader", timeout_s)
+        return await self._until(followed, "a majority of the nodes follows one leader", timeout_s)
 
     async def caught_up(self, timeout_s: float = SETTLED_S) -> Statuses:
         """Return the statuses, once every node has applied the entries committed now."""

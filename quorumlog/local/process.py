@@ -136,7 +136,7 @@ class NodeProcess:
             return
         raise NodeEnded(
             f"node {self.node_id} exited with code {self._started().returncode}; {end_of_log(self.log)}",
-            hint="if another cluster runs in the same directory, choose one with --directory",
+            hint="if another cluster runs in the same directory, choose a different --directory",
         )
 
     def kill(self) -> None:

@@ -199,7 +199,7 @@ class LocalCluster:
         """Block the traffic from `source` to `target` until heal(), but not the opposite direction."""
         self._check_nodes(source, target)
         if source == target:
-            raise ValueError(f"target: expected a node other than the source, got {target} for both")
+            raise ValueError(f"source and target must be different nodes, got {target} for both")
         self._obey({"links": [(source, target)], "shape": {"hold": True}})
 
     def slow_link(self, node_id: str, delay_s: float = 0.0, *, bytes_per_s: float = math.inf) -> None:

@@ -79,7 +79,7 @@ class Relay:
 
         async def accepted(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             task = asyncio.current_task()
-            assert task is not None, "the connection handler is not running in a task"
+            assert task is not None, "the connection handler must run in an asyncio task"
             self._joining.add(task)
             try:
                 await self._join(node, target, reader, writer)

@@ -353,7 +353,7 @@ async def test_a_directory_without_a_node_is_backed_up_and_left_as_it_is(
     await fill(log, "orders", 50)
     await log.create_topic("users", cleanup="compact")
     before = await content(log)
-    with pytest.raises(BackupError, match="in use, or never used by a node"), read_directory(log.path):
+    with pytest.raises(BackupError, match="the directory is in use"), read_directory(log.path):
         pass
     await back_up(log, target)
     await fill(log, "orders", 10)

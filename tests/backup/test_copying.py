@@ -221,5 +221,5 @@ async def test_foreign_positions_are_refused(source: Log, target: Log, value: by
     await copy(source, target)
     async with target.producer() as producer:
         await producer.send("t.copy-positions", value, b"1/0", partition=0)
-    with pytest.raises(CopyRefused, match="does not hold copy checkpoints"):
+    with pytest.raises(CopyRefused, match="checkpoints, but holds other data"):
         await copy(source, target)

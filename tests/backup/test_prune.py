@@ -106,7 +106,7 @@ async def test_nothing_is_deleted_in_doubt(log, target):
 
 async def test_a_prune_yields_to_a_running_backup(log, target):
     async def try_to_prune():
-        with pytest.raises(BackupError, match=r"a backup that started at \w+ has locked this location"):
+        with pytest.raises(BackupError, match=r"a backup that started at \w+ has locked this backup"):
             prune(target, keep_last=1)
 
     await fill(log, "orders", 4)

@@ -309,7 +309,7 @@ async def test_an_index_without_a_checksum_cannot_hide_records(log, target):
     assert await restored(target, backup) == await content(log)
     fields["topics"][0]["topic_id"] += 1
     target.write(index_name(backup.id), json.dumps(fields).encode())
-    with pytest.raises(BackupError, match="topics do not match its snapshot"):
+    with pytest.raises(BackupError, match="topics that its snapshot lacks"):
         check(find_backup(target, ""), target, silent)
 
 

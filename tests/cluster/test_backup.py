@@ -112,7 +112,7 @@ def test_one_node_begins_again_when_the_others_are_lost(start_cluster: StartClus
     check_replica(cluster.replica("n1"), TOPIC, promised)
     new = survivor.data.with_name("new")
     reset = "cluster", "reset", str(survivor.data), "--to", str(new)
-    assert "in use, or never used by a node" in run(*reset, "--yes").stderr
+    assert "the directory is in use" in run(*reset, "--yes").stderr
     cluster.kill_all()
     second.wipe()
 

@@ -142,7 +142,7 @@ def test_a_removed_leader_rejoins_at_the_reset(cluster: LocalCluster) -> None:
 def test_invalid_faults_are_refused(cluster: LocalCluster) -> None:
     for message, inject in {
         "unknown nodes: n9": lambda: cluster.fill_disk("n9"),
-        "a node other than the source": lambda: cluster.block_link("n1", "n1"),
+        "must be different nodes": lambda: cluster.block_link("n1", "n1"),
         "needs delay_s or bytes_per_s": lambda: cluster.slow_link("n1"),
         "more than 0": lambda: cluster.slow_link("n1", bytes_per_s=0),
         "at least 0": lambda: cluster.slow_disk("n1", -1),
