@@ -99,7 +99,7 @@ class Parts(NamedTuple):
         steps = stored.offset_steps, stored.append_time_steps, stored.raft_index_steps
         deltas, times_ms, indexes = (list(accumulate(each[:])) for each in steps)
         if deltas[:1] != [0] or not len(deltas) == len(stored.spans) == len(times_ms) == len(indexes):
-            raise BadBatch("invalid merged batch: its list of original batches is inconsistent")
+            raise BadBatch("invalid merged batch: the list of batches merged into it is inconsistent")
         return cls(deltas, stored.spans[:], times_ms, indexes)
 
     def write(self, stored: batch_pb2.BatchParts) -> None:
@@ -322,7 +322,7 @@ def check_batch_header(
     _check_known(header)
     if header.span != header.count:
         raise BadBatch(
-            f"span: a produced batch must cover one offset per record ({header.count}), got {header.span}"
+            f"span: a produced batch of {header.count} records must cover as many offsets, got {header.span}"
         )
     if header.offset_deltas:
         raise BadBatch("offset_deltas: must be empty in a produced batch")
@@ -404,7 +404,7 @@ def body_of(
 
 
 def readable_encodings() -> tuple[int, ...]:
-    """Return the optional batch encodings that this client decodes; Kafka's only if all its codecs exist."""
+    """Return the optional batch encodings that this client can read. Kafka's needs all codecs installed."""
     return (ENCODING_KAFKA, ENCODING_MERGED) if has_all_codecs() else (ENCODING_MERGED,)
 
 
@@ -500,7 +500,7 @@ def _check_known(header: batch_pb2.BatchHeader) -> None:
     if header.codec not in _CODECS:
         raise BadBatch(f"codec: unknown codec {header.codec}")
     if not 1 <= header.count <= header.span:
-        raise BadBatch(f"count: expected 1 to {header.span} (the offset span), got {header.count}")
+        raise BadBatch(f"count: expected 1 to {header.span} (the batch's offset span), got {header.count}")
 
 
 def _check_body(header: batch_pb2.BatchHeader, body: Buffer) -> None:
@@ -515,7 +515,7 @@ def _check_body(header: batch_pb2.BatchHeader, body: Buffer) -> None:
 
 def _check_column(name: str, actual: int, count: int, *, may_be_absent: bool = True) -> None:
     if actual != count and not (may_be_absent and actual == 0):
-        raise BadBatch(f"{name}: expected {count}, got {actual}; the batch needs one for each record")
+        raise BadBatch(f"{name}: expected {count}, got {actual}; this batch field needs one item per record")
 
 
 def _with_nulls(column: Sequence[bytes], nulls: Sequence[int], name: str) -> Sequence[bytes | None]:
@@ -535,7 +535,7 @@ def _part(
     if not nulls:
         return column[first:last]
     if len(nulls) > len(column) or nulls[-1] >= len(column):
-        raise BadBatch(f"{name}: record positions must increase and be below {len(column)}")
+        raise BadBatch(f"{name}: record positions must increase and be below the record count, {len(column)}")
     inside = [each - first for each in nulls[bisect_left(nulls, first) : bisect_left(nulls, last)]]
     return _with_nulls(column[first:last], inside, name)
 
@@ -564,4 +564,4 @@ def _check_positions(positions: Sequence[int], count: int, name: str) -> None:
     positions = positions[:]  # copy to a list: indexing a protobuf field is slow
     rises = all(map(lt, positions, positions[1:]))
     if not rises or (positions and not 0 <= positions[0] <= positions[-1] < count):
-        raise BadBatch(f"{name}: record positions must increase and be below {count}")
+        raise BadBatch(f"{name}: record positions must increase and be below the record count, {count}")

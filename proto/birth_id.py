@@ -15,7 +15,7 @@ _ORIGIN_BYTES: Final = 8
 
 
 def origin_of(state: bytes) -> bytes:
-    """Return the prefix of a restored cluster's unique id: a hash of the snapshot in the backup."""
+    """Hash a backup's snapshot. The id of a cluster restored from that backup starts with this hash."""
     return blake2b(state, digest_size=_ORIGIN_BYTES).digest()
 
 

@@ -48,7 +48,7 @@ class TextStream:
                 chunk = self._decoder.decode(chunk, final).encode()
             except UnicodeDecodeError as error:
                 problem = f"the file starts with the byte order mark of {error.encoding.upper()}"
-                raise BadText(f"{problem}, but is not valid: {error.reason}") from None
+                raise BadText(f"{problem}, but is not valid in that encoding: {error.reason}") from None
         chunk, self._held = self._held + chunk, b""
         if self._crlf and b"\r" in chunk:
             if chunk.endswith(b"\r") and not final:

@@ -116,7 +116,7 @@ class Token(bytes):
         if newer is not None:
             return newer
         if self.birth_id and theirs.birth_id and self.birth_id != theirs.birth_id:
-            raise BadToken("the tokens belong to different clusters")
+            raise BadToken("the session tokens belong to different clusters")
         indexes = self.indexes()
         for group, index in theirs.indexes().items():
             indexes[group] = max(index, indexes.get(group, 0))

@@ -49,7 +49,7 @@ class ActiveSegment(Segment):
             except BadFrame as bad:
                 raise AssertionError(f"append: {bad}") from bad
             assert bool(frame.flags & STARTS_SEGMENT) == (index == self.base), (
-                f"cannot append entry {index}: its segment-start flag is wrong"
+                f"cannot append entry {index}: STARTS_SEGMENT must be set only on a segment's first entry"
             )
             index, term, chain = index + 1, frame.term, frame.chain
 

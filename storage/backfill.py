@@ -55,7 +55,7 @@ class Backfill:
     """
 
     def __init__(self, directory: SegmentDirectory, identity: LogIdentity, first: SegmentHeader) -> None:
-        """`first` is the header of the log's current first segment."""
+        """Start collecting the segments that precede the log's first segment, whose header is `first`."""
         self.joins = first.base
         self.headers: list[SegmentHeader] = []  # newest first
         self.sizes: dict[int, int] = {}  # of the log files
@@ -71,7 +71,7 @@ class Backfill:
 
     @property
     def oldest(self) -> SegmentHeader:
-        """The header of the oldest segment so far."""
+        """The header of the oldest segment that the backfill has reached."""
         return self._following
 
     def begin_copy(self, file: SealedFile) -> Copy:

@@ -163,11 +163,13 @@ class LogCheck:
             reason = f"header: segment number: expected {neighbours.ordinal}, got {header.ordinal}"
             source.require(header.ordinal == neighbours.ordinal, 0, reason)
         if neighbours.previous_base is not None:
-            reason = f"previous segment: expected {neighbours.previous_base}, got {header.previous_base}"
+            reason = (
+                f"previous segment start: expected {neighbours.previous_base}, got {header.previous_base}"
+            )
             source.require(header.previous_base == neighbours.previous_base, 0, reason)
         if neighbours.previous is not None:
             found = header.previous_term, header.previous_chain
-            reason = f"previous term and chain hash: expected {neighbours.previous}, got {found}"
+            reason = f"term and chain hash of the previous entry: expected {neighbours.previous}, got {found}"
             source.require(found == neighbours.previous, 0, reason)
         compared = without_slots(page)
         fields = header.encode(self._identity)
@@ -199,7 +201,7 @@ class LogCheck:
         starts = bool(frame.flags & STARTS_SEGMENT)
         if starts != (self.count == 0):
             raise self._source.corrupt(
-                start, f"segment-start flag: expected {not starts}, got {starts}", index
+                start, f"the entry's first-in-segment flag: expected {not starts}, got {starts}", index
             )
 
     def _check_payload(self, frame: FrameHeader, start: int) -> Steps:
@@ -306,11 +308,13 @@ def check_index(source: Source, log: LogCheck) -> Steps:
     """Verify a segment's entry index against the entries found in its log file. Raises Corrupt."""
     header = log.index_header
     found = source.read(0, INDEX_HEADER_BYTES)
-    source.require(found == header, 0, "header: does not match the log file")
+    source.require(found == header, 0, "the index header does not match the segment's log file")
     size, expected = source.file.size(), INDEX_HEADER_BYTES + log.count * INDEX_SLOT.size
-    source.require(size == expected, 0, f"size: expected {expected}, got {size}")
+    source.require(size == expected, 0, f"file size: expected {expected}, got {size}")
     crc = yield from source.checksum(INDEX_HEADER_BYTES, size)
-    source.require(crc == log.slots_crc, INDEX_HEADER_BYTES, "entry positions: do not match the log file")
+    source.require(
+        crc == log.slots_crc, INDEX_HEADER_BYTES, "the index's entry positions do not match the log file"
+    )
 
 
 def check_offset_index(source: Source, base: int, next_base: int) -> Steps:
@@ -332,7 +336,7 @@ def check_offset_index(source: Source, base: int, next_base: int) -> Steps:
         end += (next_offset - first) * OFFSET_INDEX_ROW_NUMBER.size
         crc = yield from source.checksum(position, end)
         source.require(crc == stated, position, f"index crc: expected {stated:#010x}, got {crc:#010x}")
-    source.require(end == size, end, f"size: expected {end}, got {size}")
+    source.require(end == size, end, f"file size: expected {end}, got {size}")
 
 
 def check_snapshot(source: Source, base: int) -> Steps:
@@ -340,7 +344,7 @@ def check_snapshot(source: Source, base: int) -> Steps:
     header = SnapshotHeader.decode(source.read(0, SNAPSHOT_HEADER_BYTES), base, source.name)
     yield SNAPSHOT_HEADER_BYTES
     size, expected = source.file.size(), SNAPSHOT_HEADER_BYTES + header.size
-    source.require(size == expected, 0, f"size: expected {expected}, got {size}")
+    source.require(size == expected, 0, f"file size: expected {expected}, got {size}")
     crc = yield from source.checksum(SNAPSHOT_HEADER_BYTES, size)
     source.require(
         crc == header.crc, SNAPSHOT_HEADER_BYTES, f"crc: expected {header.crc:#010x}, got {crc:#010x}"

@@ -61,7 +61,7 @@ class _Reserve:
                 if error.errno not in NO_DESCRIPTOR_ERRORS:
                     raise
                 if not self.is_in_use:
-                    logger.warning("out of file descriptors; the log is using its reserve: %s", error)
+                    logger.warning("out of file descriptors; the log is using reserved ones: %s", error)
                 try:
                     os.close(self._spares.pop())
                 except IndexError:

@@ -32,7 +32,7 @@ class Index:
     """
 
     def __init__(self, file: File | None, base: int, data: bytes = b"", chain: int = 0) -> None:
-        """`data` is the content of a sealed index file."""
+        """Create the entry index of the segment that starts at entry `base`, from its file's `data`."""
         self._file = file  # None for a read-only index in memory
         self._slots = bytearray(
             memoryview(data)[INDEX_HEADER_BYTES:]

@@ -47,7 +47,7 @@ class Installation:
         header: SegmentHeader,
         snapshot: bytes,
     ) -> None:
-        """`spare` creates the new segment's temporary files. `snapshot` is as of entry header.base - 1."""
+        """Prepare to replace the log with `snapshot`, followed by an empty segment that has `header`."""
         self.header = header
         self.manifest = Manifest(
             header.base, header.ordinal, header.previous_term, header.previous_chain, is_installing=True

@@ -41,7 +41,7 @@ class Keyring:
     """The encryption keys by id, in the order in which they were given. Immutable and thread-safe."""
 
     def __init__(self, keys: Iterable[bytes] = ()) -> None:
-        """Raises BadKeys if two keys share an id, or MissingExtra if `cryptography` is not installed."""
+        """Load encryption keys. Raises BadKeys if two share an id, or MissingExtra without `cryptography`."""
         self._keys: dict[int, bytes] = {}
         for key in keys:
             if self._keys.setdefault(key_id_of(key), key) != key:

@@ -119,7 +119,9 @@ class Log(LogWriter):
         assert bases[number - 1] == base, f"no segment starts at entry {base}"
         assert number < len(bases), f"cannot seal segment {base}: it is still active"
         next_base = bases[number]
-        assert self.durable_index >= next_base - 1, f"cannot seal: fsynced only to entry {self.durable_index}"
+        assert self.durable_index >= next_base - 1, (
+            f"a segment must be fsynced before it is sealed; the durable index is {self.durable_index}"
+        )
         data = (
             offset_index.to_bytes(next_base) if isinstance(offset_index, ActiveOffsetIndex) else offset_index
         )
@@ -242,7 +244,7 @@ class Log(LogWriter):
         Raises OutOfLog if the log start has moved, NoSpace with nothing changed, or SyncFailed.
         """
         self._check_usable()
-        assert backfill.is_whole, f"the log cannot start at segment {backfill.oldest.base}: no snapshot"
+        assert backfill.is_whole, f"the log cannot start at segment {backfill.oldest.base} without a snapshot"
         if backfill.joins != self.first_index:
             raise OutOfLog(backfill.joins, self.first_index, self.last_index)
         manifest = backfill.manifest(self._manifest)
@@ -277,7 +279,9 @@ class Log(LogWriter):
         """
         self._check_usable()
         assert not self._syncs, "cannot install a snapshot during an fsync"
-        assert header.base > max(self._derived.newest_snapshot, 1), f"snapshot {header.base} is too old"
+        assert header.base > max(self._derived.newest_snapshot, 1), (
+            f"the snapshot to install (entry {header.base}) must be newer than this log's snapshots"
+        )
         spare = Spare(self._directory, self._options, INSTALL_PREFIX)
         return Installation(self._directory, self._identity, spare, header, snapshot)
 
@@ -377,7 +381,7 @@ class Log(LogWriter):
             raise self._fail(error) from error
 
     def restamp(self) -> None:
-        """Record the last segment's current inode in its header, so that it no longer looks like a copy.
+        """Save the last segment's inode in its header, so that the next start does not report a copied file.
 
         Raises SyncFailed.
         """

@@ -111,7 +111,7 @@ class Manifest:
         if version != expected:
             raise UnknownVersion(f"{NAME}: version: expected {expected}, got {version}")
         if flags & ~INSTALLING:
-            raise UnknownVersion(f"{NAME}: flags: expected at most {INSTALLING}, got {flags}")
+            raise UnknownVersion(f"{NAME}: unknown flags: expected 0 or {INSTALLING}, got {flags}")
         identity.check(cluster_id, group, NAME)
         data_first, directory_id = more or (0, NO_DIRECTORY)
         if directory_id != identity.directory_id and NO_DIRECTORY not in (

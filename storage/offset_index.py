@@ -186,10 +186,10 @@ class Tables:
         return self.numbers[offset - self.first_offset]
 
     def _require_rows(self, first: int, last: int) -> None:
-        """Hook for mapped files: load the metadata of batches `first` to `last` into the page cache."""
+        """Let a memory-mapped subclass preload the metadata of batches `first` to `last` from disk."""
 
     def _confirm(self, first: int, last: int) -> None:
-        """Hook for mapped files: raise Corrupt if the metadata of batches `first` to `last` has changed."""
+        """Let a memory-mapped subclass verify the metadata of batches `first` to `last` by checksum."""
 
     def row(self, number: int) -> BatchRow:
         """Return the metadata of the partition's `number`th batch in this index."""
@@ -256,7 +256,8 @@ class ActiveOffsetIndex:
         """Index a batch, which must start at its partition's next offset. Call `ensure` first."""
         key = topic_id, partition
         assert row.base_offset == self._next_offsets[key], (
-            f"topic {topic_id}, partition {partition}: expected offset {self._next_offsets[key]}, got {row}"
+            f"the next batch of {topic_id}/{partition} must start at offset {self._next_offsets[key]}, "
+            f"got {row}"
         )
         tables = self._tables.get(key)
         if tables is None:

@@ -106,7 +106,7 @@ class _Opening:
                 replace_file(self._files, self._group / MANIFEST_NAME, manifest.encode(self._identity))
             return manifest
         if not self._create:
-            raise Corrupt(MANIFEST_NAME, 0, None, "the file is missing, but the directory is not new")
+            raise Corrupt(MANIFEST_NAME, 0, None, "the file is missing, but the directory was used before")
         manifest = Manifest.initial(self._identity)
         if not listing.logs:
             self._make_first_segment(listing, manifest)
@@ -166,7 +166,7 @@ class _Opening:
                 name,
                 0,
                 None,
-                "the next segment is missing: this one has an offset index, so it is not the last",
+                "the next segment is missing: this segment is sealed, so another must follow it",
             )
 
     def _check_count(self, bases: tuple[int, ...], manifest: Manifest, last: SegmentHeader) -> None:
@@ -184,7 +184,7 @@ class _Opening:
                 self._recovery.quarantined.append(Corrupt(missing, 0, header.previous_base, reason))
         if not self._recovery.quarantined:
             reason = (
-                f"the first segment's number, {manifest.first_ordinal}, conflicts with the last segment's, "
+                f"the number of segment files does not fit their numbering from {manifest.first_ordinal} to "
                 f"{last.ordinal}"
             )
             self._recovery.quarantined.append(Corrupt(MANIFEST_NAME, 0, None, reason))

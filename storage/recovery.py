@@ -51,7 +51,10 @@ class LastSegment:
         covered_index: int,
         recovery: Recovery,
     ) -> None:
-        """`covered_index` is the last entry that a snapshot covers. Raises Corrupt or CannotOpen."""
+        """Open the last segment's file and verify its header. Raises Corrupt or CannotOpen.
+
+        `covered_index` is the last entry that a snapshot covers; the log must not end before it.
+        """
         self._directory = directory
         self._base = base
         self._covered = covered_index
@@ -64,13 +67,18 @@ class LastSegment:
         self._slots = ReadSlots(page, base)
         if self._slots.bad_count == len(SYNCED_SLOT_POSITIONS):
             raise Corrupt(
-                self._name, SYNCED_SLOT_POSITIONS[0], None, "both stored fsync positions are corrupt"
+                self._name,
+                SYNCED_SLOT_POSITIONS[0],
+                None,
+                "both copies of the last fsynced position are corrupt",
             )
         if self._slots.bad_count:
-            recovery.notes.append(f"{self._name}: one of two copies of the fsync position is corrupt")
+            recovery.notes.append(
+                f"{self._name}: one of the header's two copies of the last fsynced position is corrupt"
+            )
         said, found = decode_stamp(page, base), self._file.stamp()
         if said.differs(found):
-            recovery.copied = f"{self._name} is now {found}, but was written as {said}"
+            recovery.copied = f"the file {self._name} was copied: its identity changed from {said} to {found}"
         if self._slots.is_followed:
             reason = "the next segment is missing, although this segment's header records that one follows"
             raise Corrupt(self._name, SYNCED_SLOT_POSITIONS[0], None, reason)

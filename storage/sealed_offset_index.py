@@ -51,7 +51,7 @@ class _MappedTables(Tables):
     def __init__(
         self, tables: Tables, sums: array[int], place: tuple[str, int], read: Callable[[int, int], object]
     ) -> None:
-        """`sums` has a checksum per block of the index. `place` is its file name and file position."""
+        """Wrap a partition's index with its block checksums, `sums`. `place` is (file name, position)."""
         super().__init__(tables.first_offset, tables.rows, tables.numbers)
         self._place = place
         self._sums = sums
@@ -79,7 +79,7 @@ class _MappedTables(Tables):
             _require(
                 actual == self._sums[block],
                 *self._place,
-                "an offset table has changed on disk since it was verified",
+                "the offset index has changed on disk since it was verified",
             )
 
 
@@ -123,7 +123,7 @@ class OffsetIndexHeader(NamedTuple):
 
     @property
     def directory_bytes(self) -> int:
-        """The size of the list of partitions, and of their largest timestamps after it."""
+        """The size in bytes of the file's partition list, including each partition's largest timestamp."""
         timestamp_bytes = OFFSET_INDEX_TIMESTAMP.size if self.flags & OFFSET_INDEX_WITH_TIMESTAMPS else 0
         return self.partitions * (OFFSET_INDEX_DIRECTORY.size + timestamp_bytes)
 
@@ -335,7 +335,10 @@ class SealedOffsetIndex:
             fits,
             self._name,
             position,
-            f"a partition's index has invalid bounds {position}, {rows_end}, {end} in a file of {size} bytes",
+            (
+                f"a partition's offset index has an invalid byte range: {position} to {end}, with batch "
+                f"metadata up to {rows_end}, in a file of {size} bytes"
+            ),
         )
         rows, numbers = self._data[position:rows_end], self._data[rows_end:end]
         copied = memoryview(read(position, end - position))

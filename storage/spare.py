@@ -56,7 +56,7 @@ class Spare:
         free = self._directory.files.free_bytes(self._directory.path)
         reserve = 0 if urgent else self._options.reserve_bytes
         if free - size < reserve:
-            raise NoSpace(f"need {size} bytes plus a reserve of {reserve}, but only {free} are free")
+            raise NoSpace(f"need {size} bytes plus a reserve of {reserve}, but the disk has {free} free")
 
     def prepare(self, min_size: int, urgent: bool) -> None:
         """Preallocate the next segment with at least `min_size` bytes. Raises NoSpace or SyncFailed."""

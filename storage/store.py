@@ -77,7 +77,7 @@ class Store:
 
     def cut(self, end: int) -> None:
         """Durably truncate the file at `end`. Raises SyncFailed."""
-        assert end <= self.end or self.allocated >= end, f"cannot truncate at {end}: size is {self.end}"
+        assert end <= self.end or self.allocated >= end, f"cannot truncate {self.end} bytes to {end}"
         try:
             self.file.truncate(end)
             self.file.fsync()

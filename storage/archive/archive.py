@@ -49,7 +49,7 @@ class Archive:
     """
 
     def __init__(self, directory: SegmentDirectory, quarantine: Quarantine) -> None:
-        """`directory` need not exist. Call `scan` to discover its files."""
+        """Create an empty archive for `directory`, which need not exist. Call `scan` to find its files."""
         self.topics: Mapping[int, ArchivedTopic] = {}  # owned by the state machine
         self.missing: frozenset[SealedFile] = frozenset()  # files that this node must fetch
         self.directory = directory

@@ -19,7 +19,7 @@ class CompactionProgress(NamedTuple):
     tombstones: tuple[int, ...] = ()
 
     def partitions_of(self, group: int) -> range:
-        """Return the partition numbers in compaction batch `group`. The range may exceed the topic's."""
+        """Return the `group`th range of partitions that are compacted together. Some may not exist."""
         return range(group * self.group_size, (group + 1) * self.group_size)
 
 

@@ -69,7 +69,7 @@ class _Products:
         row, body = self._ready.popleft()
         if (row.append_time_ms, row.raft_index) != (source.append_time_ms, source.raft_index):
             raise RewriteMismatch(
-                f"the batch at offset {row.base_offset} changed its append time or Raft index"
+                f"the rewrite changed the append time or Raft index of the batch at offset {row.base_offset}"
             )
         return row, body
 
@@ -114,7 +114,8 @@ class Comparison:
             yield len(data)
         if (left := products.peek()) is not None:
             raise RewriteMismatch(
-                f"partition {partition}: the batch at offset {left.base_offset} is not in the source"
+                f"partition {partition}: the rewritten batch at offset {left.base_offset} is not in the "
+                "original files"
             )
 
     def _check(self, row: BatchRow, body: bytes, found: Batch | None, redacted: Set[int], first: int) -> None:
@@ -126,7 +127,7 @@ class Comparison:
         columns = decode_checked_batch(row.header(), body)
         there = range(row.count) if is_same else _positions(row, columns, found)
         if any(row.base_offset + columns.offset_deltas[position] in redacted for position in there):
-            raise RewriteMismatch(f"the batch at offset {row.base_offset} still contains a redacted record")
+            raise RewriteMismatch(f"the rewrite kept a redacted record in the batch at {row.base_offset}")
         unwanted = {*redacted, *range(row.base_offset, first)}
         if is_compacted:
             self._follow(row, columns, there, unwanted)
@@ -136,7 +137,7 @@ class Comparison:
             position not in there and row.base_offset + delta not in unwanted
             for position, delta in enumerate(columns.offset_deltas)
         ):
-            raise RewriteMismatch(f"records of the batch at offset {row.base_offset} are missing")
+            raise RewriteMismatch(f"the rewrite lost records of the batch at offset {row.base_offset}")
 
     def _follow(
         self, row: BatchRow, columns: BatchColumns, there: Collection[int], unwanted: Set[int]
@@ -153,7 +154,7 @@ class Comparison:
             offset = row.base_offset + columns.offset_deltas[position]
             if key is None:
                 if not is_there and offset not in unwanted:
-                    raise RewriteMismatch(f"the keyless record at offset {offset} is missing")
+                    raise RewriteMismatch(f"compaction lost the keyless record at offset {offset}")
                 continue
             before = self._newest.get(key)
             if before is not None and before.is_there:
@@ -165,7 +166,7 @@ class Comparison:
             self._newest[key] = _Newest(offset, is_there, may_go)
 
     def _follow_fewer(self) -> None:
-        """Halve the sample of keys."""
+        """Halve the sample of keys whose compaction is being verified, to bound memory use."""
         self._share *= 2
         chosen, share = self._dice % self._share, self._share
         self._newest = {key: each for key, each in self._newest.items() if hash(key) % share == chosen}
@@ -181,7 +182,7 @@ def _positions(row: BatchRow, columns: BatchColumns, found: Batch | None) -> Col
         positions = [position_of[delta] for delta in kept.offset_deltas]
     except KeyError as error:
         raise RewriteMismatch(
-            f"the batch at offset {row.base_offset} has an extra record at offset delta {error}"
+            f"the rewritten batch at offset {row.base_offset} has an extra record at offset delta {error}"
         ) from error
     if _columns(kept, range(len(kept))) != _columns(columns, positions):
         raise RewriteMismatch(f"the rewrite changed records of the batch at offset {row.base_offset}")

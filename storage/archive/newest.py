@@ -35,7 +35,7 @@ class NewestRecords:
     """Tells whether a record is the newest of its key. First `add` all batches, then call `finish`."""
 
     def __init__(self, directory: Path, memory_bytes: int = MEMORY_BYTES) -> None:
-        """The temporary file is created in `directory`."""
+        """Keep up to `memory_bytes` of key hashes in memory, and spill the rest to a file in `directory`."""
         self.count = 0  # of the records that were added
         self.tombstones = 0  # retained tombstones
         self.tombstones_in = Counter[int]()  # by partition

@@ -62,7 +62,7 @@ class TopicRewriter:
     def __init__(
         self, request: RewriteRequest, opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
     ) -> None:
-        """`mark` makes temporary file names unique; see ArchiveWriter."""
+        """Prepare to rewrite a topic into archive files. `mark` makes their temporary names unique."""
         self.rewritten: RewriteResult | None = None
         self._request = request
         self._opened = opened

@@ -55,7 +55,7 @@ class ArchiveWriter:
         mark: str,
         file_bytes: int,
     ) -> None:
-        """`mark` makes temporary file names unique, because an older process may still be running."""
+        """Prepare to write archive files. `mark` keeps their temporary names distinct between processes."""
         self.names: list[str] = []  # temporary file names
         self.sums: list[int] = []
         self.sizes: list[int] = []

@@ -69,9 +69,10 @@ class ArchiveCatalogue:
         is_usable: Callable[[int], bool],
         loader: Loader,
     ) -> None:
-        """`is_usable` tells whether a file is local and not quarantined.
+        """Create an empty cache of the offset ranges in each archive file.
 
-        `open_offset_index` must quarantine a corrupt file.
+        `open_offset_index` opens a file's offset index, and must quarantine the file if it is corrupt.
+        `is_usable` tells whether a file is on this node and not quarantined.
         """
         self._open_offset_index = open_offset_index
         self._is_usable = is_usable

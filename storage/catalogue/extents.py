@@ -30,14 +30,14 @@ class Extents:
         return len(self.ends)
 
     def append(self, file: int, end: int, size: int, largest_ms: int) -> None:
-        """Add the partition's end offset, size and largest timestamp in a file after all known ones."""
+        """Add a file as the newest, with the partition's end offset, size and largest timestamp in it."""
         self.files.append(file)
         self.ends.append(end)
         self._largest_ms.append(largest_ms)
         self._totals.append(self._totals[-1] + size)
 
     def prepend(self, file: int, end: int, size: int, largest_ms: int) -> None:
-        """Add the partition's end offset, size and largest timestamp in a file before all known ones."""
+        """Add a file as the oldest, with the partition's end offset, size and largest timestamp in it."""
         self.files.insert(0, file)
         self.ends.insert(0, end)
         self._largest_ms.insert(0, largest_ms)
@@ -87,7 +87,7 @@ class Extents:
             yield Span(self._largest_ms[number], begin, self.ends[number])
 
     def refine(self, span: Span, start: int) -> None:
-        """Cache `span`'s largest timestamp as that of a file, if it covers the file's retained offsets."""
+        """Cache a file's largest timestamp from the scanned range `span`, unless the scan was partial."""
         number = bisect_left(self.ends, span.end)
         if number < len(self) and self.ends[number] == span.end:
             begin = max(start, self.ends[number - 1] if number else 0)

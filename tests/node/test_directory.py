@@ -115,7 +115,7 @@ def test_a_directory_that_lost_its_group_is_no_new_one(tmp_path: Path) -> None:
     start(None, tmp_path).close()
     shutil.rmtree(tmp_path / "group-0")
     for _ in range(2):  # what the first refusal leaves there makes no difference
-        with pytest.raises(Corrupt, match="directory has been used before"):
+        with pytest.raises(Corrupt, match="directory was used before"):
             start(None, tmp_path)
 
 
@@ -231,7 +231,7 @@ def test_one_of_format_1_is_taken_over() -> None:
         start(again)
     for path in [path for path in without_log.names if path.parent.name == "log" or path.name == "manifest"]:
         del without_log.names[path]
-    with pytest.raises(Corrupt, match="directory has been used before"):
+    with pytest.raises(Corrupt, match="directory was used before"):
         start(without_log)
 
 

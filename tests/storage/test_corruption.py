@@ -257,7 +257,7 @@ def test_both_synced_slots_bad_leaves_the_end_unknown() -> None:
     disk, _ = three_segments()
     disk.flip(path(5, "log"), 1024, 0)
     disk.flip(path(5, "log"), 2048, 0)
-    with pytest.raises(Corrupt, match="both stored fsync positions"):
+    with pytest.raises(Corrupt, match="both copies of the last fsynced position"):
         open_log(disk)
 
 

@@ -266,7 +266,7 @@ def test_a_log_that_is_closed_amid_an_install_is_finished_when_it_is_opened() ->
 def test_what_only_a_bug_would_ask_for() -> None:
     model = old_log(SimulatedDisk())
     log = model.log
-    with pytest.raises(AssertionError, match="is too old"):
+    with pytest.raises(AssertionError, match="must be newer"):
         log.begin_install(header_of(7, 7), snapshot_of(7))
     installation = log.begin_install(header_of(BASE, 7), snapshot_of(BASE))
     with pytest.raises(AssertionError, match=r"prepare\(\) must be called"):

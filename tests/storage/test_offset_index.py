@@ -95,7 +95,7 @@ def test_a_deleted_topic_leaves_no_trace() -> None:
 
 def test_what_does_not_continue_its_partition_is_a_bug() -> None:
     offset_index = offset_index_with([2])
-    with pytest.raises(AssertionError, match="expected offset 2"):
+    with pytest.raises(AssertionError, match="must start at offset 2"):
         offset_index.add(1, 0, row(3, time=99))
     with pytest.raises(AssertionError):
         offset_index.add(1, 0, row(2, time=1))

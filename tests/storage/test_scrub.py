@@ -177,7 +177,7 @@ def test_the_first_segment_continues_what_the_manifest_says() -> None:
     inode.write(SegmentHeader(1, 0, frames[0].chain, 0, 1).encode(IDENTITY), 0)
     log = open_log(disk)
     scrub(log)
-    assert "previous term and chain" in log.quarantined[SealedFile(1, "log")].reason
+    assert "chain hash of the previous entry" in log.quarantined[SealedFile(1, "log")].reason
 
 
 def test_a_read_error_is_found_and_does_not_end_the_walk() -> None:
