@@ -60,7 +60,10 @@ class Commands:
         """Check and apply all operations, or apply none and return the refusal."""
         operations = command.operations
         if len(operations) == 1:  # nearly all commands: the same steps as below, but 30% less CPU time
-            handler, operation, body = step = self._step(operations[0], context)
+            only = operations[0]
+            if only.HasField("append") and (appended := self._appends.apply_next_batch(only.append, context)):
+                return (appended,)
+            handler, operation, body = step = self._step(only, context)
             if handler.place is not _TRANSACTION:
                 context.staged = {}
                 finding = handler.check(operation, context)
