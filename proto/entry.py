@@ -65,8 +65,8 @@ def entry_parts(
 ) -> list[bytes]:
     """Return an entry's payload as byte strings: first the size-prefixed header, then the batch bodies."""
     prefix = entry_pb2.EntryHeader(time_ms=time_ms, feature_level=feature_level).SerializeToString()
-    size = len(prefix) + sum(map(len, fragments))
-    return [b"".join((_SIZE.pack(size), prefix, *fragments)), *bodies]
+    header = prefix + b"".join(fragments)
+    return [_SIZE.pack(len(header)) + header, *bodies]
 
 
 def parse_entry(payload: Buffer) -> tuple[entry_pb2.EntryHeader, int]:

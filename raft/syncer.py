@@ -31,6 +31,7 @@ class Syncer:
     def __init__(self, context: ReplicaContext, on_durable: Callable[[], bool]) -> None:
         self.histogram = Histogram()  # of the syncs themselves, without the way to and from the worker
         self.last_s = 0.0  # the duration of the last sync, including its wait for the worker
+        self.busy = False  # an fsync is running
         self._log = context.log
         self._raft_log = context.raft_log
         self._durability = context.durability
@@ -42,10 +43,6 @@ class Syncer:
         self._took_s = 0.0  # written by the worker, read when it is done
         self._mark_is_behind = False
         self._preparing = False
-
-    @property
-    def busy(self) -> bool:
-        return self._ticket is not None
 
     @property
     def target(self) -> int:
@@ -70,7 +67,7 @@ class Syncer:
         """Begin an fsync, unless one is running."""
         if self._ticket is None:
             self._began = self._clock()
-            self._ticket = self._log.begin_sync()
+            self._ticket, self.busy = self._log.begin_sync(), True
             self._worker.submit(self._run, self._done)
 
     def deadline(self) -> float:
@@ -91,7 +88,7 @@ class Syncer:
         self._took_s = self._clock() - began
 
     def _done(self, error: BaseException | None) -> bool:
-        ticket, self._ticket = self._ticket, None
+        ticket, self._ticket, self.busy = self._ticket, None, False
         assert ticket is not None
         if error is not None:
             fail(error)

@@ -112,7 +112,7 @@ def inode_at(path: bytes, descriptor: int = _AT_FDCWD) -> bytes | None:
 def _load() -> ctypes.CDLL | None:
     if sys.platform != "linux" or sys.maxsize < 2**32:
         return None
-    library = ctypes.CDLL(None, use_errno=True)
+    library = ctypes.CDLL(None)
     return library if hasattr(library, "statx") else None
 
 
