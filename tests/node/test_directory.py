@@ -69,7 +69,7 @@ def test_a_newer_format_is_refused(tmp_path: Path) -> None:
 
 def test_data_without_an_identity_gets_no_new_one(tmp_path: Path) -> None:
     (tmp_path / "group-0").mkdir()
-    with pytest.raises(DirectoryRefused, match="missing, though the directory holds data"):
+    with pytest.raises(DirectoryRefused, match="missing identity file, though the directory holds data"):
         open_directory(tmp_path, "n1", "test")
 
 

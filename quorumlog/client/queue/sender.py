@@ -71,7 +71,7 @@ class JobSender:
         """Return the topic that jobs are sent to. Raises UnknownOption."""
         names = self._options.topics
         if len(names) != 1 or not isinstance(names[0], str) or "*" in names[0]:
-            raise errors.UnknownOption("send: the queue has several topics; use a producer to choose one")
+            raise errors.UnknownOption("send: the queue has several topics or a pattern; use a producer")
         return names[0]
 
     async def _open_delays(self) -> str:
