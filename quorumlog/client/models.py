@@ -22,7 +22,7 @@ class ModelSerializer(Generic[_Model]):
     """Encodes instances of a dataclass, a pydantic model or a msgspec struct as JSON."""
 
     def __init__(self, model: type[_Model]) -> None:
-        """Raises WrongType for an unsupported `model`, and MissingExtra for a dataclass without msgspec."""
+        """Create an encoder for `model`. Raises WrongType, or MissingExtra if a dataclass needs msgspec."""
         self._model = model
         self._encode, _ = _codec(model)
 
@@ -37,7 +37,7 @@ class ModelDeserializer(Generic[_Model]):
     """Decodes JSON into instances of a dataclass, a pydantic model or a msgspec struct."""
 
     def __init__(self, model: type[_Model]) -> None:
-        """Raises WrongType for an unsupported `model`, and MissingExtra for a dataclass without msgspec."""
+        """Create a decoder for `model`. Raises WrongType, or MissingExtra if a dataclass needs msgspec."""
         _, self._decode = _codec(model)
 
     def __call__(self, content: bytes) -> _Model:

@@ -1,12 +1,12 @@
 """Stores a group's offsets in the application's own database, for exactly-once processing.
 
 The table has one row per group and partition, with the next offset and the fence (the generation number of
-the partition's assignment). A new owner first writes its fence, in a separate transaction. The row lock makes
-it wait for any commit in progress, and every later `save` by the old owner fails, which stops zombies.
+the partition's assignment). A partition's new owner first writes its fence, in a separate transaction that
+waits for any commit in progress. From then on, every save() by the old owner fails.
 
-Resetting the group's offsets replaces the stored offset, and restoring the cluster from a backup caps it at
-the partition's end. The partition's next owner makes that change if the row's fence predates the reset or
-restore, so it happens only once.
+After the group's offsets are reset, the partition's next owner overwrites the stored offset. After a restore
+from a backup, it caps that offset at the partition's end. It does either only if the row's fence predates the
+reset or restore, so the change is made once.
 
 The optional column `mark` holds the saved offset and the timestamps of the last processed record. The
 consumer compares them with the log to detect a rollback; see consumer/history.py.
@@ -84,7 +84,7 @@ class _Offsets:
         return [(end, end, *self._row(place), fence) for fence, end in restored_ends]
 
     def _resumed(self, place: TopicPartition, row: Mapping[str, Any]) -> int:
-        """Return a database row's offset, and keep its timestamps for the check against a log rollback."""
+        """Return the offset in a database row, and keep the row's timestamps for detecting lost records."""
         offset = int(row["next_offset"])
         if (row.get("mark") or "").startswith(f"{offset}/"):
             self._history_marks[place] = Mark(*map(int, row["mark"].split("/")))
@@ -114,7 +114,7 @@ class _Offsets:
         )
 
     def _last(self, records: Iterable[Record[Any, Any]]) -> dict[TopicPartition, Mark]:
-        """Return the position to save after the last record of each partition. Raises GroupFenced."""
+        """Return the offset to save for each partition of `records`. Raises GroupFenced after a rebalance."""
         found: dict[TopicPartition, Mark] = {}
         for record in records:
             place = TopicPartition(record.topic, record.partition)

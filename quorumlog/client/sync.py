@@ -383,8 +383,8 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
     def close(self) -> None:
         """Close the consumer. In a group, first commit the records that are known to be processed.
 
-        If you broke out of a loop, its last record is redelivered, as is a batch that you did not iterate to
-        its end. Prefer a `with` block, which also commits that last record unless an exception occurred.
+        After a `break` out of a loop over the consumer, the last record or partly read batch is not
+        committed, and will be redelivered. A `with` block that ends normally does commit such a record.
         """
         self._handover.conclude(Ending.of_close())
         self._thread.end(self._consumer.close())
@@ -826,10 +826,10 @@ class Job(Surface, Generic[K, V]):
         self._job._ack_from_thread(self._thread.call_soon)
 
     def nack(self, delay: str | dt.timedelta | None = None, reason: str = "") -> bool:
-        """Reject this attempt, and retry the job after `delay` ("90s" or a timedelta). Returns as ack() does.
+        """Reject this attempt, and retry the job after `delay` ("90s" or a timedelta).
 
         The default delay grows with each attempt, from 1 second to 10 minutes. After the last attempt, the
-        job moves to the dead-letter topic; if the queue has none, retries continue.
+        job moves to the dead-letter topic, or without one keeps being retried. For the result, see ack().
         """
         return self._thread.run(self._job.nack(delay, reason))
 
@@ -1584,8 +1584,8 @@ class Client(Surface):
         """Increase a topic's partition count to `partitions`. Raises UnknownTopic.
 
         Keys may map to other partitions afterwards. Consumer groups read new partitions from their first
-        record. `force` is required for a topic with key guards, and for a compacted topic, where the old
-        values of remapped keys remain in their old partitions.
+        record. `force` is required if the topic has the `key_guards` setting (conditional writes by key), or
+        is compacted: the old values of remapped keys then remain in their old partitions.
         """
         return self._thread.run(self._client.add_partitions(name, partitions, force=force))
 

@@ -29,7 +29,10 @@ class SegmentSum:
 
 @dataclass(frozen=True, slots=True)
 class SegmentComparison:
-    """Each node's verdict for one segment, such as "equal", or "-" if its copy is deleted or not sealed."""
+    """The result of comparing one segment across replicas, such as "equal", for each node.
+
+    A node's result is "-" if it has deleted the segment or has not sealed it yet.
+    """
 
     base: int
     last_index: int
@@ -60,7 +63,7 @@ class Comparison:
 
     @property
     def equal(self) -> bool:
-        """Whether every node was compared to the end, and all replicas are intact and equal."""
+        """Whether every node reported all its segment checksums, and all replicas are intact and equal."""
         return not self.no_answer and not self.incomplete and self.is_good
 
     @property

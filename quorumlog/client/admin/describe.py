@@ -119,7 +119,7 @@ class Quota:
 
 @dataclass(frozen=True, slots=True)
 class NamedProducer:
-    """What the cluster stores about a named producer: its id, epoch and last committed source position."""
+    """A named producer's id and epoch, and how far it has committed the rows of its external data source."""
 
     name: str
     mark: int  #: The mark of the last row; 0 if there is none.

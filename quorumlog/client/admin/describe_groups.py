@@ -176,7 +176,7 @@ def group_of(message: service_pb2.DescribeGroupResponse) -> Group:
 
 
 def kind_of(kind: int) -> GroupKind:
-    """Return the name of a group's kind."""
+    """Convert a protobuf group type to its name: "ordered", "queue" or "kafka"."""
     if kind == entry_pb2.GROUP_CLASSIC:
         return "kafka"
     return "queue" if kind == entry_pb2.GROUP_QUEUE else "ordered"

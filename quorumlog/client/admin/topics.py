@@ -145,8 +145,8 @@ class AsyncTopicAdmin(Surface):
         """Increase a topic's partition count to `partitions`. Raises UnknownTopic.
 
         Keys may map to other partitions afterwards. Consumer groups read new partitions from their first
-        record. `force` is required for a topic with key guards, and for a compacted topic, where the old
-        values of remapped keys remain in their old partitions.
+        record. `force` is required if the topic has the `key_guards` setting (conditional writes by key), or
+        is compacted: the old values of remapped keys then remain in their old partitions.
         """
         request = arguments.request(
             service_pb2.AddPartitionsRequest, name=name, partitions=partitions, force=force

@@ -28,12 +28,12 @@ _owners: WeakSet[object] = WeakSet()  # of channels and calls
 
 
 def generation() -> int:
-    """Return a number that distinguishes this process from those that it was forked from."""
+    """Return a counter that increases in a forked child, so that objects can detect a fork."""
     return _generation
 
 
 def check_made_here(made_in: int, what: str) -> None:
-    """Raise ForkedClient if `what` was created before a fork. `made_in` is generation() at its creation."""
+    """Raise ForkedClient if the process has forked since `what` was created, at fork count `made_in`."""
     if made_in != _generation:
         raise ForkedClient(f"the {what} was created before this process was forked", hint=_HINT)
 

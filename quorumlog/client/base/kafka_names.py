@@ -134,7 +134,7 @@ class MissingMethod:
 
 
 def missing_methods(kind: str) -> dict[str, MissingMethod]:
-    """Return a placeholder for each Kafka method that our "Client", "Producer" or "Consumer" lacks."""
+    """Return stubs for the Kafka client methods that the class `kind` lacks. Each names an alternative."""
     found = {}
     for entry, instead in INSTEAD.items():
         owner, _, name = entry.rpartition(".")

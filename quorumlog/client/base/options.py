@@ -46,7 +46,7 @@ def with_overrides(
 ) -> _Options:
     """Return a copy of the dataclass `options` with the `given` values applied. Raises UnknownOption.
 
-    `names` maps aliases to fields. `others` are the call's other arguments, which are used for suggestions.
+    `names` maps aliases to fields. `others` are further valid names to suggest for a misspelled option.
     """
     if not given:
         return options
@@ -67,9 +67,9 @@ def with_overrides(
 
 
 def bind_arguments(known: Collection[str], named: Mapping[str, Any]) -> dict[str, Any]:
-    """Move keyword arguments that are not in `known` into `config`, since they may be Kafka options.
+    """Return a call's keyword arguments, with unknown ones moved into `config` as possible Kafka options.
 
-    Raises UnknownOption if `known`, the called method's parameter names, does not include `config`.
+    `known` lists the called method's parameters. Raises UnknownOption if `config` is not among them.
     """
     unknown = {name: value for name, value in named.items() if name not in known}
     if "config" not in known:
@@ -80,9 +80,9 @@ def bind_arguments(known: Collection[str], named: Mapping[str, Any]) -> dict[str
 
 
 def check_numbers(options: object, least: Mapping[str, int]) -> None:
-    """Check that fields are integers of at least `least`, and convert them to int. Raises UnknownOption.
+    """Convert the options named in `least` to int, and check each against its minimum there.
 
-    The upper limit is what the protocol can carry, or 25 days for a name that ends in `_ms`.
+    The maximum is the protocol's limit, or 25 days for a name that ends in `_ms`. Raises UnknownOption.
     """
     for name, smallest in least.items():
         most = _MOST.get(name, MS_MAX if name.endswith("_ms") else INT64_MAX)

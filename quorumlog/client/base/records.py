@@ -125,9 +125,9 @@ class RecordBatch:
 
 
 def original_batch(merged: RecordBatch, first: int) -> RecordBatch:
-    """Extract one producer batch, from position `first` on, out of a batch that was merged from several.
+    """Return the records from index `first` of `merged` that were originally produced in the same batch.
 
-    Merged batches are split because applications rely on one append time and base offset per batch.
+    Nodes may merge stored batches, but applications expect each batch's own append time and base offset.
     """
     columns, parts = merged.columns, merged.columns.parts
     assert parts is not None

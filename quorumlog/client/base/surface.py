@@ -51,7 +51,7 @@ class Surface:
     def __init_subclass__(cls, *, written_out: Collection[str] = (), **others: Any) -> None:
         """Wrap the subclass's public methods to shorten tracebacks and accept Kafka's option names.
 
-        `written_out` names methods to leave unwrapped, for speed or so that Ctrl-C cannot lose their result.
+        Methods named in `written_out` are skipped: a wrapper would slow them, or lose results on Ctrl-C.
         """
         super().__init_subclass__(**others)
         for name, member in list(vars(cls).items()):
@@ -68,7 +68,7 @@ class Surface:
 
 
 def shorten(error: Exception) -> None:
-    """Remove the library's frames from an error's traceback. Re-raise the error with a bare `raise`."""
+    """Remove the library's frames from an error's traceback. The caller must then use a bare `raise`."""
     if isinstance(error, QuorumlogError):
         error.hide_cause()
         error.__context__ = _handled_by_caller(error)

@@ -69,7 +69,7 @@ async def first_status(
     timeout_s: float,
     is_wanted: Callable[[str, service_pb2.StatusResponse], bool],
 ) -> tuple[str, service_pb2.StatusResponse] | None:
-    """Query all addresses concurrently. Return the first wanted response with its address, if any."""
+    """Query all nodes' status concurrently. Return the first (address, status) that `is_wanted`, or None."""
 
     async def query(address: str) -> tuple[str, service_pb2.StatusResponse]:
         return address, await fetch_status(address, timeout_s)
@@ -92,7 +92,7 @@ async def first_status(
 
 @dataclass(frozen=True, slots=True)
 class NodeRoute:
-    """The address at which to reach a node. `node_id` is set if another node might receive the request."""
+    """How to reach a node. `node_id` names it if `address` is a forwarding node or may be load-balanced."""
 
     address: str
     node_id: str = ""
@@ -102,10 +102,9 @@ class NodeRoute:
 async def find_route(
     fetch_status: FetchStatus, endpoints: Endpoints, node_id: str, advertised: str, timeout_s: float
 ) -> NodeRoute:
-    """Return the first route to a node that responds.
+    """Return a working route to the node `node_id`, or its advertised address if none works.
 
-    It tries the advertised address, a bootstrap address of that node, and then a node that can forward. If
-    none responds, it returns the advertised address.
+    The candidates are, in order: its advertised address, its bootstrap address, and a node that forwards.
     """
 
     async def status_at(address: str) -> service_pb2.StatusResponse:

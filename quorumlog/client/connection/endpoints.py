@@ -125,7 +125,7 @@ class Endpoints:
             self.set_leader(external)
 
     def retain(self, node_ids: Collection[str], externals: Collection[str]) -> None:
-        """Forget the addresses of nodes that left the cluster, and external ones no longer advertised."""
+        """Forget the addresses of nodes not in `node_ids`, and external addresses not in `externals`."""
         self._external = {key: each for key, each in self._external.items() if each in externals}
         self._table = {
             address: each
@@ -141,7 +141,7 @@ class Endpoints:
         self.leader = address if address in self._table else None
 
     def clear_leader(self, address: str) -> None:
-        """Record that this node is not the leader and knows none."""
+        """Record that the node at `address` is not the leader, and does not know which node is."""
         if self.leader == address:
             self.leader = None
         self._turn += 1
@@ -157,7 +157,7 @@ class Endpoints:
             endpoint.reached = True
 
     def failed(self, address: str, now_s: float, *, silent: bool = False) -> None:
-        """Record that this node failed: with a timeout if `silent`, otherwise immediately."""
+        """Record a failed request to a node. `silent` means that it timed out without any response."""
         endpoint = self._table.get(address)
         if endpoint is None:
             return
@@ -197,7 +197,7 @@ class Endpoints:
         return Target(self._in_order(now_s, self._turn, avoid=leader).address, no_forward=hint_is_fresh)
 
     def for_reads(self, now_s: float, start: int = 0) -> list[str]:
-        """Return the nodes for a read, in order of preference. `start` spreads readers over them."""
+        """Return node addresses for a read, healthy ones first, rotated by `start` to spread the load."""
         table = list(self._table.values())
         turned = table[start % len(table) :] + table[: start % len(table)]
         turned.sort(key=lambda each: max(each.not_before_s, each.quiet_until_s, now_s))  # stable

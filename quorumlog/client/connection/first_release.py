@@ -33,7 +33,7 @@ _INDEX_FIELDS: Final[dict[type, str]] = {
 
 
 def add_min_raft_index(request: Any) -> None:
-    """Copy a read's session token to `min_raft_index`, the field that the first release's nodes use."""
+    """Copy a read's session token to `min_raft_index`, for nodes too old to understand tokens."""
     if type(request) in _READS and (request.after or request.min_raft_index):
         request.min_raft_index = max((int(Token(each)) for each in request.after), default=0)
 
@@ -48,7 +48,7 @@ def add_token(response: Any) -> bool:
 
 
 def nodes_in(status: service_pb2.StatusResponse) -> list[str]:
-    """Return the ids of the nodes that run the first release, or that are down and may run it."""
+    """Return the ids of nodes that run quorumlog's first release, or are unreachable and might run it."""
     return [
         node.node_id
         for node in status.nodes

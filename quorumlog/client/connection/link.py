@@ -49,7 +49,7 @@ class ResponseStream(Protocol):
         """End the stream, and make a waiting read() raise. It is idempotent."""
 
     def offer_to(self, take: Callable[[Any], bool]) -> None:
-        """Offer each arriving response to the callback `take`; if it returns False, read() gets it."""
+        """Let `take` handle responses on arrival, if the transport can. Those it declines go to read()."""
         return
 
 
@@ -69,7 +69,7 @@ class ProduceStream(ResponseStream, Protocol):
         assert self.is_free, "put() requires an open stream with buffer space"
 
     async def feed(self, take: Callable[[Any], None]) -> None:
-        """Call `take` with each response when it comes. Raises what read() or `take` raises."""
+        """Call `take` with each response until the stream ends. Errors of read() and `take` propagate."""
         while (response := await self.read()) is not None:
             take(response)
 
@@ -81,7 +81,7 @@ class Link(Protocol):
     """
 
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
-        """Make nodes of any other cluster reject further requests. None and b"" accept any cluster."""
+        """Name the expected cluster in all requests, so that others reject them. None and b"" match any."""
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         """Send a request and return its response. Raises QuorumlogError."""

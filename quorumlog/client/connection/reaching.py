@@ -64,7 +64,7 @@ async def _ask(
     causes: dict[str, QuorumlogError],
     require_leader: bool,
 ) -> bool:
-    """Probe one node until it succeeds (True), or fails permanently or times out (False; see `causes`)."""
+    """Poll a node's status until it is usable. On failure, store the error in `causes` and return False."""
     failures = 0
     while failures == 0 or time.monotonic() < deadline_s:
         try:

@@ -50,11 +50,7 @@ class StaleReads:
     def __init__(
         self, has_current_node: Callable[[float], Awaitable[bool]], request_timeout_s: float
     ) -> None:
-        """Start with stale reads disallowed.
-
-        `has_current_node` checks whether any up-to-date node is reachable. A read waits at most a quarter of
-        `request_timeout_s` for that check.
-        """
+        """Disallow stale reads until `has_current_node` reports that no up-to-date node is reachable."""
         self._first_poll_s = min(_POLL_S, request_timeout_s / 12)
         self._poll_timeout_s = min(_POLL_TIMEOUT_S, request_timeout_s / 6)
         self._has_current_node = has_current_node
@@ -64,7 +60,7 @@ class StaleReads:
         self._read_s = self._warned_s = -math.inf
 
     def prepare(self, request: Any, target: Target) -> None:
-        """Mark a read request as requiring an up-to-date node, or warn if stale reads are being allowed."""
+        """Make a read request require an up-to-date node. While stale reads are allowed, warn instead."""
         if type(request) not in READS:
             return
         self._read_s = time.monotonic()

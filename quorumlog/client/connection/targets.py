@@ -80,7 +80,7 @@ class Targets:
         return self._asked.get(address, -math.inf) <= now_s
 
     def _names_awaited(self, error: QuorumlogError) -> bool:
-        """Return whether the error redirects to a leader that already has this request in flight."""
+        """Return whether the error is a redirect to a node whose response is already being awaited."""
         return (
             isinstance(error, errors.NotLeader)
             and self._endpoints.resolve(error.leader_address) in self._waiting_since_s

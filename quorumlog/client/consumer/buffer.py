@@ -56,7 +56,7 @@ class Buffer:
         return self.size < self.limit
 
     def put(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
-        """Add a response."""
+        """Buffer a fetch response for the partition that `cursor` reads."""
         size = size_of(response)
         self._responses.append((cursor, response, size))
         self._counts[cursor] += 1

@@ -234,8 +234,8 @@ class AsyncConsumer(Surface, Generic[K, V]):
     async def close(self) -> None:
         """Close the consumer. In a group, first commit the records that are known to be processed.
 
-        If you broke out of a loop, its last record is redelivered, as is a batch that you did not iterate to
-        its end. Prefer a `with` block, which also commits that last record unless an exception occurred.
+        After a `break` out of a loop over the consumer, the last record or partly read batch is not
+        committed, and will be redelivered. A `with` block that ends normally does commit such a record.
         """
         self._core.handover.conclude(Ending.of_close())
         await self._end()

@@ -89,7 +89,7 @@ class StopReader(NamedTuple):
 
 
 class FindTopic(NamedTuple):
-    """An instruction to the I/O layer: look up the start offsets of a recreated topic, and call replace()."""
+    """Asks the caller of ConsumerCore to look up the start offsets of a deleted and recreated topic."""
 
     topic: str
 
@@ -132,7 +132,7 @@ class OpenBatch(Generic[K, V]):
             self.left -= len(taken) - before
 
     def take_batch(self) -> RecordBatch:
-        """Remove and return the undelivered records, up to the end of their original producer batch."""
+        """Remove and return the undelivered records, but only those that were produced in the same batch."""
         whole = self._batch
         batch = self.rest() if whole.columns.parts is None else original_batch(whole, whole.last - self.left)
         self.left -= len(batch)
@@ -197,7 +197,7 @@ class ConsumerCore(Generic[K, V]):
             assert self._open.partition in active
 
     def defer_deserialization(self) -> None:
-        """Make take() hold raw records in `staging` until the caller has deserialized them in a thread."""
+        """Stop deserializing records here; leave them in `staging` for a worker thread to deserialize."""
         self._is_deferred, self._deserializers = True, None
 
     def effects(self) -> list[Effect]:
@@ -489,7 +489,7 @@ class ConsumerCore(Generic[K, V]):
             self._meet(_Obstacle(error, batch.partition, error.record.offset))
 
     def _put_back(self) -> None:
-        """Return the records queued for the application to their batch, so it can be delivered as a batch."""
+        """Undo the splitting of a batch into single records, so its unread rest can be read as a batch."""
         first = next(iter(self.handover.records), None) or self.staging.first
         if first is None:
             return

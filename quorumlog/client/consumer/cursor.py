@@ -67,7 +67,7 @@ class Cursor:
 
     @property
     def exhausted(self) -> bool:
-        """Whether everything up to `end` has been fetched."""
+        """Whether all records before the consumer's end offset in this partition have been fetched."""
         return self.end is not None and self.fetched >= self.end
 
     @property
@@ -78,8 +78,8 @@ class Cursor:
     def at(self, next_offset: int, *, is_certain: bool | None = None) -> Cursor:
         """Return a copy of this cursor, moved to `next_offset`.
 
-        If retention has deleted that offset, reading fails with `is_certain=True`, and skips ahead with
-        False. With None, the copy inherits this cursor's setting.
+        `is_certain` says what a read does if retention has deleted that offset: True raises an error, False
+        skips to the first remaining record, and None behaves like this cursor.
         """
         may_begin_later = self.may_begin_later if is_certain is None else not is_certain
         moved = Cursor(self.topic, self.partition, next_offset, self.end, may_begin_later=may_begin_later)
@@ -89,7 +89,7 @@ class Cursor:
         return moved
 
     def arrived(self, response: service_pb2.FetchResponse) -> bool:
-        """Verify a response, advance `fetched` past it, and return whether it needs decoding.
+        """Verify a fetch response, and advance the next offset to fetch past it. Always returns True.
 
         Raises DataDamaged, MissingExtra or DeletesMissed with nothing changed.
         """
@@ -117,7 +117,7 @@ class Cursor:
             )
 
     def begin_later(self, earliest: int) -> bool:
-        """Skip ahead to `earliest` after retention deleted unread records. Return False if not skipped."""
+        """Skip deleted records up to `earliest`, if this cursor tolerates gaps. Return whether it moved."""
         if earliest <= self.fetched:
             return False
         if self.on_gap is not None:
@@ -130,7 +130,7 @@ class Cursor:
         return True
 
     def unpack(self, response: service_pb2.FetchResponse) -> Iterator[RecordBatch]:
-        """Decode the new records of a response that are in the requested range, advancing `position`.
+        """Decode a fetch response, skip records outside the offsets to read, and advance `position`.
 
         The iterator raises UnreadableBatch for a batch that cannot be decoded, and then continues after it.
         """
@@ -169,7 +169,7 @@ class Cursor:
 def check_arrived(topic: str, partition: int, fetched: service_pb2.FetchedBatch) -> None:
     """Verify a batch's checksum, and that its codec is installed. Raises DataDamaged, MissingExtra.
 
-    A missing codec is detected on arrival, because the consumer skips batches that fail later, in decoding.
+    The codec is checked before decoding, since a consumer would skip a batch that it then failed to decode.
     """
     try:
         check_batch(fetched.header, fetched.body)

@@ -1,12 +1,12 @@
 """Decides whether a closing auto-commit consumer may commit the last record or batch that it returned.
 
-Earlier records count as processed because the application asked for more. The last result is treated thus:
+All earlier records count as processed, because the application asked for more. For the last result:
 
 - After an exception, it is never committed, and so is redelivered.
 - A batch is committed if it was iterated to its end.
 - A single record is committed if the consumer's `with` block ended normally, but not on a plain close().
 
-The last two rules are relaxed for a consumer that reads only once, which might otherwise never advance: it
+A program that reads only once per run would then risk never advancing. So after a consumer's only read, it
 also commits a record that was read outside a loop, or a batch whose records were all accessed by index.
 """
 
@@ -30,7 +30,7 @@ _Item = TypeVar("_Item")
 
 
 class Ending(Enum):
-    """How the application stopped reading."""
+    """How a consumer was closed: at the normal end of its `with` block, by close(), or by an exception."""
 
     BLOCK = "the consumer's `with` block ended normally"
     CLOSE = "close() was called"
@@ -42,7 +42,7 @@ class Ending(Enum):
 
     @classmethod
     def of_close(cls) -> Ending:
-        """Return FAILURE if close() is called during exception handling or after a crash, else CLOSE."""
+        """Return why a consumer is being closed: FAILURE during or after an exception, otherwise CLOSE."""
         has_crashed = hasattr(sys, "last_value") and not threading.main_thread().is_alive()  # in `atexit`
         return cls.FAILURE if has_crashed or sys.exc_info()[0] is not None else cls.CLOSE
 

@@ -20,8 +20,8 @@ from quorumlog.client.consumer.evidence import (
 class Handover(Generic[K, V]):
     """A lock-free queue that passes records, or one batch, from the event loop to application threads.
 
-    The event loop adds records only when the queue is empty. `given` holds the records last returned to the
-    application, which a consumer group must not commit yet. The application gets a copy, which it may modify.
+    The event loop adds records only when the queue is empty. `given` keeps the records last returned to the
+    application, so that a consumer group does not commit them while they are being processed.
 
     Records are removed by one assignment or `del`, never by a function call such as pop(). Python can raise
     KeyboardInterrupt or switch threads at any call, which could lose a record or deliver it twice.
@@ -59,7 +59,7 @@ class Handover(Generic[K, V]):
         self.records = deque(records)
 
     def at_most(self, count: int, *, for_user: bool = False) -> list[Record[K, V]]:
-        """Take up to `count` of the oldest records."""
+        """Remove and return up to `count` of the records that are ready for the application, in order."""
         while records := self.records:
             try:  # not suppress(), whose exit is a call
                 given, rest = list(islice(records, count)), deque(islice(records, count, None))
@@ -134,14 +134,14 @@ class Handover(Generic[K, V]):
         return None
 
     def counts(self) -> Counter[tuple[str, int]]:
-        """Return the number of waiting records by partition. Any thread may call this."""
+        """Return how many records are ready for the application, by partition. Thread-safe."""
         counts = Counter((each.topic, each.partition) for each in list(self.records))
         if (batch := self.batch) is not None:
             counts[batch.topic, batch.partition] += len(batch)
         return counts
 
     def drop(self, partition: TopicPartition) -> None:
-        """Remove the records of a partition."""
+        """Discard a partition's records that are waiting for the application to read them."""
         if self.batch is not None and (self.batch.topic, self.batch.partition) == partition:
             self.batch = None
         while records := self.records:

@@ -31,7 +31,7 @@ class Mark(NamedTuple):
 
 
 def marks_of(records: Iterable[Record[Any, Any]]) -> dict[int, Mark]:
-    """Return each partition's resume offset and last append time, given one topic's records in order."""
+    """Return, per partition, the offset after the last of `records` and that record's append time."""
     last = {record.partition: record for record in records}
     return {partition: Mark.after(each) for partition, each in last.items()}
 
@@ -46,10 +46,10 @@ async def check_claim(connection: Connection, group: str, marks: Mapping[TopicPa
 
 
 async def check_refusal(connection: Connection, group: str, fences: Mapping[TopicPartition, int]) -> None:
-    """Find out why an external offset store rejected this consumer's fencing tokens as outdated.
+    """Check for a log rollback after an external offset store rejected `fences` as outdated.
 
-    Normally another consumer holds newer tokens. If the cluster has issued none, the log must have been
-    rolled back since the store was written, and this raises WrongCluster.
+    Normally the cause is a rebalance, which gave another consumer newer fences. But if `fences` are still the
+    cluster's newest, the store has seen assignments that the log has lost, and this raises WrongCluster.
     """
     topics = {each.topic for each in fences}
     request = pb.DescribeGroupRequest(group=group, topics=topics, consistency=pb.CONSISTENCY_LINEARIZABLE)
@@ -72,9 +72,10 @@ def _other_history(group: str, what: str) -> errors.WrongCluster:
 
 
 async def diverged(connection: Connection, topic: str, marks: Mapping[int, Mark]) -> list[int]:
-    """Return the partitions whose stored offsets refer to records lost in a log rollback or restore.
+    """Return the partitions in which records that a consumer has read were lost in a rollback or restore.
 
-    This cannot be detected if retention has deleted all records before the offset. Raises QuorumlogError.
+    `marks` has the consumer's saved offset in each partition, and the append time of the last record read. A
+    loss goes undetected if retention has deleted all records before that offset. Raises QuorumlogError.
     """
     known = {partition: mark for partition, mark in marks.items() if mark.append_time_ms}
     if not known:
@@ -101,9 +102,10 @@ async def diverged(connection: Connection, topic: str, marks: Mapping[int, Mark]
 async def _is_in_log(
     connection: Connection, topic: str, partition: int, mark: Mark, after: pb.OffsetAnswer
 ) -> bool:
-    """Return whether the log still matches a saved offset, by the append time of the record before it.
+    """Return whether the last record that a consumer processed, described by `mark`, was not rolled back.
 
-    `after` locates the first record with a later append time. It is used if the record itself was deleted.
+    If compaction removed it, check instead that `after`, the first record appended later, has a higher
+    offset.
     """
     last = mark.offset - 1
     request = pb.FetchRequest(

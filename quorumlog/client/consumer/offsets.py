@@ -23,7 +23,7 @@ async def look_up(
     node: Node = "",
     deadline: Deadline | None = None,
 ) -> tuple[list[int], Token]:
-    """Resolve each (partition, position) to an offset. Also return the replica's log position as a token.
+    """Resolve positions such as "latest" to offsets. Return the offsets and the response's session token.
 
     `freshness` has the request's consistency fields. `node` is the address to query, a function that chooses
     it, or "" for any node. The token is empty if no request was needed.

@@ -66,13 +66,13 @@ class Reading(Generic[K, V]):
             yield catalogue.LAG, (client_id, group, topic, str(partition)), lag
 
     async def assign(self, partitions: list[TopicPartition], deadline: Deadline) -> None:
-        """Replace the assignment. New partitions begin at the consumer's start."""
+        """Replace the assigned partitions. New ones begin at the position set by the `start` option."""
         new = [each for each in dict.fromkeys(partitions) if each not in self._core.cursors]
         self._core.assign(partitions, await self.locator.cursors(new, deadline))
         self.run_effects()
 
     async def assign_topics(self, topics: Collection[str]) -> None:
-        """Assign the partitions of these topics that the options select."""
+        """Assign all partitions of these topics, or only those in the consumer's `partitions` option."""
         deadline = self._connection.deadline()
         partitions: list[TopicPartition] = []
         for topic in topics:
@@ -127,7 +127,7 @@ class Reading(Generic[K, V]):
             await asyncio.wait(self._replacing.values())
 
     async def close(self) -> None:
-        """Stop all readers."""
+        """Stop the fetch tasks of all partitions."""
         self._is_closed = True
         gauges.forget(self)
         self.changed.set()
@@ -171,7 +171,7 @@ class Reading(Generic[K, V]):
         self.changed.set()
 
     async def _replace(self, topic: str) -> None:
-        """Switch to a recreated topic, beginning at `start`."""
+        """Start reading a topic that was deleted and recreated, from the consumer's `start` position."""
         try:
             async with self.assigning:
                 deadline = self._connection.deadline()

@@ -25,14 +25,14 @@ class ReverseCursor:
     """Tracks how far back a partition has been fetched and decoded, for reading newest first.
 
     Nodes only read forwards, so each request starts `step` offsets before `fetched`, the lowest offset
-    fetched so far. If the response does not reach `fetched`, it is discarded and the request is repeated with
-    a smaller `step`, down to 1, which always succeeds.
+    fetched so far. A response that ends before `fetched` would leave a gap, so it is discarded, and the
+    request is repeated with a smaller `step`. A step of 1 always succeeds.
 
     Invariants:
 
-    - Decoding has come down to the offset `position`, which is never below `fetched`.
+    - `position`, the lowest offset decoded so far, is never below `fetched`.
     - No record is decoded twice, and none below `end`, the lowest requested offset.
-    - `bare` is the end of a range, starting at `fetched`, that is known to contain no records.
+    - The offsets from `fetched` up to `bare` are known to contain no records.
     """
 
     topic: str
@@ -64,12 +64,12 @@ class ReverseCursor:
 
     @property
     def next_offset(self) -> int:
-        """The offset of the next record to decode. At the end, one below the lowest requested offset."""
+        """The offset of the next record to decode, counting down. It ends one below the range to read."""
         return self.position - 1
 
     @property
     def exhausted(self) -> bool:
-        """Whether everything down to `end` has been fetched."""
+        """Whether the backward read has fetched all records down to the lowest requested offset."""
         return self.fetched <= self.end
 
     @property
@@ -78,7 +78,7 @@ class ReverseCursor:
         return self.position <= self.end
 
     def at(self, next_offset: int, *, is_certain: bool | None = None) -> ReverseCursor:
-        """Return a cursor of the same partition at `next_offset`; see Cursor.at()."""
+        """Return a new cursor that reads the same partition backwards, starting at `next_offset`."""
         moved = ReverseCursor(self.topic, self.partition, max(next_offset + 1, self.end), self.end)
         moved.token, moved.high_watermark = self.token, self.high_watermark
         moved.topic_id, moved.max_bytes = self.topic_id, self.max_bytes
@@ -91,7 +91,7 @@ class ReverseCursor:
         return self.asked
 
     def arrived(self, response: service_pb2.FetchResponse) -> bool:
-        """Verify a fetch response. Return False if it is empty or leaves a gap and must be discarded.
+        """Accept a fetch response, or return False if it is empty or stops short of the fetched records.
 
         Raises DataDamaged or MissingExtra with nothing changed.
         """
@@ -121,7 +121,7 @@ class ReverseCursor:
             self.position = self.fetched
 
     def begin_later(self, earliest: int) -> bool:
-        """Raise the lowest offset to read to `earliest`, after retention. Return False if it is unchanged."""
+        """Try to end the backward read at `earliest`, as older records are deleted; return True if done."""
         if not self.may_begin_later or earliest <= self.end:
             return False
         self.end = earliest

@@ -27,7 +27,7 @@ class Staging:
 
     @property
     def first(self) -> Record[Any, Any] | None:
-        """The next raw record, if any."""
+        """The first record that is staged for deserialization, with its raw key and value, or None."""
         return self._raw[0] if self._raw else None
 
     @property
@@ -37,14 +37,14 @@ class Staging:
 
     @property
     def offsets(self) -> dict[tuple[str, int], int]:
-        """The offset of each partition's next record."""
+        """By partition, the offset of the first record that is being deserialized or not yet read."""
         raw, cached = self._raw, self._offsets
         if cached[0] is not raw:
             cached = self._offsets = raw, {each[:2]: each.offset for each in reversed(raw)}
         return cached[1]
 
     def counts(self) -> Counter[tuple[str, int]]:
-        """Return the number of records by partition. Any thread may call this."""
+        """Return how many records are staged for deserialization, by partition. Thread-safe."""
         return Counter(each[:2] for each in self._raw)
 
     def put(self, raw: list[Record]) -> None:
@@ -70,13 +70,13 @@ class Staging:
         return cast("list[Record[Any, Any]]", taken)
 
     def skip_failure(self) -> None:
-        """Skip the record whose error take() has raised, if any."""
+        """Skip a record that could not be deserialized, if its error has already been raised."""
         if self._has_raised:
             self._has_raised = False
             self._advance(1)
 
     def drop(self, partition: TopicPartition) -> None:
-        """Remove the records of a partition."""
+        """Discard a partition's records that are being deserialized."""
         if partition in self.offsets:
             raw = self._raw
             self._has_raised = self._has_raised and raw[0][:2] != partition

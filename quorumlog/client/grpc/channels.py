@@ -64,7 +64,7 @@ FOR_CALLS: Final = 0  # the connection without streams: calls never wait behind 
 
 
 class StreamSlots:
-    """Counts the open streams on each of the numbered gRPC connections to a node, to cap their load."""
+    """Spreads streams over several gRPC connections to a node, at most STREAMS_PER_CONNECTION on each."""
 
     def __init__(self) -> None:
         self._streams: Counter[tuple[str, int]] = Counter()
@@ -113,14 +113,14 @@ class Channels:
         return self._channels[address, number][1]
 
     def is_connected(self, address: str) -> bool:
-        """Return whether the main gRPC channel to a node is connected, so the node answers keepalives."""
+        """Return whether gRPC reports a live connection to the node at `address`."""
         if self._open_channel is not None:
             return True
         channel, _ = self._channels.get((address, FOR_CALLS), (None, None))
         return channel is not None and channel.get_state() is grpc.ChannelConnectivity.READY
 
     def retire_streams(self, address: str) -> None:
-        """Stop using the current streaming channels to an address for new streams, as they may be dead."""
+        """Make new streams to `address` use new gRPC channels, because the current ones may be dead."""
         for key in [key for key in self._channels if key[0] == address and key[1] != FOR_CALLS]:
             self._retire(self._channels.pop(key)[0])
 

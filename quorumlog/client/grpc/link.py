@@ -173,7 +173,7 @@ class GrpcLink:
         return isinstance(error, errors.Unauthenticated) and self._channels.renew()
 
     def _ended(self, error: grpc.aio.AioRpcError, address: str, *, accepted: bool) -> QuorumlogError:
-        """Convert a stream's gRPC error. A certificate error becomes retriable if a renewal may fix it."""
+        """Convert a stream's gRPC error to a client error, retriable if a renewed certificate may help."""
         translated = from_rpc(error, address)
         if self._has_renewed(translated):
             return lost(address, translated.message)

@@ -49,7 +49,7 @@ class SilenceWatch:
         self._reads.add(call)
 
     def heard(self, address: str) -> None:
-        """Record a response from a node."""
+        """Record that a node has just responded, and so is not hung."""
         self._heard.add(address)
         self._idle_looks.pop(address, None)
 

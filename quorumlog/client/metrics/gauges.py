@@ -12,7 +12,7 @@ Sample: TypeAlias = tuple[Metric, tuple[str, ...], int]
 
 
 class GaugeSource(Protocol):
-    """A part of a producer or consumer that reports gauges."""
+    """An object inside a producer or consumer that supplies the current values of gauge metrics."""
 
     def samples(self) -> Iterator[Sample]:
         """Yield (metric, labels, current value) for each gauge. May be called from any thread."""

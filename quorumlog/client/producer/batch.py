@@ -47,7 +47,7 @@ class Waiter(Protocol):
     """A caller that waits for a record's acknowledgement, such as an asyncio.Future."""
 
     def done(self) -> bool:
-        """Return whether the caller has stopped waiting."""
+        """Return whether the sender of the record has stopped waiting for its acknowledgement."""
 
     def set_result(self, outcome: RecordMetadata | Batch, /) -> None:
         """Wake the caller. The result is the finished Batch, or RecordMetadata if batching was skipped."""
@@ -153,7 +153,7 @@ class Batch:
     def add(
         self, value: bytes | None, key: bytes | None, headers: Headers, timestamp_ms: int, size: int
     ) -> int:
-        """Add a record and return its position."""
+        """Add a record and return its index in the batch."""
         assert self._header is None
         position = self.count
         self._values.append(value)  # type: ignore[attr-defined] # a list, unless of_values() made it
@@ -244,7 +244,7 @@ def split_values(
 
 
 def contents_of(values: Iterable[object]) -> Sequence[bytes]:
-    """Return the values as bytes, in a list that the caller cannot modify. Raises WrongType."""
+    """Copy record values into a new list of bytes, safe from later changes. Raises WrongType."""
     given = list(values)
     if set(map(type, given)) <= {bytes}:
         return cast("list[bytes]", given)

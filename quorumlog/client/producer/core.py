@@ -217,10 +217,11 @@ class ProducerCore:
         delay_ms: int = 0,
         size: int = 0,
     ) -> tuple[Batch, int]:
-        """Add a record, and return its batch and its position in that batch. Raises RecordTooLarge.
+        """Add a record to a batch, and return the batch and the record's index. Raises RecordTooLarge.
 
         A conditional write (`expected_end`, the offset that the record must get) or a delayed job
-        (`delay_ms`) gets its own batch. Pass `size`, the record's buffer size, only if it is already checked.
+        (`delay_ms`) gets its own batch. Passing `size`, the record's bytes in the buffer, skips the size
+        check.
         """
         if self._fast_path is not None:
             self._adopt()
@@ -241,7 +242,7 @@ class ProducerCore:
     def add_to(
         self, batch: Batch, value: bytes | None, key: bytes | None, headers: Headers, stamp: int, size: int
     ) -> int:
-        """Add a record to the batch from the last add(). Return its position, or 0 if it does not fit."""
+        """Add a record to an open, non-empty batch. Return its index there, or 0 if it does not fit."""
         if batch.size + size > self.options.max_batch_size:
             return 0
         self.buffered_bytes += size
@@ -250,7 +251,7 @@ class ProducerCore:
     def add_values(
         self, topic: str, partition: int, values: Sequence[bytes], size: int, timestamp_ms: int, now_s: float
     ) -> Batch:
-        """Add one batch of values with `size` bytes in total; see split_values()."""
+        """Buffer keyless values, of `size` bytes in total, as a batch of their own, and return it."""
         self._adopt()
         stream = self._activate(topic, partition)
         stream.close_open()
@@ -347,7 +348,7 @@ class ProducerCore:
         self._identity = Identity(producer_id, epoch)
 
     def on_response(self, response: service_pb2.ProduceResponse, now_s: float, address: str) -> None:
-        """Handle the response to the oldest request. Raises ValueError if it belongs to another."""
+        """Handle a produce response. Raises ValueError unless it matches the oldest request in flight."""
         if self._fast_path is not None:
             if self._fast_path_acknowledged(self._fast_path, response, now_s):
                 return
@@ -432,7 +433,7 @@ class ProducerCore:
             self._retire_if_done(stream)
 
     def take_undelivered(self) -> tuple[int, list[QuorumlogError]]:
-        """Return how many failed records no caller has seen, and up to ten errors; then reset both."""
+        """Return and clear the count of failed records not yet reported, and up to ten of their errors."""
         failed, self._failed = self._failed, deque()
         more, self._failed_more = self._failed_more, 0
         untold = [batch for batch in failed if batch.told < batch.count]

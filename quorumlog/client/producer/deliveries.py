@@ -29,25 +29,25 @@ OnDelivery: TypeAlias = Callable[[QuorumlogError | None, RecordMetadata], None]
 
 
 class Undrained(Protocol):
-    """The records that a blocking producer has accepted, but its event loop has not batched; see inbox.py."""
+    """Records that threads have submitted to a synchronous producer, but that are not yet in a batch."""
 
     home: asyncio.AbstractEventLoop
 
     def __len__(self) -> int:
-        """Return the number of records."""
+        """Return how many submitted records are not yet in a batch."""
 
     def topics(self) -> Counter[str]:
-        """Return the number of records for each topic."""
+        """Return how many submitted records are not yet in a batch, by topic."""
 
     def drain(self) -> None:
         """Move the queued records into the producer's batches. Call this only on its event loop."""
 
 
 class Receipts:
-    """Maps the serial number of each record from a blocking submit() to the batch that the record joined.
+    """Records which batch each record went into, for records submitted through the synchronous producer.
 
-    submit() returns a Delivery (a future) before the event loop has batched the record, so the Delivery looks
-    up its batch here later. The map does not refer to deliveries, so discarded ones are freed at once.
+    submit() returns a Delivery (a future) before the event loop has batched the record, so the Delivery finds
+    its batch here later, by serial number. No Delivery is referenced here, so unused ones are freed at once.
     """
 
     __slots__ = ("batches", "inbox", "positions")
@@ -165,7 +165,7 @@ def _raise_error(batch: Batch, records: int) -> NoReturn:
 
 
 def _wait(batch: Batch) -> None:
-    """Wait in a thread without an event loop until a batch is done and its callbacks have run."""
+    """Block the calling thread until a batch is acknowledged or has failed, and its callbacks have run."""
     if not batch.done:
         LoopThread.shared().call(ended, batch)
     if batch.callbacks is not None:

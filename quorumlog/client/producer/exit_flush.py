@@ -26,7 +26,7 @@ _MARGIN_S = 1.0
 
 
 class Unclosed(Protocol):
-    """An open producer, as the exit hooks see it."""
+    """The interface through which exit hooks flush a producer that the application has not closed."""
 
     @property
     def _working_on(self) -> asyncio.AbstractEventLoop | None:
@@ -41,7 +41,7 @@ class Unclosed(Protocol):
         """Whether any submitted record is neither acknowledged nor failed."""
 
     def _leave(self) -> Coroutine[Any, Any, None]:
-        """Flush for a bounded time, then fail the remaining records."""
+        """At process exit, flush the producer for a limited time, then fail its undelivered records."""
 
     def _report_unclosed(self) -> None:
         """Report, once, the undelivered records whose errors no caller has seen."""

@@ -94,7 +94,7 @@ class Inbox:
         return len(self._entries) // _FIELDS
 
     def topics(self) -> Counter[str]:
-        """Return the number of records for each topic."""
+        """Return how many submitted records are not yet in a batch, by topic."""
         return Counter(self._entries[2::_FIELDS])
 
     # In a caller's thread.
@@ -138,7 +138,7 @@ class Inbox:
         return record_outcome(outcome, blocked.position) if isinstance(outcome, Batch) else outcome
 
     def settle(self) -> None:
-        """Block until the event loop has batched all queued records. Do nothing if blocking is unsafe."""
+        """Wait until the event loop has batched all submitted records, unless this thread may not block."""
         if self._entries and self._thread.may_block:
             self._thread.call(self._drain_on_loop)
 
@@ -185,7 +185,7 @@ class Inbox:
             producer._core.fail_all(producer._core.fatal or ClientClosed("the producer was closed"))
 
     def _sent_now(self, entry: _Entry) -> bool:
-        """Send a record immediately if its caller is blocked in send(). Otherwise return False."""
+        """Send a record at once if a thread waits for it in send(). For one from submit(), return False."""
         caller, _, topic, value, key, headers, partition, stamp, size, count, began_s, _, context = entry
         if not isinstance(caller, _Blocked):
             return False
@@ -247,6 +247,6 @@ class Inbox:
         return await self._producer._send(topic, record)
 
     def _attach(self) -> None:
-        """Register this queue with the producer, which then drains it until the producer is closed."""
+        """Register this inbox with the producer, so that the producer picks up the records put into it."""
         self._producer._check_open()
         self._producer._inbox = self

@@ -52,7 +52,7 @@ def preparation(
     value_serializer: Callable[[Any], bytes] | None,
     inject: Prepare | None,
 ) -> Prepare | None:
-    """Return the function that prepares each record, or None if records need no preparation."""
+    """Return a function that serializes a record and adds trace headers, or None if neither is needed."""
     if key_serializer is None and value_serializer is None:
         return inject
     return Preparation(key_serializer, value_serializer, inject)

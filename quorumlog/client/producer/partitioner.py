@@ -131,7 +131,7 @@ class PartitionChoice:
         return partition
 
     def predict(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int | None:
-        """Return a record's partition, or None if it depends on the current batch. Thread-safe."""
+        """Return a record's partition, or None if it can only be chosen during batching. Thread-safe."""
         if partition is None:
             return (self._partitioners.get(topic) or self._partitioner(topic)).predict(key, count)
         _check_partition(topic, partition, count)
@@ -142,7 +142,7 @@ class PartitionChoice:
         (self._partitioners.get(batch.topic) or self._partitioner(batch.topic)).batch_opened(batch)
 
     def advance(self, topic: str) -> None:
-        """Move a topic's sticky partitioner to the next partition, after an unbatched keyless record."""
+        """Move a topic's sticky partitioner to the next partition."""
         self._partitioner(topic).advance()
 
     def _partitioner(self, topic: str) -> StickyPartitioner | GivenPartitioner:

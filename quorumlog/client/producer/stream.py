@@ -39,7 +39,7 @@ ANONYMOUS = Identity(0)
 
 
 class Repair(IntEnum):
-    """How to recover from a gap in the sequence numbers. If several apply, the highest value wins."""
+    """The ways in which a producer recovers from a gap in its sequence numbers, mildest first."""
 
     NONE = 0
     RENUMBER = 1
@@ -113,7 +113,7 @@ class PartitionStream:
             self._retire()
 
     def take(self) -> Batch:
-        """Return the next batch to send, and mark it as in flight. Requires `ready` and a producer id."""
+        """Return the next batch, marked as in flight. Call only if `ready` and a producer id is assigned."""
         assert not self.draining
         assert self.identity is not None
         batch = (self._waiting() if self.window else None) or self._admit()
@@ -162,7 +162,7 @@ class PartitionStream:
     # Internal.
 
     def _waiting(self) -> Batch | None:
-        """Return the first batch to resend, or None if there is none before a gap in the sequence numbers."""
+        """Return the first batch awaiting a resend, unless a gap in the sequence numbers precedes it."""
         for batch in self.window:
             if batch.state is State.WAITING:
                 return batch if not self._repair or batch.sequence < self._hole_sequence else None

@@ -127,10 +127,10 @@ class AsyncJob(Surface, Generic[K, V]):
         self._jobs.settle_later(self)
 
     async def nack(self, delay: str | dt.timedelta | None = None, reason: str = "") -> bool:
-        """Reject this attempt, and retry the job after `delay` ("90s" or a timedelta). Returns as ack() does.
+        """Reject this attempt, and retry the job after `delay` ("90s" or a timedelta).
 
         The default delay grows with each attempt, from 1 second to 10 minutes. After the last attempt, the
-        job moves to the dead-letter topic; if the queue has none, retries continue.
+        job moves to the dead-letter topic, or without one keeps being retried. For the result, see ack().
         """
         delay_ms = None if delay is None else duration_ms("delay", delay)
         if delay_ms is not None:

@@ -99,7 +99,7 @@ class QueueJobs:
     # For the user.
 
     async def prepare(self) -> None:
-        """Tell the leader how many jobs to prefetch, and extend the timeouts of jobs left waiting here."""
+        """Tell the leader how many jobs this worker wants, and extend the timeouts of prefetched jobs."""
         with suppress(QuorumlogError):  # the next stream begins with it
             if not self.is_prepared:
                 self._asked = self._window
@@ -252,7 +252,7 @@ class QueueJobs:
 
     @property
     def has_more(self) -> bool:
-        """Whether there are assigned jobs that the user has not taken, fetched or not."""
+        """Whether the leader has assigned jobs to this worker that the application has not yet received."""
         return not all(held.is_taken for held in self._held.values())
 
     def attempt(self, place: JobPlace, offset: int) -> int:
@@ -291,7 +291,7 @@ class QueueJobs:
             self.outcomes.answered(message.settled)
 
     async def heartbeat(self) -> None:
-        """Return prefetched jobs that have waited too long to the leader, so other workers can take them."""
+        """Give prefetched jobs back to the leader if they have waited too long, so others can take them."""
         self._collect()  # if an interrupted thread did not wake the loop
         late_s = time.monotonic() - min(_KEEP_S, self.timeout_s / 3)
         late = [key for key in self._not_taken if self._held[key].came_s < late_s]
@@ -343,7 +343,7 @@ class QueueJobs:
             held.is_settled = True
 
     async def _fetch(self, place: JobPlace, given: service_pb2.JobRange, token: bytes) -> None:
-        """Fetch the records of an assigned range, and make them ready for the user."""
+        """Fetch the records of an offset range assigned to this worker, and queue them as jobs."""
         offset, end = given.first, given.first + given.count
         try:
             while offset < end:
@@ -383,9 +383,9 @@ class QueueJobs:
         return following
 
     async def _read(self, place: JobPlace, given: service_pb2.JobRange, offset: int) -> int | None:
-        """Make the jobs of the cached batch at `offset` ready for the application; return the next offset.
+        """Turn the fetched batch at `offset` into jobs for the application; return the next offset to read.
 
-        Returns None if the batch is not cached or the buffer is full.
+        Returns None if that batch has not been fetched, or if the buffer of ready jobs is full.
         """
         found = self._reader.read(given, offset) if self._ready_bytes < _READY_BYTES else None
         if found is None:

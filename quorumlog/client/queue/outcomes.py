@@ -44,7 +44,7 @@ class Failed(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class _Message:
-    """A batch of job results for the leader. `answered` resolves to the partitions that it rejected."""
+    """Job results to send to the leader. The future `answered` gives the partitions the leader refused."""
 
     done: dict[JobPlace, set[int]] = field(default_factory=dict)
     failed: dict[JobPlace, dict[int, Failed]] = field(default_factory=dict)
@@ -58,7 +58,7 @@ class _Message:
     since_s: float = field(default_factory=time.monotonic)
 
     def places(self) -> list[JobPlace]:
-        """Return the partitions, in the order in which the message names them."""
+        """Return the partitions that these job results refer to, in their order in the encoded message."""
         return list(dict.fromkeys((*self.done, *self.failed, *self.begun)))
 
     def to_wire(self, number: int) -> service_pb2.MemberMessage:
@@ -92,7 +92,7 @@ class Outcomes:
         self._task: asyncio.Task[None] | None = None
 
     async def report(self, place: JobPlace, offset: int, failed: Failed | None = None) -> bool:
-        """Report an outcome and wait for its commit. Raises OutcomeUnknown.
+        """Send a job's success or failure to the leader, and wait for the commit. Raises OutcomeUnknown.
 
         Returns False if the queue's offsets were reset, in which case the job is redelivered.
         """
@@ -101,7 +101,7 @@ class Outcomes:
     def add(
         self, place: JobPlace, offset: int, failed: Failed | None = None
     ) -> asyncio.Future[frozenset[JobPlace]]:
-        """Queue an outcome without waiting. `failed` is set if the job was rejected."""
+        """Queue a job's acknowledgement, or its rejection if `failed` is set, for sending to the leader."""
         gathered = self._gather()
         if failed is None:
             gathered.done.setdefault(place, set()).add(offset)
@@ -116,7 +116,7 @@ class Outcomes:
         await asyncio.shield(gathered.answered)
 
     def ask_for_jobs(self) -> asyncio.Future[frozenset[JobPlace]]:
-        """Return a future that completes once the leader has sent all jobs ready for this consumer."""
+        """Request jobs. The returned future completes once the leader has sent those that are ready."""
         gathered = self._gather()
         gathered.hand_out = True
         return gathered.answered
@@ -132,7 +132,7 @@ class Outcomes:
             self._heard.set_result(answer)
 
     def disconnected(self) -> None:
-        """Handle the end of the stream: the pending response will not arrive."""
+        """Stop waiting for the leader to confirm job results, because the stream to it has ended."""
         if self._heard is not None and not self._heard.done():
             self._heard.set_exception(errors.Unavailable("the connection to the leader was lost"))
             self._heard.exception()  # it may be that nothing was sent yet
@@ -172,7 +172,7 @@ class Outcomes:
             await self._deliver(message)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """When the sending task ends, restart it for new job results, or fail the unreported ones."""
+        """Restart the task that sends job results if more wait. If it was cancelled, fail the unsent ones."""
         self._task = None
         if not task.cancelled() and self._gathered is not None:  # it came after the last look
             self._begin()
@@ -183,7 +183,7 @@ class Outcomes:
                 _leave_unknown(message)
 
     async def _deliver(self, message: _Message) -> None:
-        """Send a message, retrying until there is a final response."""
+        """Send job results to the leader, retrying until success, a permanent error or a timeout."""
         places = message.places()
         while True:
             self._number += 1

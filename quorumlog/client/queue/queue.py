@@ -146,7 +146,7 @@ class AsyncQueue(Surface, Generic[K, V]):
                     return None
 
     async def _is_idle(self, jobs: QueueJobs) -> bool:
-        """Ask the leader to confirm that there is no job, since a failover or outage also looks idle."""
+        """Return whether the leader confirms that no job is ready. Mere silence could mean an outage."""
         answered, changed = jobs.outcomes.ask_for_jobs(), asyncio.ensure_future(self._changed.wait())
         either: list[asyncio.Future[Any]] = [answered, changed]
         try:
@@ -216,7 +216,7 @@ class AsyncQueue(Surface, Generic[K, V]):
                 await self._end()
 
     def _ends_iteration(self, error: QuorumlogError) -> bool:
-        """Return whether this error is merely the result of close()."""
+        """Return whether close() caused this error, so that the loop over jobs should end normally."""
         return self._is_close_called and isinstance(error, errors.ClientClosed)
 
     @property

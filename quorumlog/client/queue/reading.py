@@ -26,7 +26,7 @@ class _Response:
     """Consecutive batches of one partition. Only the batch that was read last is kept decompressed."""
 
     def __init__(self, given: service_pb2.JobRange, response: service_pb2.FetchResponse, offset: int) -> None:
-        """Wrap the response to a fetch at `offset`. Its batches start later if records were deleted."""
+        """Wrap the response to a fetch at `offset`, and compute the range of offsets that it covers."""
         self.place = given.topic, given.topic_id, given.partition
         self._batches = response.batches
         self._ends = [each.base_offset + each.header.span for each in self._batches]
@@ -40,7 +40,10 @@ class _Response:
         return self._stored_bytes + (self._parsed[1].memory_bytes if self._parsed is not None else 0)
 
     def read(self, first: int, end: int) -> tuple[list[Record], int]:
-        """Return one batch's records between two offsets, and the next offset. Raises QuorumlogError."""
+        """Return the records in [first, end), from one batch at most, and the next offset to read.
+
+        Raises QuorumlogError if the batch cannot be decoded.
+        """
         position = bisect_right(self._ends, first)
         if position == len(self._ends):
             return [], first + 1
@@ -73,7 +76,7 @@ class JobReader:
         self._memory_bytes = 0  # of them
 
     def read(self, given: service_pb2.JobRange, offset: int) -> tuple[list[Record], int] | None:
-        """Return the assigned records from `offset` to the end of their batch, and the next offset.
+        """Return the job records in range `given` from `offset` to the batch's end, and the next offset.
 
         Returns None if the batch is not cached. Deleted records are omitted. Raises QuorumlogError.
         """
@@ -114,7 +117,7 @@ class JobReader:
         return offset
 
     async def read_all(self, given: service_pb2.JobRange, token: bytes) -> list[Record]:
-        """Return the records of a range, without those that were deleted. Raises QuorumlogError."""
+        """Fetch the records in the offset range `given`, except deleted ones. Raises QuorumlogError."""
         records: list[Record] = []
         offset = given.first
         while offset < given.first + given.count:
@@ -144,11 +147,10 @@ def as_sent(record: Record[Any, Any]) -> Record[Any, Any]:
 
 
 def is_expired(record: Record[Any, Any], stored_in: str, now_ms: int) -> bool:
-    """Return whether a job's expiry time has passed at `now_ms`, which is by the cluster's clock.
+    """Return whether a job's expiry header is earlier than `now_ms`, the time on the cluster's clock.
 
-    `stored_in` is the topic that holds the job. In the topic of delayed jobs, expiry times already use the
-    cluster's clock. Elsewhere they use the sender's clock, and are corrected by the difference between the
-    record's timestamp and its append time.
+    The header is normally set by the sender's clock, so the skew between the record's timestamp and its
+    append time is corrected for. No correction is needed if `stored_in` is the topic of delayed jobs.
     """
     if not stored_in.startswith(PREFIX):
         now_ms += record.timestamp_ms - record.append_time_ms

@@ -47,7 +47,7 @@ class JobSender:
         at: dt.datetime | None,
         expires: str | dt.timedelta | None,
     ) -> RecordMetadata:
-        """Enqueue a job; see AsyncQueue.send()."""
+        """Write a job to the queue, for delivery now, after `delay`, or at the time `at`."""
         topic, now_ms = self._topic(), time.time_ns() // 1_000_000
         delay_ms = _delay_ms(delay, at, now_ms)
         pairs = header_pairs(headers) if headers else ()

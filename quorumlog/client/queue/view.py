@@ -38,7 +38,7 @@ class QueueView:
         self._reader = JobReader(connection)
 
     async def peek(self, which: QueuePart, count: int) -> list[QueuedRecord]:
-        """Return the first `count` jobs of a kind. Raises UnknownOption, UnknownGroup, InvalidRequest."""
+        """Return up to `count` jobs in state `which`. Raises UnknownOption, UnknownGroup, InvalidRequest."""
         if which not in get_args(QueuePart):
             expected = ", ".join(get_args(QueuePart))
             raise errors.UnknownOption(f"which: expected one of {expected}, got {which!r}")
@@ -83,7 +83,7 @@ class QueueView:
 def _chosen(
     partitions: Iterable[service_pb2.QueuePartition], which: QueuePart
 ) -> Iterator[tuple[str, int, service_pb2.QueuedRecord]]:
-    """Yield the topic, partition and record of each job of the requested kind."""
+    """Yield the topic, partition and record of each job in the state `which`, such as "delayed"."""
     for each in partitions:
         is_lane = each.topic.startswith(PREFIX) and each.partition != READY
         for record in each.records:

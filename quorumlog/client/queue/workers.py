@@ -68,10 +68,9 @@ class Workers:
         self._exit: BaseException | None = None
 
     async def run(self, handler: _Handler) -> BaseException | None:
-        """Process jobs until stop(), or until the queue is idle and no handler runs.
+        """Run `handler` on jobs until stop(), or until the queue is idle and all handlers have finished.
 
-        Returns the exception with which a handler tried to exit, such as SystemExit. Raises whatever
-        `next_job` raises.
+        If a handler raised an exception such as SystemExit, return it. Errors in getting a job are raised.
         """
         ended = asyncio.get_running_loop().create_future()
         slots = self._runs[ended] = dict(self._new_slot(handler) for _ in range(self._count))
@@ -92,7 +91,7 @@ class Workers:
         return self._exit
 
     async def stop(self) -> bool:
-        """Stop taking jobs and wait for the handlers. Called from a handler, return False without waiting."""
+        """Stop taking jobs, and wait for running handlers. If a handler calls this, return False at once."""
         self._is_stopping = True
         if _works_for.get() is self:
             return False
@@ -105,7 +104,7 @@ class Workers:
         return asyncio.create_task(self._work(handler, slot)), slot
 
     def _replace_overdue(self, handler: _Handler, slots: _Slots, replaced: _Slots) -> None:
-        """Fail timed-out jobs and start replacement tasks. Raises QuorumlogError if too many hang."""
+        """Fail timed-out jobs and replace their tasks. Raises QuorumlogError if too many handlers hang."""
         for task, slot in list(slots.items()):
             if slot.job is None or slot.job.is_settled or slot.job._left_s > 0:
                 continue
@@ -180,7 +179,7 @@ async def _call(handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException |
 
 
 async def _cancel(slots: _Slots, replaced: _Slots) -> None:
-    """Cancel all tasks, without waiting forever for a handler that has already hung."""
+    """Cancel all worker tasks and wait for them, but only briefly for the timed-out ones in `replaced`."""
     for task in [*slots, *replaced]:
         if not task.cancelling():
             task.cancel()

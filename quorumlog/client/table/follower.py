@@ -32,9 +32,8 @@ _CLUSTER_ID_WAIT_MS: Final = 2000
 class TableFollower:
     """Consumes a topic to keep a table's local store up to date.
 
-    `positions` holds the next offset to apply in each partition. If compaction has removed unread records,
-    some keys may be out of date until their newer records arrive, so the table counts as caught up only at
-    the high watermark. If a tombstone may have been missed, the whole table is reloaded.
+    After a gap that compaction left, some keys may be stale until their newer records arrive, so catching up
+    then means reading to the high watermark. If a tombstone may have been missed, the table is reloaded.
     """
 
     def __init__(self, connection: Connection, topic: str, store: Store) -> None:
@@ -64,7 +63,11 @@ class TableFollower:
             self._loaded = True
 
     def peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """Look up a key from any thread: return its entry, None if absent, or False if unable to tell."""
+        """Return a key's entry, or None if it has none. Any thread may call this.
+
+        Returns False if the caller must do the lookup on the event loop instead, because the table is stored
+        in SQLite, is still loading, is being updated, or has stopped following its topic.
+        """
         before, task = self._changes, self._task
         if before % 2 or not self._loaded or task is None or task.done():
             return False

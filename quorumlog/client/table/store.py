@@ -27,18 +27,18 @@ class Store(Protocol):
     """The storage interface of a table. Keys and values are bytes, and all calls come from one thread."""
 
     def open(self, source: str) -> dict[int, Mark]:
-        """Return each partition's resume position. Clear the store first if it holds another topic's data."""
+        """Open the store for the topic `source`, clearing any other topic's data; return where to resume."""
 
     def apply(self, records: Sequence[Record]) -> None:
-        """Atomically apply records, in order, together with their partitions' positions.
+        """Apply consumed records to the table in order, and save the offsets read, in one atomic update.
 
-        After a topic has gained partitions, a key may have records in several. The later append time then
-        wins, and a value beats a tombstone in a tie. Tombstones are remembered, to override older values that
-        arrive later from another partition.
+        After a topic has gained partitions, a key may have records in several partitions. The later append
+        time then wins, and a value beats a tombstone in a tie. Tombstones are remembered, to override older
+        values that arrive later from another partition.
         """
 
     def purge(self, until_ms: int) -> None:
-        """Drop the tombstones appended up to `until_ms`. All partitions must be read up to that time."""
+        """Forget tombstones appended up to `until_ms`. Call only after reading all partitions that far."""
 
     def clear(self) -> None:
         """Delete all entries, tombstones and positions."""

@@ -143,7 +143,10 @@ class AsyncTable(Surface, Generic[K, V]):
         return self._store.get(key)
 
     def _peek(self, key: bytes) -> TableEntry[bytes] | Literal[False] | None:
-        """Look up a key from any thread: return its entry, None if absent, or False if unable to tell."""
+        """Return a key's entry, None if it has none, or False if the table cannot be read now.
+
+        Any thread may call this.
+        """
         found = self._follower.peek(key)
         if self._is_closed or not self._connection.is_usable:  # afterwards: closing empties the store
             return False

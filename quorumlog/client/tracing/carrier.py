@@ -49,7 +49,7 @@ def trace_in(headers: Headers) -> Headers:
 
 
 def context_of(trace: Headers) -> SpanContext:
-    """Parse a record's W3C trace headers into a span context, which may be invalid."""
+    """Parse a record's W3C trace headers. If they are missing or malformed, return an invalid context."""
     fields = {name: value.decode("latin-1") for name, value in trace if len(value) <= _LENGTHS_MAX[name]}
     return get_current_span(_PROPAGATOR.extract(fields)).get_span_context()
 
@@ -74,7 +74,7 @@ class _Newest:
         self._known: tuple[SpanContext, Headers] = (INVALID_SPAN_CONTEXT, ())
 
     def headers(self) -> Headers:
-        """Return the headers of the active span."""
+        """Return the record headers that carry the active span's trace context."""
         context = get_current_span().get_span_context()
         known, headers = self._known
         if context is not known:
@@ -87,7 +87,7 @@ _newest: Final = _Newest()
 
 
 def with_active_span(value: Any, key: Any, headers: HeadersArgument) -> tuple[Any, Any, HeadersArgument]:
-    """Return a record with the active span, if any, added to its headers."""
+    """Return (value, key, headers), with the active span's trace context, if any, added to the headers."""
     if get_current():  # the fast path: in most programs no context is active
         return value, key, _with_own(headers)
     return value, key, headers

@@ -26,7 +26,7 @@ class SendSpan:
         self._has_left = False
 
     def wire(self, batch: int = 0) -> BatchTrace:
-        """Return the trace context to send to the node for the request's batch at index `batch`."""
+        """Return this span's trace context as a protobuf message, for batch number `batch` of a request."""
         return BatchTrace(batch=batch, **fields_of(self._span.get_span_context()))
 
     def carried(self, headers: Headers) -> Headers:
@@ -34,7 +34,7 @@ class SendSpan:
         return headers if trace_in(headers) else (*headers, *self._headers)
 
     def link(self, headers: Iterable[Headers]) -> None:
-        """Add links to the spans in the records' headers."""
+        """Link this span to the spans whose trace contexts are in the records' headers."""
         for context in contexts_in(headers):
             if not is_same(context, self._parent):
                 self._span.add_link(context)

@@ -81,7 +81,7 @@ class Tracing:
     ) -> ProcessSpan:
         """Start the span for processing records.
 
-        If the records' trace headers name exactly one span, that is the parent; otherwise the active span is.
+        If the records' headers refer to exactly one span, it is the parent. Otherwise the active span is.
         """
         topics = _topics(records)
         attributes = self._about("process", "process", topics, group)
@@ -143,7 +143,7 @@ class Tracing:
 
 
 def _ambient() -> SpanContext:
-    """Return the caller's current span context, which may be invalid."""
+    """Return the context of the active span. Its `is_valid` is False if there is no active span."""
     return get_current_span().get_span_context()
 
 

@@ -1,8 +1,8 @@
 """Runs the handlers of AsyncClient.process() for one batch of input records, and commits their results.
 
-Handlers may finish out of order. Each transaction commits the results and offsets of every partition's
-records up to its first unfinished one. Later results wait for a later transaction. If processing stops before
-then, they are discarded and their input records are redelivered.
+Handlers may finish out of order, so in each partition a transaction commits results and offsets only up to
+the first unfinished record. Results after that record wait for a later transaction. If processing stops
+first, they are discarded and their input records are redelivered.
 """
 
 from __future__ import annotations
@@ -49,10 +49,10 @@ class Work(Protocol):
     """The interface for handling one input record, and for replacing output that the cluster rejects."""
 
     async def handle(self, record: Record[Any, Any], is_over: Callable[[], bool]) -> Outcome | None:
-        """Run a record's handler with retries and return its output, or None once `is_over()` is true."""
+        """Run a record's handler, with retries. Return its output, or None if `is_over()` says to stop."""
 
     def refused(self, record: Record[Any, Any], outcome: Outcome, error: QuorumlogError) -> Outcome:
-        """Return a dead letter to replace output that the cluster rejected, or raise the error."""
+        """Return a dead letter for a record whose handler's output the cluster rejected, or raise `error`."""
 
 
 class BatchRun:
@@ -155,7 +155,7 @@ class BatchRun:
         return self._is_over
 
     async def _stop(self) -> None:
-        """Start no more handlers, and commit what is finished, within a bounded time."""
+        """Stop handling new records, and spend a limited time committing the output of finished ones."""
         self._is_over = True
         self._stopping = self._stopping or asyncio.create_task(self._last_step())
         await asyncio.wait([self._stopping])
@@ -174,7 +174,7 @@ class BatchRun:
     # Committing.
 
     async def _commit(self, *, if_due: bool = False) -> None:
-        """Commit all finished records. With `if_due`, do so only if the time or size limit is reached."""
+        """Commit the output of finished records; with `if_due`, only after enough time or output bytes."""
         async with self._committing:
             if if_due and self._size <= STEP_BYTES and time.monotonic() < self._due_s:
                 return
@@ -218,9 +218,10 @@ class BatchRun:
                     suspect = step[0][1]
 
     def _blame(self, position: int, outcome: Outcome, error: QuorumlogError | None) -> None:
-        """Replace an input record's output with a dead letter, because the cluster rejected it with `error`.
+        """Handle the cluster's rejection of the output for the input record at index `position`.
 
-        If `error` is None, keep the output, and only invalidate the cached metadata of its topics.
+        With an `error`, the output is replaced by a dead letter. With None, the output is kept for a retry,
+        and the cached metadata of its topics is discarded.
         """
         if error is None:
             for topic in outcome.content.topics:

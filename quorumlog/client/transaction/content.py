@@ -31,7 +31,7 @@ class Sent(NamedTuple):
 
 
 class Placed(NamedTuple):
-    """A batch, with the position of each of its records within the transaction."""
+    """An encoded batch of a transaction. `positions` gives each record's index in the whole transaction."""
 
     topic: str
     partition: int

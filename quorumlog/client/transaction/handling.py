@@ -62,7 +62,7 @@ class Handler(Protocol):
     """The user's handler. A coroutine function runs on the event loop, and a plain function in a thread."""
 
     def __call__(self, record: _AnyRecord, results: Results, /) -> Any:
-        """Handle a record."""
+        """Process one input record, and send any output records through `results`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ class Handling:
             topic_name(self.dead_letters)
 
     async def run(self, processor: AsyncProcessor[Any, Any], random: Callable[[], float]) -> None:
-        """Handle records until cancelled or idle. Finished work is always committed before this returns."""
+        """Run the handler on input records and commit its output, until cancelled or the idle timeout."""
         calls = _Calls(self, processor, random)
         try:
             while records := await processor._next_records():
@@ -156,7 +156,7 @@ class _Calls:
         raise error
 
     def _dead(self, topic: str, record: _AnyRecord, attempts: int, reason: str, unread: str = "") -> Outcome:
-        """Build a record's dead letter. If `unread` is set, it says why the record's content is left out."""
+        """Build a record's dead letter, without key and value if `unread` gives a reason to omit them."""
         about = dead_letter_headers(
             group=self._group,
             topic=record.topic,

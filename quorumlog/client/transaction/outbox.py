@@ -159,9 +159,9 @@ class AsyncOutbox(Surface, Generic[K, V]):
     def _add(self, row: Content, mark: int) -> tuple[_Group, int] | None:
         """Add a record to the pending transaction, and return (transaction, the record's index in it).
 
-        Returns None if no open transaction has space, or if `mark`, the row's position, does not increase. No
-        lock is needed: this method calls no function, so Python cannot switch threads or handle a signal in
-        it.
+        `mark` is the row's position in its source database. Returns None if it is not above all earlier
+        marks, or if no open transaction has space. No lock is needed: this method calls no function, so
+        Python cannot switch threads or handle a signal in it.
         """
         group = self._gathering
         if group is None or not self._is_open or mark <= self._last_mark:

@@ -96,7 +96,7 @@ class ProcessorBatch(Sequence[Record[K, V]], Generic[K, V]):
         return self._traversal.is_complete(is_first=is_first)
 
     def _failed(self, error: BaseException | None) -> None:
-        """End the batch's span because the application has failed."""
+        """End the batch's tracing span with the exception that the application raised."""
         if self._span is not None:
             self._span.end(error)
 
@@ -224,7 +224,7 @@ class AsyncProcessor(Surface, Generic[K, V]):
                 await self._pause(error)
 
     async def _after(self, received: ProcessorBatch[K, V] | None) -> ProcessorBatch[K, V] | None:
-        """Return the next batch. If Ctrl-C kept the caller from receiving the last one, redeliver that."""
+        """Return the next batch, first rewinding the previous one if Ctrl-C kept it from the application."""
         if self._batch is not None and self._batch is not received:
             self.drop()
         return await self.next_batch()

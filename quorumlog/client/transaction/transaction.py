@@ -33,7 +33,7 @@ class TransactorPool:
         return self._idle.pop() if self._idle else Transactor(self._connection)
 
     def release(self, transactor: Transactor) -> None:
-        """Return a transactional producer to the pool. Its last transaction must have a known outcome."""
+        """Return a transactional producer to the pool, asserting that it has no transaction in doubt."""
         assert transactor.pending is None, "a transaction's outcome must be known before reusing its producer"
         self._idle.append(transactor)
 

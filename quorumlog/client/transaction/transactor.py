@@ -62,10 +62,9 @@ class _Identity:
 
 
 class Transactor:
-    """Commits transactions sequentially under one producer identity.
+    """Commits transactions one at a time, under one producer id.
 
-    - One call is in flight at a time.
-    - `pending` is a transaction with an unknown outcome. Nothing is sent until it is resolved.
+    If a transaction's outcome is unknown, it is kept in `pending`, and no other is sent until it is resolved.
     """
 
     def __init__(self, connection: Connection, name: str = "") -> None:
@@ -80,7 +79,7 @@ class Transactor:
         self._lock = asyncio.Lock()
 
     async def open(self, deadline: Deadline) -> None:
-        """Get a new epoch, and learn the outcome of the pending transaction. Raises ProducerFenced."""
+        """Get a new producer epoch, and resolve any transaction in doubt. Raises ProducerFenced."""
         async with self._lock:
             await self._open(deadline)
 
@@ -93,10 +92,10 @@ class Transactor:
         *,
         again: bool = False,
     ) -> service_pb2.TransactResponse:
-        """Commit a transaction. After OutcomeUnknown, call open() to learn whether it was applied.
+        """Commit a transaction. Raises GuardFailed, AlreadyDone, ProducerFenced, InvalidRequest and others.
 
-        Alternatively, retry with `again`, which resends the transaction only if it was not applied. Raises
-        GuardFailed, AlreadyDone, ProducerFenced, InvalidRequest, Unavailable.
+        After OutcomeUnknown, either call open() to learn whether the transaction was applied, or repeat this
+        call with `again=True`, which resends the transaction only if it was not applied.
         """
         async with self._lock:
             pending = self.pending
@@ -156,7 +155,7 @@ class Transactor:
         return self._identity
 
     async def _learn_outcome(self, refusal: QuorumlogError, deadline: Deadline) -> None:
-        """After a rejected retry, request a new epoch to learn whether an earlier attempt was applied."""
+        """Get a new producer epoch; the response says whether the transaction in doubt was committed."""
         try:
             await self._open(deadline)
         except (errors.OutcomeUnknown, errors.ProducerFenced):

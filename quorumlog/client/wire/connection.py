@@ -40,7 +40,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
     """A fast wire connection to one node. It calls `ended(connection)` once when it closes."""
 
     def __init__(self, address: str, hello: bytes, ended: Callable[[ClientConnection], None]) -> None:
-        """Set up a connection's state. `address`, the node's client address, appears in error messages."""
+        """Set up a fast wire connection, not yet open. `address` identifies the node in error messages."""
         super().__init__()
         self.address = address
         self.leader: Leader | None = None  # as last reported by the node

@@ -160,10 +160,7 @@ class WireLink:
         return None
 
     def _first_dial(self, address: str) -> asyncio.Task[None] | None:
-        """Return the task of the first attempt to connect to this address, if it is still running.
-
-        Calls do not wait for later attempts, which are likely to fail too.
-        """
+        """Return the task that is connecting to `address`, or None if there is none or it is a retry."""
         return self._dialling.get(address) if address not in self._not_before_s else None
 
     async def _dial(self, address: str) -> None:
@@ -228,7 +225,7 @@ class WireLink:
 
 
 class LazyStream(ProduceStream):
-    """A stream that waits briefly for a pending fast wire connection, and otherwise falls back to gRPC."""
+    """A stream whose transport is chosen later: the fast wire if it connects soon, and otherwise gRPC."""
 
     def __init__(self, address: str, choosing: Coroutine[None, None, ProduceStream]) -> None:
         self._address = address

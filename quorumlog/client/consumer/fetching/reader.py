@@ -54,7 +54,7 @@ class Admission:
     """
 
     def __init__(self, core: ConsumerCore[Any, Any], limit: int, fetch_bytes: int) -> None:
-        """Limit buffered data to `limit` bytes, and a fetch to `fetch_bytes` or one larger batch."""
+        """Limit buffered data to `limit` bytes, and each fetch to `fetch_bytes` (but at least one batch)."""
         self._core = core
         self._limit = limit
         self._fetch_bytes = fetch_bytes
@@ -94,7 +94,7 @@ class Admission:
         return self._core.has_capacity
 
     async def hold_stream(self) -> bool:
-        """Pause a stream until the buffer has space. Return False if the stream should be closed instead."""
+        """Wait for the consumer's buffer to have space. If False is returned, close the fetch stream."""
         try:
             async with asyncio.timeout(HOLD_STREAM_S):
                 while self.streams_backlog and not self._core.has_capacity:
@@ -187,7 +187,7 @@ class Reader:
 
     @asynccontextmanager
     async def _turn(self, *, is_fetch: bool) -> AsyncIterator[Deadline]:
-        """Reserve buffer space for a request, and yield the retry deadline, extended by the time waited."""
+        """Wait for buffer space for a read request. Yield its deadline, postponed by the time waited."""
         began_s = time.monotonic()
         async with self._fetching.admission.turn(is_fetch=is_fetch):
             self._retry.deadline_s += time.monotonic() - began_s

@@ -38,7 +38,7 @@ class ReplicaChoice:
     async def read(
         self, attempt: Callable[[Target], Coroutine[Any, Any, _Answer]], deadline: Deadline
     ) -> _Answer:
-        """Make one attempt at a read, hedged across nodes if any node is acceptable.
+        """Run the read `attempt` on a replica. If any node will do, also try others when one is slow.
 
         Raises UnknownOption, NoLeader, ConnectionFailed, and whatever `attempt` raises.
         """

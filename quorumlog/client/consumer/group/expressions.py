@@ -33,7 +33,7 @@ class Expressions:
         self._verdicts: dict[str, bool] = {}
 
     async def matching(self, names: Sequence[str]) -> list[str]:
-        """Return the names that match an expression as a whole."""
+        """Return the topic names that fully match at least one of the regular expressions."""
         self._verdicts = verdicts = {name: self._verdicts[name] for name in names if name in self._verdicts}
         while new := [name for name in names if name not in verdicts]:
             if all(map(_is_quick, self.expressions)) or not await self._match_in_child(new):
@@ -42,7 +42,10 @@ class Expressions:
         return [name for name in names if verdicts[name]]
 
     async def _match_in_child(self, names: Sequence[str]) -> bool:
-        """Match topic names in a child process until one times out. Return False if no child can start."""
+        """Match topic names against the regular expressions in a child process; False if it cannot start.
+
+        If matching a name times out, that topic is skipped, and the later names are left for the next call.
+        """
         words, environment = python_child(f"{__package__}.match_names")
         if getattr(sys, "frozen", False) or "python" not in os.path.basename(words[0] or "").lower():
             return False

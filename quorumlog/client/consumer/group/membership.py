@@ -66,7 +66,7 @@ class MemberAssignment(Protocol):
         """Report final offsets or job results before the member leaves the group. Raises QuorumlogError."""
 
     def stop(self) -> Any:
-        """Stop reading."""
+        """Stop delivering the records or jobs that are assigned to this group member."""
 
     async def lose(self) -> None:
         """Drop the whole assignment, because other members may own it by now."""
@@ -89,7 +89,7 @@ class Membership(Generic[H]):
         holdings: Callable[[MemberStream], H],
         wake: Callable[[], None],
     ) -> None:
-        """Prepare to join a group with the request `join`. A fatal error calls `wake` to unblock readers."""
+        """Set up a group member without joining yet. `wake` unblocks waiting reads after a fatal error."""
         self._connection = connection
         self._options = options
         self._join_as = join
@@ -239,7 +239,7 @@ class Membership(Generic[H]):
                 await asyncio.sleep(_RETURN.pause_s(failures, self._connection.random))
 
     async def _run_stream(self) -> None:
-        """Join the group and handle its stream. If access is denied, try dropping unreadable topics."""
+        """Join the group and handle the leader's messages. On PermissionDenied, drop unreadable topics."""
         join, joins = self._join(), self._stream.joins
         try:
             await self._stream.run(join)

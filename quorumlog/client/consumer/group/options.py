@@ -29,10 +29,10 @@ class OffsetStore(Protocol):
     """An external store for a group's offsets, such as the application's SQL database."""
 
     def claim(self, group: str, claims: Mapping[TopicPartition, Claim]) -> Any:
-        """Store the fencing tokens, and return the offset to resume at for each partition.
+        """Store the fences of newly assigned partitions, and return the offset to resume at in each.
 
-        This may be a coroutine function. Raises GroupFenced if a newer token is already stored. After any
-        other error it is retried.
+        An implementation may be a coroutine function. It must raise GroupFenced if a newer fence is already
+        stored. After any other exception, the consumer calls it again.
         """
 
 

@@ -41,7 +41,7 @@ _Value = TypeVar("_Value")
 
 
 class DetailedClaim(Claim):
-    """A newly assigned partition for an offset store, with details of any offset reset or backup restore."""
+    """A partition assignment for an offset store, with the resets and restores that affect its offset."""
 
     sought_at: int = 0  # a stored offset whose fence is lower is older than a seek
     restored_ends: tuple[tuple[int, int], ...] = ()  # fence and offset: see GroupOffset
@@ -263,7 +263,7 @@ class MemberPartitions:
         await self._call(self.options.on_lost, held)
 
     def last_commits(self) -> list[service_pb2.GroupOffset]:
-        """Return what to commit when the consumer leaves."""
+        """Return the offsets to commit when the consumer leaves its group; none with manual commits."""
         if self.options.commit == "manual":
             return []
         return self._last_commits(self._read)
@@ -278,7 +278,7 @@ class MemberPartitions:
         return [_commit_of(self._assignments[partition], offsets[partition]) for partition in partitions]
 
     def _abandon(self, partitions: Iterable[TopicPartition]) -> None:
-        """Record the partitions whose delivered records can no longer be committed."""
+        """With manual commits, note which of these lost partitions had delivered but uncommitted records."""
         if self.options.commit == "manual":
             self._abandoned |= self._news(self.positions_in(partitions)).keys()
 
@@ -421,7 +421,7 @@ class MemberPartitions:
         return {each: end for each, end in offsets.items() if end != self._committed.get(each)}
 
     def _check_abandoned(self) -> None:
-        """Raise GroupFenced, once, if delivered records now belong to another consumer."""
+        """Raise GroupFenced, once, if a partition was lost before its delivered records were committed."""
         abandoned, self._abandoned = sorted(self._abandoned), set()
         if abandoned:
             names = ", ".join(f"{each.topic}/{each.partition}" for each in abandoned[:5])
@@ -437,7 +437,7 @@ class MemberPartitions:
     # Transactions with the offsets of this consumer.
 
     def committed_under(self, fences: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
-        """Return the committed offsets of the partitions that still have these fencing tokens."""
+        """Return the committed offsets of partitions still assigned under the generations in `fences`."""
         return {
             partition: self._committed[partition]
             for partition, fence in fences.items()
@@ -445,7 +445,7 @@ class MemberPartitions:
         }
 
     def may_keep(self, fences: Mapping[TopicPartition, int]) -> bool:
-        """Return whether all these fencing tokens are current, and no partition is being revoked."""
+        """Return whether each partition is still assigned under its given fence and is not being revoked."""
         return len(self.committed_under(fences)) == len(fences) and self._returning.keys().isdisjoint(fences)
 
     async def can_read(self, fences: Mapping[TopicPartition, int]) -> bool:
@@ -462,7 +462,10 @@ class MemberPartitions:
         return self._reading.positions(filter(self._is_read, partitions))
 
     async def commit_gaps(self) -> None:
-        """Advance the committed offsets over deleted records. Delivered records must be committed first."""
+        """Commit the consumer's current positions, to move the group's offsets past deleted records.
+
+        The caller must ensure that all records delivered to the application are already committed.
+        """
         if offsets := self._news(self.positions_in(self._assignments)):
             with suppress(errors.GroupFenced, errors.OutcomeUnknown):
                 await self.commit(offsets)
@@ -478,8 +481,8 @@ class MemberPartitions:
     ) -> service_pb2.GroupCommit | None:
         """Build the offset commit for a transaction, or return None if no offset has changed.
 
-        By default it covers all delivered records, and raises GroupFenced if any of their partitions was
-        lost. Explicit `offsets` must be for partitions that are still assigned.
+        Without `offsets`, it covers all delivered records, and raises GroupFenced if one of their partitions
+        was reassigned. A caller that passes `offsets` must ensure that their partitions are still assigned.
         """
         if offsets is None:
             self._check_abandoned()
@@ -507,10 +510,10 @@ class MemberPartitions:
                 self._reading.rewind(partition, offset)  # it was lost and reassigned meanwhile
 
     def failed(self, outcome: Callable[[], Awaitable[bool]] | None) -> None:
-        """Rewind to the committed offsets after a transaction has failed.
+        """Rewind the consumer to its committed offsets after a failed transaction, if `outcome` is None.
 
-        If the transaction may have committed, pass `outcome`, a function that finds out. The consumer then
-        keeps its positions, and awaits that function before it delivers more records.
+        Otherwise the transaction is in doubt, and `outcome()` returns whether it committed. The consumer then
+        keeps its positions, and awaits `outcome()` before it delivers more records.
         """
         self._outcome = outcome
         if outcome is None:  # the records of lost partitions have failed with it: the next commit has none
@@ -520,12 +523,12 @@ class MemberPartitions:
             self._reading.rewind(partition, offset)
 
     def _undone(self) -> None:
-        """Make the next read rejoin the group: the external offset store fenced this member. Thread-safe."""
+        """Make the next read rejoin the group, after the offset store refused to save. Thread-safe."""
         self._is_undone = True
         self._reading.withdraw()
 
     async def settle(self) -> None:
-        """Resolve any doubt about the committed offsets, before more records are delivered.
+        """Prepare the consumer to deliver records again after a failed or uncertain offset commit.
 
         If the external offset store has rejected a save, drop the assignment and rejoin the group. If a
         transaction with this consumer's offsets has an unknown outcome, find out whether it committed.
@@ -555,7 +558,7 @@ def places(given: service_pb2.PartitionsGiven) -> list[TopicPartition]:
 def _kept(
     assignments: Mapping[TopicPartition, _Value], present: Mapping[TopicPartition, _Value]
 ) -> list[TopicPartition]:
-    """Return the partitions that still have the same assignment."""
+    """Return the partitions whose assignment is the same object in `assignments` and in `present`."""
     return [
         partition for partition, assignment in assignments.items() if present.get(partition) is assignment
     ]

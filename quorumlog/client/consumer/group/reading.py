@@ -66,7 +66,7 @@ class GroupReading:
         self._run_effects()
 
     def rewind(self, partition: TopicPartition, offset: int) -> None:
-        """Redeliver a partition from `offset`, discarding its records that the user has not taken yet."""
+        """Redeliver a partition from `offset`, discarding the records prefetched for it."""
         if partition in self._core.cursors:
             self._core.seek(self._core.cursors[partition].at(offset))
             self._run_effects()

@@ -93,7 +93,7 @@ class MemberStream:
         self._is_broken_off = True
 
     async def subscribe(self, join: service_pb2.MemberJoin) -> None:
-        """Send the leader a new subscription. After Unavailable, it is sent on reconnection instead."""
+        """Send the leader this member's new subscription. Raises Unavailable if disconnected."""
         await self.send(pb.MemberMessage(join=join))
 
     async def heartbeat(self, busy_s: float) -> None:
@@ -110,7 +110,8 @@ class MemberStream:
     ) -> None:
         """Commit offsets. Raises GroupFenced, Unavailable, OutcomeUnknown.
 
-        `release` also returns the partitions to the group. Adding `keep` returns them without committing.
+        `release` also gives up the partitions, so that the group can reassign them. With both `release` and
+        `keep`, the partitions are given up but their committed offsets stay unchanged.
         """
         number, self._next_number = self._next_number, self._next_number + 1
         commit = pb.MemberCommit(number=number, release=release, keep=keep, offsets=offsets)
@@ -125,7 +126,7 @@ class MemberStream:
             raise refusal(failure.reason, failure.message, failure.metadata)
 
     async def send(self, message: service_pb2.MemberMessage) -> None:
-        """Send a message. Raises Unavailable."""
+        """Send a group member's message to the leader. Raises Unavailable."""
         async with self._sending:  # gRPC ends a stream with two writes at the same time
             if self._open is None or not await self._open.write(message.SerializeToString()):
                 raise errors.Unavailable(f"group {self.group}: not connected to the leader")

@@ -81,7 +81,7 @@ class Subscription:
         await self.refresh()
 
     def tolerates(self, topic: str, error: Exception) -> bool:
-        """Return whether to ignore a deleted or forbidden topic: True unless it was subscribed by name."""
+        """Return True if `error` reports a deleted or forbidden topic that only a pattern subscribed to."""
         if topic in self._named or not isinstance(error, PermissionDenied | UnknownTopic):
             return False
         if topic not in self._reported:
@@ -92,9 +92,9 @@ class Subscription:
     async def narrow(self, *, with_patterns: bool, is_new: bool) -> None:
         """Remove the topics that this client may not read from the subscription. Raises Unavailable.
 
-        This filters the matches of regular expressions and, if `with_patterns` is set, of wildcard patterns.
-        If a new member (`is_new`) may read none of the matches, its wildcard patterns are left unchanged, so
-        that joining fails with a permission error.
+        Topics matched by regular expressions are always checked, and those matched by wildcards only if
+        `with_patterns` is set. A member that is joining (`is_new`) and may read no matching topic keeps its
+        wildcards, so that its join fails with a permission error instead of subscribing to nothing.
         """
         async with self._refreshing:
             patterns = self.patterns if with_patterns else []
@@ -106,7 +106,7 @@ class Subscription:
                 self.patterns, self._matcher = [], matcher
 
     async def refresh(self) -> bool:
-        """Match the expressions against the current topics, and return whether the result has changed."""
+        """Match the subscribed patterns against the current topics; return whether the matches changed."""
         async with self._refreshing:
             self._reported &= self._denied
             return await self._match(self._matcher, check_all=False)
