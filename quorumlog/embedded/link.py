@@ -143,7 +143,7 @@ class LocalStream(ProduceStream):
         request: bytes,
         decode: Callable[[bytes], Any],
     ) -> None:
-        """Start the call in a task of its own."""
+        """Start a streaming call to the in-process node, which serves it in a new task."""
         self._listener = listener
         self._address = address
         self._decode = decode
@@ -231,7 +231,7 @@ class _StreamCall(LocalCall):
         return self.responses.try_write(message)
 
     def end(self) -> None:
-        """Wake all waiters at both ends."""
+        """End the in-process stream, waking any reader or writer on the client's and the node's side."""
         self.requests.close()
         self.responses.close()
         self.decided.set()

@@ -180,7 +180,7 @@ class LocalListener:
         self._running.add(end)
 
     def leave(self, end: Callable[[], None]) -> None:
-        """Unregister a finished call."""
+        """Unregister `end`, the function that aborts an in-process call, once that call has finished."""
         self._running.discard(end)
         self._left.fire()
 
