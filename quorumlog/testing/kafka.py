@@ -43,7 +43,7 @@ class KafkaCluster(LocalCluster):
         return self._nodes[node_id].addresses.kafka
 
     def reset(self) -> None:
-        """Undo all faults, and delete all topics and groups. A running consumer may keep its group."""
+        """Undo all faults, and delete all topics and groups. A group with a live consumer may survive."""
         super().reset()
         for group in self._thread.run(self._groups_with_members()):
             _remove_members(self.kafka_address(self.wait_leader()), group)

@@ -27,8 +27,8 @@ _POLL_S: Final = 0.01  # how soon a delayed fsync notices that the disk was repa
 class FaultyDisk:
     """Simulates a full or slow disk by wrapping the storage layer's write, fsync and free-space calls.
 
-    A full disk refuses to grow a file, but allows overwrites. A segment's preallocated space is hidden, so
-    that appends fail at once instead of after up to 64 MiB.
+    While the disk is "full", overwrites succeed but no file can grow. Segments also report no preallocated
+    space, so that appends fail at once instead of first filling up to 64 MiB.
     """
 
     def __init__(self, faults: Path) -> None:

@@ -191,7 +191,7 @@ class Relay:
 
 
 async def _hello(reader: asyncio.StreamReader) -> tuple[bytes, str]:
-    """Return the first frame, and the node that sent it."""
+    """Read a peer connection's handshake frame, and return its bytes and the sending node's id."""
     prefix = await reader.readexactly(_PREFIX.size)
     size, attached, _ = _PREFIX.unpack(prefix)
     if size > _HELLO_BYTES_MAX or attached:
