@@ -1,6 +1,6 @@
 """The process behind `quorumlog backup` and `quorumlog restore`.
 
-It reads a job from its input, as JSON, and writes JSON lines: progress, then the result or an error.
+It reads one command as JSON from stdin, and writes JSON lines: progress, then the result or an error.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ _EXPECTED: Final = (
 
 
 def main() -> int:
-    """Run the job from stdin, and return the exit code."""
+    """Run the backup or restore command that the CLI sends as JSON on stdin; return the exit code."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     try:
         outcome = _outcome_of(json.loads(sys.stdin.readline()))
@@ -97,7 +97,7 @@ def _prune(job: Mapping[str, Any], target: Target) -> object:
 
 
 def _inspect(job: Mapping[str, Any], _target: Target) -> object:
-    """Check that the destination is empty, and report where a stopped node's log ends."""
+    """Describe a stopped node's log before it is restored into a new directory, which must be empty."""
     check_empty(Path(job["to"]))
     path = Path(job["directory"]).absolute()
     with read_directory(path) as stopped:

@@ -135,7 +135,7 @@ class ClusterReader:
     async def batches(
         self, topic: entry_pb2.TopicState, partition: int, offset: int, end: int
     ) -> AsyncIterator[service_pb2.FetchedBatch]:
-        """Yield the batches of a partition up to an offset, except those deleted in the meantime."""
+        """Yield a partition's batches from `offset` to `end`, except any deleted since the backup began."""
         split_until = 0  # the node splits a merged batch that crosses either end of the range
         while offset < end:
             request = service_pb2.FetchRequest(

@@ -1,7 +1,7 @@
 """The backup source for the data directory of a stopped node.
 
-It opens a private copy, so the directory is not modified. The copy shares the sealed files, which are never
-written again. The backup includes the node's whole log, even uncommitted entries.
+It reads a temporary copy of the log, in which sealed files are hard links, so the original is not modified.
+The backup includes the node's whole log, even uncommitted entries.
 """
 
 from __future__ import annotations
@@ -81,11 +81,10 @@ class DirectoryReader:
             offset = selected.next_offset
 
     def _after_lost_gap(self, place: TopicPartition, offset: int) -> int:
-        """Return the offset to read from, skipping offsets that are in neither the archive nor the log.
+        """Return `offset`, or the log's first offset if `offset` is in a gap between archive and log.
 
-        Release 0.1.1 left such gaps by deleting empty archive files. Nothing is skipped if the replayed state
-        predates the last deletion of segments: the records may then be in archive files that it does not
-        list.
+        Release 0.1.1 left such gaps by deleting empty archive files. If the recovered state is older than the
+        last segment deletion, its list of archive files may be incomplete, so no gap is assumed.
         """
         offset_indexes = self._machine.offset_indexes
         is_current = self._machine.log_start >= self._log.bases[0]
@@ -128,9 +127,9 @@ def _log_identity(identity: Identity) -> LogIdentity:
 
 @contextmanager
 def _private_copy(group: Path) -> Iterator[Path]:
-    """Copy the files of a log; immutable files are hard-linked where possible.
+    """Yield a temporary copy of the log directory `group`, hard-linking immutable files where possible.
 
-    The copy is in the data directory, which is locked, so leftovers of an earlier run can be deleted.
+    Copies left by earlier runs are deleted, which is safe because the caller has locked the data directory.
     """
     for left in group.parent.glob(f"{_COPY}*"):
         shutil.rmtree(left)

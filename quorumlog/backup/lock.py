@@ -51,7 +51,7 @@ class Lock:
             self._target.delete(f"{self._stem}.time")
 
     def find_conflict(self, conflicts: Callable[[str, str], bool]) -> str:
-        """Describe a live conflicting lock, or return "" if there is none. Deletes stale locks."""
+        """Describe a running backup or prune that blocks this lock, or return "". Deletes stale locks."""
         for name in self._target.names(LOCKS):
             match = _NAME.fullmatch(name)
             if match is None or match[1] == self._stem or not conflicts(match[2], match[3]):

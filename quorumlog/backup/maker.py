@@ -66,12 +66,12 @@ class Rotation:
         return due
 
     def save(self) -> None:
-        """Save where the next backup resumes verifying reused files. Raises BackupError, OSError."""
+        """Record which reused files the next backup should verify first. Raises BackupError, OSError."""
         self._target.write(self._name, b"%d %d\n" % (self._last_sum, self._allowance))
 
 
 class Source(Protocol):
-    """The cluster or stopped node to back up. Records are read as of the snapshot from state()."""
+    """The cluster or stopped node to back up: it supplies a snapshot, then the records that this covers."""
 
     @property
     def is_agreed(self) -> bool:
@@ -86,7 +86,7 @@ class Source(Protocol):
         """Whether retention and compaction have been postponed ever since the snapshot was read."""
 
     def lease(self) -> AbstractAsyncContextManager[None]:
-        """Postpone retention and compaction, as far as the cluster allows."""
+        """Return a context manager that tries to postpone retention and compaction during the backup."""
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
         """Return the cluster's name, and a snapshot that includes every acknowledged write."""
@@ -94,7 +94,7 @@ class Source(Protocol):
     def batches(
         self, topic: entry_pb2.TopicState, partition: int, offset: int, end: int
     ) -> AsyncIterator[service_pb2.FetchedBatch]:
-        """Yield the batches of a partition up to an offset, except those deleted in the meantime."""
+        """Yield a partition's batches from `offset` to `end`, except any deleted since the backup began."""
 
 
 class BackupMaker:
@@ -167,7 +167,7 @@ class BackupMaker:
             self._rotation.save()
 
     async def _consistent(self, backup_id: str) -> Backup:
-        """Copy the newest snapshot and its records; retry if any were deleted in the meantime."""
+        """Back up the newest snapshot and its records. Retry if records are deleted during the backup."""
         self._began_s = asyncio.get_running_loop().time()
         for attempt in range(1, ATTEMPTS + 1):
             cluster, state = await self._source.state()
@@ -190,7 +190,7 @@ class BackupMaker:
         raise BackupError(f"{names}: topic compacted or deleted during every backup attempt: try again later")
 
     async def _attempt(self, backup_id: str, cluster: str, state: entry_pb2.StateSnapshot) -> Backup:
-        """Back up a snapshot, and the records up to it that the backup location does not have yet."""
+        """Back up the snapshot `state` and the records that it covers, reusing files of earlier backups."""
         backup = Backup(
             id=backup_id,
             cluster=cluster,
@@ -227,7 +227,7 @@ class BackupMaker:
         return replace(backup, topics=tuple(copied[each.topic_id] for each in state.topics))
 
     def _checkpoint(self, backup: Backup, topics: dict[int, BackupTopic]) -> None:
-        """Save a checkpoint, from which the next backup can resume."""
+        """Record the files written so far, so that the next backup can resume if this one is interrupted."""
         if topics and backup.is_agreed:
             self._target.write(_unfinished(backup), replace(backup, topics=tuple(topics.values())).to_json())
 
@@ -257,7 +257,7 @@ class BackupMaker:
         return self._first_usable(newest_first, backup) | self._first_usable([_unfinished(backup)], backup)
 
     def _first_usable(self, names: Sequence[str], backup: Backup) -> dict[int, BackupTopic]:
-        """Return the topics of the first of these backup indexes that an incremental backup can extend."""
+        """Return the topics of the first earlier backup in `names` whose files `backup` can reuse."""
         for name in names:
             with suppress(BackupError):  # missing or corrupt: its records are copied again
                 earlier = read_index(self._target, name)
@@ -300,7 +300,7 @@ class BackupMaker:
         yield replace(whole, files=tuple(files))
 
     async def _is_reusable(self, file: BackupFile) -> bool:
-        """Return whether an earlier backup's file is intact, by its size and periodically its checksum."""
+        """Return whether an earlier backup's file has the right size and, if a check is due, checksum."""
         is_good = file.name in self._intact or self._sizes.get(file.name) == file.size
         if is_good and file.name in self._to_reread:
             is_good = await asyncio.to_thread(self._is_stored, file)
@@ -343,7 +343,7 @@ class BackupMaker:
         yield await self._upload(writer, memory), tuple(ends)
 
     async def _upload(self, writer: ArchiveWriter, memory: MemoryFiles) -> BackupFile:
-        """Start uploading the last finished file."""
+        """Start uploading the archive file that `writer` has just completed, and return its description."""
         number = len(writer.sums) - 1
         file = BackupFile(writer.sums[number], "data", writer.sizes[number], writer.begins[number])
         await self._put(file, memory.pop(writer.names[number]))
@@ -383,7 +383,7 @@ def _unfinished(backup: Backup) -> str:
 
 
 def _overlap(one: tuple[Sequence[int], Sequence[int]], other: tuple[Sequence[int], Sequence[int]]) -> bool:
-    """Return whether two ranges overlap. Each is a pair of start and end offsets by partition."""
+    """Return whether two ranges share an offset. Each is (start offsets, end offsets), by partition."""
     return any(max(a, c) < min(b, d) for a, b, c, d in zip_longest(*one, *other, fillvalue=0))
 
 

@@ -99,7 +99,7 @@ def _read(target: Target, backup_id: str) -> Backup:
 
 
 def _check_complete(newest: Backup, there: set[str]) -> None:
-    """Raise BackupError if the newest backup lacks a file, so that older ones are kept."""
+    """Raise BackupError if the newest backup lacks a file: pruning must then keep the older backups."""
     for file in newest.files:
         if file.name not in there:
             problem = f"the newest backup, {newest.id}, lacks {file.name}, so nothing was deleted"

@@ -88,7 +88,7 @@ def check_empty(path: Path) -> None:
 
 
 def _download(backup: Backup, target: Target, archive: Path, report: Callable[[int, str], None]) -> None:
-    """Make `archive` hold the backup's records, and nothing else."""
+    """Download a backup's record files into the directory `archive`, and delete all other files there."""
     wanted = {Path(file.name).name: file for topic in backup.topics for file in topic.files}
     for left in [each for each in archive.iterdir() if each.name not in wanted]:  # of another backup
         left.unlink()
@@ -110,7 +110,7 @@ def _download(backup: Backup, target: Target, archive: Path, report: Callable[[i
 
 
 def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -> entry_pb2.StateSnapshot:
-    """Return the new cluster's initial snapshot. It is deterministic, so all nodes get the same one."""
+    """Convert a backup's snapshot into the restored cluster's first snapshot, identically on every node."""
     state = entry_pb2.StateSnapshot.FromString(content)
     check_topics(backup, state)
     state.raft_index += ENTRIES_LATER

@@ -87,7 +87,7 @@ class TopicRestorer:
                 raise BackupError(f"topic {new_name} already exists: {advice}") from None
 
     async def _write(self, batches: AsyncIterator[_Batch], new_name: str, there: Mapping[int, int]) -> int:
-        """Produce the records beyond the topic's current end offsets (`there`); return its record count."""
+        """Produce a backup's records, skipping the first `there[partition]`; return the topic's total."""
         counts = dict.fromkeys(there, 0)
         async with self._client.producer(max_record_size=BATCH_BYTES_MAX) as producer:
             async for number, records in batches:
@@ -103,7 +103,7 @@ class TopicRestorer:
     async def _check_begun(
         self, batches: AsyncIterator[_Batch], new_name: str, there: Mapping[int, int]
     ) -> None:
-        """Before resuming, raise BackupError unless each partition's last record matches the backup."""
+        """Raise BackupError unless the last restored record of each partition matches the backup."""
         unconfirmed = {number for number, count in there.items() if count}
         seen = Counter[int]()
         async for number, records in batches:
@@ -155,7 +155,7 @@ def _opened(target: Target, file: BackupFile) -> BatchFile:
 
 
 def _rows(file: BatchFile, topic: entry_pb2.TopicState) -> Iterator[tuple[int, BatchRow]]:
-    """Yield (partition number, index entry) for a file's batches, from each partition's start offset on."""
+    """Yield (partition number, index entry) for each batch in a backup file, except trimmed batches."""
     for number, partition in enumerate(topic.partitions):
         offset = max(partition.start_offset, file.offset_index.first_offset(topic.topic_id, number) or 0)
         while rows := file.offset_index.rows(topic.topic_id, number, offset, _BYTES_AT_ONCE, _ROWS_AT_ONCE):
