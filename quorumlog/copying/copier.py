@@ -50,7 +50,7 @@ class Step:
         self._gaps: dict[int, list[Position]] = {}
 
     def add(self, record: Record) -> bool:
-        """Add a source record to the transaction. Return False, without adding it, if that is full."""
+        """Add a source record to the transaction, or return False if the transaction is full."""
         copy = batch.Record(record.value, record.key, record.headers, record.timestamp_ms)
         size = self._size + copy.size + _OVERHEAD_BYTES * (1 + len(copy.headers))
         if self.count and (size > STEP_BYTES or len(self.after) >= _PARTITIONS_MAX):
@@ -67,7 +67,7 @@ class Step:
         return True
 
     def batches(self, ledger: Ledger, codec: batch_pb2.Codec, now_ms: int) -> list[Placed]:
-        """Return the batches for the target topic and for the checkpoint topic (the ledger)."""
+        """Encode the copied records for the target topic, and their checkpoints for the checkpoint topic."""
         placed = [_placed(ledger.copy.name, number, each, codec) for number, each in self._records.items()]
         positions = {number: [position] for number, position in self.after.items()}
         for kind, entries in ((POSITIONS, positions), (GAPS, self._gaps)):
@@ -124,7 +124,7 @@ class Copier:
         self._transactor = Transactor(connection_of(target))
 
     async def run(self) -> None:
-        """Copy up to the source's present end, or follow it. Raises CopyRefused, QuorumlogError."""
+        """Copy the topic to its current end, or forever with `follow`. Raises CopyRefused, QuorumlogError."""
         # Read the offsets before the records, so that no group is beyond the end of the copy.
         groups = {name: await self._group_offsets(name) for name in self._plan.groups}
         while True:
@@ -174,7 +174,7 @@ class Copier:
         return ledger
 
     async def _copy(self, topic: Topic, ledger: Ledger) -> bool:
-        """Copy records from the saved positions. Return False if the source topic has changed."""
+        """Copy from the last checkpoint on. Return False if the source was recreated or gained partitions."""
         async with self._source.consumer(
             topic.name,
             partitions=range(len(topic.partitions)),  # the copy needs a new one first
@@ -240,7 +240,7 @@ class Copier:
         return offsets
 
     async def _move_group(self, name: str, offsets: dict[int, int]) -> None:
-        """Advance a group's offsets, but never rewind them: it may have consumed the copy already."""
+        """Set a consumer group's offsets in the target cluster, except where the group is already ahead."""
         try:
             there = (await self._target.describe_group(name, consistency="linearizable")).offsets
         except UnknownGroup:

@@ -1,7 +1,7 @@
-"""The checkpoints of a copy, stored as JSON in a compacted topic of the target cluster.
+"""The checkpoints of `quorumlog copy`, stored as JSON in a compacted topic of the target cluster.
 
     partition 0, key ID/PARTITION          the source and target offset of the next record to copy
-    partition 1, key ID/PARTITION/OFFSET   both offsets after each gap in the source, per transaction
+    partition 1, key ID/PARTITION/OFFSET   the same pair for records that follow a gap in the source's offsets
 
 ID is the target topic's id, so a recreated topic starts without checkpoints. Resuming reads only partition 0,
 which compaction keeps short.
@@ -39,7 +39,7 @@ class Position(NamedTuple):
 
 
 class Ledger:
-    """Reads and encodes a copy's checkpoints, and translates source offsets to target offsets."""
+    """Reads and encodes the checkpoints of `quorumlog copy`, which map source offsets to target offsets."""
 
     def __init__(self, client: AsyncClient, copy: Topic, origin: str) -> None:
         """Track the checkpoints of target topic `copy`. `origin` identifies the source cluster and topic."""
@@ -64,10 +64,10 @@ class Ledger:
     def record(
         self, kind: int, partition: int, positions: Sequence[Position], now_ms: int, last: records.Record
     ) -> Record:
-        """Encode source and target offsets as a record for the copy's checkpoint topic.
+        """Encode (source offset, target offset) pairs as a checkpoint record of `quorumlog copy`.
 
-        `kind` says whether they are where to resume (POSITIONS) or follow gaps in the source (GAPS). The
-        timestamps of `last`, the last copied record, are included to detect a rollback of the source.
+        With `kind` POSITIONS, a pair says where to resume copying. With GAPS, each locates the record after a
+        gap in the source. The timestamps of `last`, the last copied record, serve to detect source rollbacks.
         """
         key = f"{self.copy.topic_id}/{partition}" + (f"/{positions[0].source}" if kind == GAPS else "")
         content = {"origin": self._origin, "positions": positions, "times": Mark.after(last)[1:]}
@@ -75,7 +75,7 @@ class Ledger:
         return Record(value.encode(), key.encode(), timestamp_ms=now_ms)
 
     async def translate(self, offsets: Mapping[int, int]) -> dict[int, int]:
-        """Translate each partition's source offset to the target offset of the next copied record."""
+        """Map offsets in the source topic to the equivalent offsets in its copy, by partition."""
         ends = await self.open()
         found = {number: min(at, ends.get(number, Position()).target) for number, at in offsets.items()}
         async for number, position in self._read(GAPS):
