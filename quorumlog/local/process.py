@@ -74,7 +74,7 @@ class NodeProcess:
 
     @property
     def is_running(self) -> bool:
-        """Whether the process exists; a paused one does."""
+        """Whether the node's process is alive. A paused process counts as alive."""
         return self._process is not None and self._process.poll() is None
 
     def configure(self, settings: Mapping[str, object]) -> None:
@@ -98,9 +98,9 @@ class NodeProcess:
         self.config.write_text("\n".join(lines) + "\n", "utf-8")
 
     def start(self) -> None:
-        """Start the process, without waiting until it serves. Raises MissingExtra.
+        """Start the node's process, without waiting until it serves. Raises MissingExtra.
 
-        It runs in a new session: Ctrl-C reaches only the process that will stop it.
+        The node gets its own Unix session, so Ctrl-C reaches only the parent, which then stops the node.
         """
         require("server", "a node")
         if self.addresses.kafka:
