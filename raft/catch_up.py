@@ -38,9 +38,9 @@ class CatchUpReader:
         self._in_flight: dict[str, deque[_Message]] = {}  # the worker thread fills these
 
     def next_message(self, peer_id: str, index: int) -> tuple[list[Buffer], int, int] | None:
-        """Return buffers, count and size of consecutive entries from `index` on. Raises Corrupt.
+        """Return the entries from `index` on for a peer's next AppendEntries: (buffers, count, bytes).
 
-        Returns None while they are being read from disk; the replica is woken when they are ready.
+        Returns None if a disk read is pending; the replica is woken when it completes. Raises Corrupt.
         """
         if ready := self._ready.get(peer_id):
             if ready[0].first_index == index:

@@ -64,7 +64,7 @@ class ClusterClock:
         return min(self.agreed_ms(), int(self._start_offset_ms + self._clock() * 1000))
 
     def reached_ms(self) -> int | None:
-        """Return the latest time that a majority of the voters has reached; None if too few have replied."""
+        """Return the latest time that the wall clocks of a majority have passed; None if too few replied."""
         return quorum.majority_value(self._clocks(self._clock(), self._wall_clock_ms()), self._voters)
 
     @property

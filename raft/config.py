@@ -16,10 +16,10 @@ class PeerTls(Protocol):
     """Provides mutual TLS between peers. It is called for each connection, since certificates can change."""
 
     def accepting(self) -> ssl.SSLContext:
-        """Return the context for a connection that a peer dialled; it asks for a certificate."""
+        """Return the TLS context for an incoming peer connection; it requests a client certificate."""
 
     def dialling(self) -> ssl.SSLContext:
-        """Return the context for a connection that this node dials."""
+        """Return the TLS context for an outgoing connection to a peer."""
 
     def node_of(self, certificate: Mapping[str, Any]) -> str:
         """Return the node that a certificate (as ssl's getpeercert gives it) names. Raises BadIdentity."""

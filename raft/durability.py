@@ -1,4 +1,4 @@
-"""The rule that an entry counts only when it is as durable as the sync policy requires."""
+"""Decides when an entry counts towards a majority: after its fsync, or earlier under a weaker sync policy."""
 
 from __future__ import annotations
 

@@ -84,7 +84,7 @@ class Election:
         self._engine.hasten_election(*LOST_S)
 
     def majority_found(self) -> None:
-        """Shorten the election timeout if a majority is connected but no leader has been heard."""
+        """Campaign sooner once a majority has connected, if no leader has been heard from since startup."""
         if self._heard_leader_at == -math.inf and not self._engine.is_leader:
             self._engine.hasten_election(*FOUND_S)
 
@@ -93,13 +93,13 @@ class Election:
         return self._engine.election_deadline()
 
     def tick(self, now: float) -> None:
-        """Send a PreVote to all voters, unless a message from the leader may still be unread."""
+        """On an election timeout, send a PreVote to all voters, after a brief wait for a late heartbeat."""
         if not self.rechecks(now) and (request := self.begin()) is not None:
             for peer_id in sorted(self._members.current.voters - {self._node_id}):
                 self._network.send(peer_id, PeerMessage(term=self._engine.term, pre_vote=request))
 
     def rechecks(self, now: float) -> bool:
-        """Return whether to delay the PreVote by RECHECK_S, since a message from the leader may be unread."""
+        """On an election timeout, wait briefly for any unread heartbeat first. Return True if waiting."""
         if self._heard_leader_at == -math.inf:
             return False
         until, self._recheck_at = self._recheck_at, None
@@ -110,9 +110,9 @@ class Election:
         return True
 
     def begin(self) -> PreVote | None:
-        """Start a PreVote. Return the request for the other voters, or None if there is none to send.
+        """Forget the old leader and start a PreVote. Return the request to send to the other voters.
 
-        The old leader is forgotten, so that callers are no longer sent to it.
+        Returns None if this node may not campaign now, or is the only voter.
         """
         self._engine.postpone_election(RETRY)
         self._engine.forget_leader()
@@ -191,7 +191,7 @@ class Voting:
     def __init__(
         self, context: ReplicaContext, election: Election, transfer: Transfer, may_save: Callable[[int], bool]
     ) -> None:
-        """Set up vote handling. `may_save(n)` says whether the term and vote can be saved n more times."""
+        """Set up RequestVote handling. `may_save(n)` tells if the disk can take n writes of term and vote."""
         self._engine = context.engine
         self._raft_log = context.raft_log
         self._peers = context.peers
@@ -205,7 +205,7 @@ class Voting:
         self._poll_at = 0.0
 
     def on_request(self, peer_id: str, term: int, request: RequestVote) -> None:
-        """Pass RequestVote to pysyncobj, unless the leader is alive and not handing over (§6)."""
+        """Pass RequestVote to pysyncobj, unless it would disrupt a live leader that is not transferring."""
         if not self._hard_state.voter:
             return
         if term > self._engine.term and not request.transfer and self._election.hears_leader:
@@ -238,7 +238,7 @@ class Voting:
         return math.inf if self._hard_state.voter else self._poll_at
 
     def tick(self, now: float) -> None:
-        """Make this node a voter if it may be one now."""
+        """Check periodically whether this non-voting node now qualifies as a voter, and if so make it one."""
         self._poll_at = now + POLL_S
         self.become_voter()
 
@@ -303,7 +303,7 @@ class AdaptiveTimeout:
         self._heard_at.clear()
 
     def deadline(self) -> float:
-        """Return when to shorten the extended election timeouts again."""
+        """Return when to next reduce the election timeouts, which were extended after late messages."""
         return self._peak_at + HALF_LIFE_S if self._peak_s else math.inf
 
     def tick(self, now: float) -> None:
@@ -320,13 +320,14 @@ PREPARE_S: Final = 1.0  # how often to retry while the disk is full
 
 
 class HardStateReserve:
-    """Ensures that the term and vote can be saved before an election message is handled.
+    """Checks that the disk can persist the term and vote, before an election message is handled.
 
-    The event loop itself saves them, so a full disk would end the process, and a hung disk would freeze it.
+    That write blocks the event loop and must not fail: a hung disk would freeze the node, and a full one end
+    it.
     """
 
     def __init__(self, context: ReplicaContext, leader: Leader, would_block: Callable[[], bool]) -> None:
-        """`would_block` returns whether the disk is too slow to write to from the event loop."""
+        """Set up the disk space reserve for saving votes. `would_block()` tells if the disk is stalled."""
         self._hard_state = context.hard_state
         self._alarms = context.alarms
         self._leader = leader
@@ -334,7 +335,7 @@ class HardStateReserve:
         self._prepare_at = 0.0
 
     def has(self, saves: int = SPARES) -> bool:
-        """Return whether the disk has space, and is responsive, for `saves` writes of the term file."""
+        """Return whether term and vote can be saved `saves` times: the disk is neither full nor stalled."""
         if self._would_block():
             return False
         try:
@@ -345,7 +346,7 @@ class HardStateReserve:
         return True
 
     def deadline(self) -> float:
-        """Return when to reserve disk space for saving votes. A leader never does: it delays heartbeats."""
+        """Return when to preallocate files for saving votes. A leader skips it, to keep heartbeats prompt."""
         return math.inf if self._leader.leads_others or self._hard_state.is_prepared else self._prepare_at
 
     def tick(self, now: float) -> None:

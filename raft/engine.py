@@ -49,7 +49,7 @@ from quorumlog.storage.format import KIND_NO_OP
 
 
 def _load_private_copy() -> Any:
-    """Execute pysyncobj.syncobj again, as a module that is not in sys.modules."""
+    """Import a private copy of pysyncobj.syncobj, so that patching it cannot affect the application."""
     spec = pysyncobj.syncobj.__spec__
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
@@ -106,7 +106,7 @@ class PeerNode(int, Node):  # type: ignore[misc]
     """
 
     def __new__(cls, _node_id: str, number: int) -> Self:
-        """Create a peer whose integer value is `number`, which must be unique and at least 1."""
+        """Create pysyncobj's object for a peer, as an int subclass. `number` must be unique and positive."""
         return super().__new__(cls, number)
 
     def __init__(self, node_id: str, _number: int) -> None:
@@ -144,7 +144,7 @@ class _NoPoller:
 
 
 class _Journal:
-    """The log and the hard state as pysyncobj sees them: a list of (command, index, term) without commands.
+    """Presents the log, term and vote to pysyncobj. Each entry is (command, index, term), with no payload.
 
     The first item is the entry before the log's start; in a complete log it has index 0 and term 0.
     """
@@ -287,8 +287,8 @@ class Engine(SyncObj):  # type: ignore[misc]
     def heard_leader(self, peer_id: str, term: int, now: float, redraws: bool) -> bool:
         """Accept the sender as the leader, persist a new term, and restart the election timeout (§5.2).
 
-        Returns whether pysyncobj was called. For speed, it is skipped if leader and term are unchanged. Set
-        `redraws` to call it anyway, so that it picks a new random timeout.
+        Returns True if the heartbeat was passed to pysyncobj. That slow call is normally made only for a new
+        leader or term; `redraws` forces it, so that pysyncobj picks a new random election timeout.
         """
         leader: Any = self._SyncObj__raftLeader
         if redraws or term != self.term or leader is not self._peers.get(peer_id, 0) or self._may_campaign:
@@ -393,7 +393,7 @@ class Engine(SyncObj):  # type: ignore[misc]
     # Overrides -------------------------------------------------------------------------------
 
     def _checkCommandsToApply(self) -> None:
-        """Do nothing: no command enters pysyncobj's queue."""
+        """Disable pysyncobj's processing of commands, since it is used only for elections."""
 
     def _SyncObj__getEntries(
         self, fromIDx: int | None, count: int | None = None, maxSizeBytes: int | None = None

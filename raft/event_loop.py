@@ -45,7 +45,7 @@ class Ticker:
             self._loop.call_soon_threadsafe(self.wake)
 
     def arm(self, deadline: float) -> None:
-        """Call the function by `deadline` at the latest. A timer that is set to fire earlier is kept."""
+        """Schedule the tick callback for `deadline`, unless it is already scheduled earlier."""
         if deadline >= self._timer_at or self.is_stopped:
             return
         now = time.monotonic()
@@ -155,7 +155,7 @@ class LoopWatch:
         self._poll_at(self._loop.time() + POLL_S)
 
     def stop(self) -> None:
-        """Stop measuring."""
+        """Stop measuring the event loop's lag."""
         if self._timer is not None:
             self._timer.cancel()
 

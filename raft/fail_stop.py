@@ -36,7 +36,7 @@ class FailStop:
     def __init__(
         self, log: Log, failed: Callable[[], None], fatal: Callable[[int, str], None] | None = None
     ) -> None:
-        """A fatal error calls `failed()`, then `fatal(exit_code, reason)`, which exits by default."""
+        """Set the callbacks for a fatal error: `failed` runs first, then `fatal` ends the process."""
         self.why_failed: str | None = None
         self._log = log
         self._failed = failed

@@ -93,10 +93,10 @@ class Follower:
             self._acknowledge(match, round_number)
 
     def refuse_entries(self, peer_id: str, append: Append, *, wants_snapshot: bool) -> None:
-        """Reply to AppendEntries without appending, while a snapshot is being installed or is missing.
+        """Answer AppendEntries without appending, as this node is installing a snapshot or has lost its own.
 
-        With `wants_snapshot`, the reply asks the leader to resend from this log's first index. A leader that
-        has already deleted that entry responds with its snapshot.
+        With `wants_snapshot`, the reply asks for the entries from this log's first index on. If the leader
+        has already deleted that entry, this makes it send its snapshot.
         """
         previous_index, _, _, leader_commit, round_number, _ = append
         self.leader_commit = max(self.leader_commit, leader_commit)
@@ -112,7 +112,7 @@ class Follower:
         return match is not None and self._is_current(match) and self._acknowledge(match)
 
     def report_waiters(self) -> None:
-        """Tell the leader now that a reader on this node waits for the commit index."""
+        """Tell the leader that a reader is waiting here, so that it sends new commit indexes at once."""
         match = self._match
         if match is not None and self._is_current(match) and not self.reported_waiters:
             self._acknowledge(match, always=True)

@@ -26,7 +26,7 @@ class Handshake:
         self._seen_empty: dict[str, bytes] = {}  # by member: the id of its last directory that had no log
 
     def identity(self) -> PeerIdentity:
-        """Return this node's identity."""
+        """Return what this node tells a connecting peer: its directory id, term, durable index and more."""
         context = self._context
         return PeerIdentity(
             context.config.directory_id,
@@ -76,9 +76,8 @@ class Handshake:
     def _logged_birth_id(self) -> bytes:
         """Return the birth id of the cluster that this node's log belongs to, or empty if unknown.
 
-        The id derives from the log's first membership entry, even before that is applied. If a voter's log
-        has data but no membership entry, the result is an id that matches no cluster. This keeps a foreign
-        cluster from adding the node and overwriting its records.
+        The id is computed from the log's first membership entry. A voter that has entries, but not that one,
+        returns an id unique to itself, so that no other cluster can add the node and overwrite its records.
         """
         context, machine = self._context, self._context.machine
         if machine.birth_id:
@@ -97,8 +96,8 @@ class Handshake:
     def _has_other_log(self, peer_id: str, identity: PeerIdentity) -> bool:
         """Return whether the peer's log belongs to another cluster, so that replication would erase data.
 
-        A known voter is accepted even if its cluster id differs. That happens when a new cluster's first
-        leader fails before it commits the entry from which the id derives.
+        A voter with its recorded data directory counts as ours even if its birth id differs. Birth ids can
+        differ within a cluster if its first leader failed before committing the entry that defines the id.
         """
         machine, theirs = self._context.machine, identity.logged_birth_id
         member = self._context.members.current.members.get(peer_id)
@@ -111,10 +110,11 @@ class Handshake:
         return is_known and not may_be_same(theirs, self._logged_birth_id())
 
     def _is_unproved_voter(self, peer_id: str, identity: PeerIdentity) -> bool:
-        """Return whether a joining node may be another cluster's voter, and no birth id rules that out.
+        """On the leader, return whether a connecting learner might be a voter of a different cluster.
 
-        Clusters created by release 0.1.0 may lack a birth id below feature level 4. Without ids to compare,
-        the node must report that it is not a voter or, if too old to report that, have been seen empty.
+        Comparing birth ids normally rules that out, but a cluster created by release 0.1.0 may have none.
+        Then the learner is trusted only if it reports that it is not a voter or, if its release cannot report
+        that, if this node has seen it with an empty data directory.
         """
         context = self._context
         if not (context.engine.is_leader and context.members.is_learner(peer_id)):

@@ -64,7 +64,7 @@ class Saved:
     stamp: Stamp = NO_STAMP  # which file it was written to
 
     def encode(self) -> bytes:
-        """Return the file's bytes."""
+        """Serialize the term and vote as the content of the `term` file."""
         name = (self.vote or "").encode()
         assert len(name) <= NODE_ID_BYTES_MAX
         head = _HEAD.pack(MAGIC, FORMAT_VERSION, len(name), self.term)
@@ -74,7 +74,7 @@ class Saved:
 
     @classmethod
     def decode(cls, path: Path, content: bytes) -> Saved:
-        """Read the bytes of the file at that path. Raises CorruptHardState."""
+        """Parse `content`, the bytes of the term file at `path`. Raises CorruptHardState."""
         if len(content) < _HEAD.size + _CRC.size:
             raise CorruptHardState(
                 f"{path}: file too short: {len(content)} bytes, at least {_HEAD.size + _CRC.size} expected"
@@ -144,7 +144,7 @@ class HardState:
             self._write(self.term, self.vote, self.voter)
 
     def save(self, term: int, vote: str | None) -> None:
-        """Make term and vote durable, then adopt them. Raises NoSpace, SyncFailed."""
+        """Fsync the term and vote, and only then update them in memory. Raises NoSpace, SyncFailed."""
         assert term >= self.term, f"the term must not decrease, but would go from {self.term} to {term}"
         assert term > self.term or self.vote in (None, vote), (
             f"a node may vote once per term, but this node cast a second vote in term {term}"
@@ -168,7 +168,7 @@ class HardState:
     def begin_life(self, drawn: int) -> None:
         """Save a new incarnation number, which lets peers tell this process from earlier ones.
 
-        On a completely full disk it keeps the previous number. Raises SyncFailed.
+        `drawn` supplies its low 32 bits. On a full disk the previous number is kept. Raises SyncFailed.
         """
         before, self.incarnation = self.incarnation, ((self.incarnation >> 32) + 1 << 32) | drawn
         try:

@@ -39,10 +39,10 @@ _REPLICATE: Final = State.REPLICATE
 
 @checked
 class Leader:
-    """Tracks each peer's progress. `progress` is empty while this node does not lead.
+    """The leader's side of replication: sends entries, tracks each peer's progress, and commits.
 
-    - Progress is reset in each term, so a reply from an older term never counts.
-    - No peer counts for an entry that this log lacks, or for more than it has acknowledged.
+    `progress` is empty while this node does not lead. It is reset in each term, so a reply from an older term
+    never counts. A peer's matchIndex never exceeds what it acknowledged, or the end of this log.
     """
 
     def __init__(self, context: ReplicaContext) -> None:
@@ -142,7 +142,7 @@ class Leader:
 
     @property
     def next_round(self) -> int:
-        """The sequence number of the next AppendEntries. Replies echo it, which shows they are recent."""
+        """The sequence number for the next AppendEntries. A reply echoes it, so older replies stand out."""
         return self._round + 1
 
     def furthest(self) -> str | None:
@@ -214,7 +214,7 @@ class Leader:
         return self._strict_commit
 
     def confirmed(self, synced: int) -> tuple[int, int]:
-        """Return two indexes, capped at `synced`: the last fsynced by a majority, and the last committed."""
+        """Return (last index fsynced by a majority, commit index), both capped at the index `synced`."""
         weak = min(synced, self._raft_log.commit_index)
         return min(weak, self.strict_commit), weak
 
@@ -347,7 +347,7 @@ class Leader:
     def broadcast(self, frame: Frame) -> bool:
         """Send a small new entry, encoded only once, to the peers that were sent all earlier entries.
 
-        Returns False if some connected peer did not get it, so that `replicate` must run.
+        Returns False if a connected peer was skipped; the caller must then use the general path, `replicate`.
         """
         if not self.progress:
             return True

@@ -205,7 +205,7 @@ class RaftLog:
         return buffers, count, size
 
     def release(self, index: int) -> None:
-        """Evict cached entries up to `index`, which are applied here and held by the peers in sync."""
+        """Let the entry cache evict entries up to `index`, which are applied and replicated."""
         self._recent.release(index)
 
     def next_rolls(self, payload_size: int) -> bool:
@@ -283,7 +283,7 @@ class RaftLog:
         self.commit_to(min(leader_commit, verified_index))
 
     def advance_applied(self, index: int) -> Sequence[tuple[int, AppliedCallback]]:
-        """Mark entry `index` as applied. Return the callbacks that await it, with the term each expects."""
+        """Mark entry `index` as applied. Return (term, callback) for each proposal made at that index."""
         applied, committed = self.applied_index, self.commit_index
         assert index == applied + 1 <= committed, (index, applied, committed)
         self.applied_index = index

@@ -64,7 +64,7 @@ class MemberChanges:
 
     @property
     def is_pending(self) -> bool:
-        """Whether the newest change is not committed yet."""
+        """Whether the newest membership change is not committed yet."""
         return self._current.index > self._raft_log.commit_index
 
     @property
@@ -176,7 +176,8 @@ class MemberChanges:
     def _lacks_binding(self, name: str, member: Member) -> bool:
         """Return whether the membership has yet to record the id of a member's data directory.
 
-        A recorded id is replaced only in a single-node cluster, which may be started on a copy of its data.
+        That is also so if the only node of a cluster now has a different id, as it may run on a copy of its
+        data.
         """
         is_alone = set(self._current.members) == {self._node_id}
         return not member.directory_id or (

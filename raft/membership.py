@@ -3,13 +3,13 @@
 A configuration is a MEMBERSHIP entry. It takes effect when it is appended, and is undone if it is truncated.
 Changes affect one node at a time, so the majorities of consecutive configurations overlap.
 
-A node that lost its disk has also lost its votes and acknowledgements. So the membership records the id of
-each member's data directory, and a node with a new directory may vote only in these cases:
+A node that lost its disk has forgotten its votes and acknowledgements, and must not vote as if it had not. So
+the membership records the id of each member's data directory. A node with a new directory may vote only if:
 
 - The cluster is bootstrapping: the directories of all configured nodes are empty.
 - It has the committed entry that records its directory id, and so all earlier committed entries too.
-- Its log lists it as a learner. Candidates count its vote only if their log has its promotion. They may need
-  that vote if the leader fails before the promotion has reached the learner itself.
+- Its own log lists it as a learner. It may already have been promoted without knowing, and be needed for a
+  majority. A candidate counts that vote only if the candidate's log contains the promotion.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Configuration:
 
 
 class Members:
-    """The cluster memberships in one node's log, from a committed one to the newest.
+    """Tracks the cluster's last committed membership, and any uncommitted ones after it in the log.
 
     - `current` is the newest membership, committed or not.
     - `first` is the payload of the cluster's very first membership entry; empty if the log does not have it.
@@ -155,8 +155,8 @@ class Members:
     ) -> str | None:
         """Return why a peer's connection must be rejected because it is not a member, or None.
 
-        A peer is accepted if the committed membership or any later one lists it. A follower may be out of
-        date, so it also accepts a peer whose membership entry is beyond the follower's commit index.
+        A peer is accepted if the committed membership or a later one lists it. A follower also accepts a peer
+        that reports a membership entry beyond the follower's commit index: the peer may just have been added.
         """
         if identity.configuration > commit_index and not leads:
             return None
@@ -179,7 +179,7 @@ def encode(members: Iterable[Member], next_number: int = 1) -> bytes:
 
 
 def decode(index: int, payload: bytes) -> Configuration:
-    """Parse a membership entry. In an old one without member numbers, they are assigned in order."""
+    """Parse a membership entry. If its older format lacks the members' numeric ids, assign them in order."""
     membership = Membership.FromString(payload)
     if not membership.next_number:
         return Configuration(index, _numbered(membership.members), len(membership.members) + 1)

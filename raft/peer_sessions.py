@@ -21,8 +21,8 @@ logger = logging.getLogger(__name__)
 class PeerSessions:
     """Passes the transport's events to the replica, and tracks the peers' addresses.
 
-    - `listeners`: each peer's advertised addresses by name, from its last Hello.
-    - `why_refused`: the last reason that a peer gave for refusing this node; empty if none does.
+    `listeners` holds the addresses that each peer advertised in its last handshake. `why_refused` is the last
+    reason that a peer gave for refusing this node, or empty.
     """
 
     def __init__(

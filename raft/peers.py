@@ -69,7 +69,7 @@ class Peers:
         return self._members.why_not(peer_id, identity, commit_index, leads=leads)
 
     def count(self, peer_id: str, votes: bool, commit_index: int) -> bool:
-        """Return whether a peer's acknowledgements count. `votes` is whether it says that it may vote."""
+        """Return whether a peer counts towards a commit majority. `votes`: the peer claims to be a voter."""
         if not self.may_elect(peer_id):
             return False
         return votes or self._members.binds(peer_id, self.identities[peer_id].directory_id, commit_index)

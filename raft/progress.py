@@ -1,8 +1,10 @@
 """A leader's view of one peer: nextIndex, matchIndex and flow control. No I/O, no clock.
 
-    probe      one empty message is in flight until the peer's log matches; this finds a diverged tail in one
-               round trip per conflicting term
-    replicate  entries stream ahead of the replies, within a window of bytes
+A peer is in one of three states:
+
+    probe      the leader sends one empty AppendEntries at a time until it finds where the logs match, which
+               takes one round trip per conflicting term
+    replicate  entries are pipelined, up to a limit of unacknowledged bytes
     snapshot   the peer needs deleted entries, so it is sent a snapshot, one chunk at a time
 
 A new connection starts in the probe state, and the entries that were in flight are presumed lost.
@@ -141,7 +143,7 @@ class Progress:
         self._awaiting_probe = True
 
     def repeat_probe(self) -> None:
-        """Allow another empty AppendEntries to find where the logs match, as the last may have been lost."""
+        """Allow the probe for where the peer's log matches ours to be resent, in case it was lost."""
         self._awaiting_probe = False
 
     def sent(self, last_index: int, size: int) -> None:
@@ -166,7 +168,10 @@ class Progress:
             self.next = self.match + 1
 
     def contradicted(self, index: int) -> None:
-        """Resend from `index`, so that a peer with a conflicting committed entry detects it and exits."""
+        """Resend entries from `index` to a peer that has committed an entry which differs from ours.
+
+        That violates Raft's safety, and the peer exits when it receives the conflicting entry.
+        """
         self._become_probe(index)
         self.state = State.REPLICATE
 

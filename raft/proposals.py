@@ -213,7 +213,7 @@ class ProposalSet:
                     heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
 
     def forget_beyond(self, index: int) -> None:
-        """Fail the commands whose entries after `index` were truncated before this node was re-elected.
+        """On re-election, fail this node's old proposals whose entries, after `index`, were truncated.
 
         Another node may still hold those entries, so their outcome is unknown.
         """
@@ -282,10 +282,10 @@ class Proposer:
     def propose(
         self, proposal: Proposal, timeout_s: float, resolve: Callable[[Outcome], None]
     ) -> Frame | None:
-        """Accept a command; `resolve` is called once, with its outcome. Raises NotProposed.
+        """Submit a command for replication; `resolve` gets its outcome, once. Raises NotProposed.
 
-        An idle leader appends a small command at once, and returns the entry for the caller to send.
-        Otherwise it returns None, and the replica's next `tick` does the work.
+        An idle leader appends a small command at once, and returns the entry, which the caller must send to
+        the followers. If None is returned, the replica's next `tick` appends and sends the command.
         """
         if self.is_stopping:
             raise Stopping("this node is shutting down")
@@ -345,7 +345,7 @@ class Proposer:
         )
 
     def _append_group(self, group: Sequence[PendingProposal]) -> Frame | None:
-        """Append one entry for the commands. Refuse those that need a higher feature level, or disk space."""
+        """Append the commands as one entry, failing any that exceed the feature level or free disk space."""
         level = self._machine.feature_level or self._peers.common_feature_level
         may_refuse = len(group) > 1 or group[0].proposal.feature_level > level
         if may_refuse and not (group := _refuse_above(level, group)):
@@ -395,7 +395,7 @@ class Proposer:
 def _refuse_for_space(
     group: Sequence[PendingProposal], alarms: Alarms, *, keeps_urgent: bool
 ) -> list[PendingProposal]:
-    """Fail proposals because the disk is full. With `keeps_urgent`, return those marked urgent instead."""
+    """Fail proposals because the disk is full. `keeps_urgent` spares and returns the urgent ones."""
     kept = []
     for pending in group:
         if keeps_urgent and pending.proposal.is_urgent:

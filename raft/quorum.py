@@ -1,4 +1,4 @@
-"""All majority arithmetic (Raft §5.2, §5.3). pysyncobj counts real votes and check-quorum replies itself."""
+"""Computes majorities (Raft §5.2, §5.3), except for RequestVote and check-quorum, which pysyncobj counts."""
 
 from __future__ import annotations
 

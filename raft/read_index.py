@@ -40,7 +40,7 @@ class Read:
 
 @dataclass(slots=True)
 class Round:
-    """A round of heartbeats that confirms leadership for `reads`. Its messages start at sequence `number`."""
+    """One round of ReadIndex heartbeats, and the linearizable reads that wait for a majority to reply."""
 
     number: int
     index: int  # the commit index when it began

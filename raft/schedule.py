@@ -12,10 +12,7 @@ from typing import Final, Protocol
 
 
 class Part(Protocol):
-    """A part of a replica that has timed work.
-
-    After `tick(now)` its deadline must be later than `now`, or the same work would be due again at once.
-    """
+    """A component of a replica that has timed work. After `tick(now)`, its deadline must be after `now`."""
 
     def deadline(self) -> float:
         """Return when `tick` must next be called, or math.inf if no work is pending."""
@@ -35,11 +32,10 @@ POLL_S: Final = 0.01
 
 
 class Schedule:
-    """Computes when a replica must run next, from the deadlines of its components.
+    """Computes when a replica's `tick` must next run, from the deadlines of its components.
 
-    - `replication`: the deadlines of replication work, which every tick does.
-    - `parts`: the other components, which only run in the less frequent *full* ticks.
-    - `on_full_tick`: listeners that are called after each full tick.
+    Every tick does the work in `replication`. To save CPU time, only some ticks, called *full* ticks, also
+    run the other components (`parts`) and the listeners in `on_full_tick`.
     """
 
     def __init__(self) -> None:
@@ -67,7 +63,7 @@ class Schedule:
         return now - self._announced_at
 
     def request_full_tick(self) -> None:
-        """Make the next tick run all components that are due, and not only replication."""
+        """Make the replica's next tick run all timers that are due; most ticks only do replication."""
         self._poll_at = 0.0
 
     def begin_tick(self, now: float) -> bool:
@@ -76,7 +72,7 @@ class Schedule:
         return not self._is_busy
 
     def tick_parts(self, names: Sequence[str], now: float) -> None:
-        """Run those of the named components whose deadline has passed."""
+        """Call `tick` on each replica component in `names` whose timer has expired."""
         tick_due([self.parts[name] for name in names], now)
 
     def end_full_tick(self, names: Sequence[str], now: float) -> None:

@@ -166,10 +166,10 @@ class SnapshotReceiver:
         installed: Callable[[], None],
         found_snapshot: Callable[[], None],
     ) -> None:
-        """Prepare to receive snapshots. One is installed only when `is_idle()` reports no disk writes.
+        """Prepare to receive the leader's snapshots. Installation waits until `is_idle()`: no disk writes.
 
-        `adopt` is called to switch the replica to a new snapshot, and `installed` when that is durable. If
-        the node keeps its log and only lacked a snapshot file, `found_snapshot` is called instead.
+        A snapshot normally replaces the log: `adopt` switches the replica to it, and `installed` is called
+        once it is on disk. If it only replaces a lost snapshot file, just `found_snapshot` is called.
         """
         self.installs = 0  # finished since the node started
         self.is_installing = False
@@ -219,7 +219,7 @@ class SnapshotReceiver:
         return self._poll_at if self.is_installing else math.inf
 
     def tick(self, now: float) -> None:
-        """Finish an installation that ran out of disk space."""
+        """Retry the last step of installing the leader's snapshot, after it ran out of disk space."""
         self._poll_at = now + POLL_S
         if self._waits_for_space:
             self._waits_for_space = False
@@ -228,7 +228,8 @@ class SnapshotReceiver:
     def _keep_log(self, incoming: Incoming) -> None:
         """Replace this node's lost snapshot with the leader's, and keep the log entries after it.
 
-        Those entries may have been acknowledged. Blocking is harmless here, as the node serves no requests.
+        The entries are kept because this node may have acknowledged them. The disk write blocks the event
+        loop, which is harmless: a node without a snapshot serves no clients.
         """
         base = incoming.header.base
         try:

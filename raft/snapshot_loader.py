@@ -26,10 +26,9 @@ SEARCHED_SEGMENTS: Final = 2  # searched for a membership, newest first; a whole
 
 
 class SnapshotLoader:
-    """Looks for a snapshot in the log's directory, at startup and after each repair.
+    """Finds the snapshot to restore the state machine from, at startup or after a lost file is refetched.
 
-    - `base`: the first entry after the snapshot, or the log's first entry if there is none.
-    - `is_lost`: there is no snapshot to start from.
+    `base` is the index at which log replay starts. `is_lost` is set if a snapshot is needed but none exists.
     """
 
     def __init__(self, node_id: str, raft_log: RaftLog, machine: Machine) -> None:
@@ -43,7 +42,10 @@ class SnapshotLoader:
         self.is_lost = False
 
     def restore(self) -> None:
-        """Restore the newest snapshot, if there is one. Raises SnapshotLost if there is no peer to ask."""
+        """Restore the state machine from the newest snapshot.
+
+        If all snapshots are lost, the node starts and waits for a peer's. A lone node raises SnapshotLost.
+        """
         found = self.find()
         if found is None:
             self._ask_peers()

@@ -51,7 +51,7 @@ class Transfer:
 
     @property
     def successor(self) -> str | None:
-        """The node that was sent TimeoutNow, until it is known to lead."""
+        """The target of a leadership transfer, from when it is sent TimeoutNow until a leader is known."""
         return self._attempt.target if self._attempt is not None and self._attempt.told else None
 
     def not_leader(self) -> NotLeader:

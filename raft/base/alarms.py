@@ -62,10 +62,10 @@ class Alarms:
         return True
 
     def ensure_follower_space(self, payload_size: int, count: int, *, rolls: bool) -> bool:
-        """Reserve disk space for replicated entries, using up to half of the emergency reserve.
+        """Allocate disk space for entries from the leader, and return whether there was enough.
 
-        A follower thus has more usable space than a leader with an equal disk. When the leader is full, its
-        followers can still store the commands that delete data.
+        A follower may use half of the space that is kept free for emergencies. So when equally sized disks
+        fill up, followers can still store the leader's commands that delete data.
         """
         if self.ensure_space(payload_size, count, rolls=rolls):
             return True
@@ -73,7 +73,7 @@ class Alarms:
         return fits and self.ensure_urgent_space(payload_size, count, rolls=rolls)
 
     def ensure_urgent_space(self, payload_size: int = 0, count: int = 1, *, rolls: bool) -> bool:
-        """Reserve disk space for entries, using even the space that is set aside for a full disk."""
+        """Allocate disk space for entries, using the emergency reserve if needed. Return False on failure."""
         try:
             self._log.ensure_space(payload_size, rolls, count=count, urgent=True)
         except NoSpace as error:

@@ -92,7 +92,7 @@ class NotConfirmed(NotProposed):
 
 
 class OutcomeUnknown(RaftError):
-    """The deadline passed, or leadership was lost, after the command had been sent to others."""
+    """A command may or may not be applied: it timed out, or leadership was lost, after it was appended."""
 
 
 class CorruptHardState(RaftError):

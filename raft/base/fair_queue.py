@@ -1,4 +1,4 @@
-"""A queue whose owners take turns, so that one owner's backlog does not delay the others."""
+"""A queue that serves its clients round-robin, so that one client's backlog does not delay the others."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Generic, Protocol, TypeVar
 
 
 class Item(Protocol):
-    """An item with a size."""
+    """Anything that a FairQueue can hold: it only needs a size."""
 
     size: int  # in bytes
 
@@ -19,7 +19,7 @@ _Item = TypeVar("_Item", bound=Item)
 class FairQueue(Generic[_Item]):
     """Keeps one FIFO queue per client (`owner`), and serves them round-robin.
 
-    It takes at least `turn_bytes` from a client before moving on. Items with the owner "" go first.
+    It moves to the next client after `turn_bytes`, or when a queue is empty. The owner "" has priority.
     """
 
     def __init__(self, turn_bytes: int) -> None:

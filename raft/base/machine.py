@@ -55,12 +55,13 @@ class Machine(Protocol):
 
     @property
     def log_start(self) -> int:
-        """The first index of the oldest segment that retention keeps; 0 keeps all. Replicated."""
+        """The replicated log start: retention deletes the segments before this Raft index. 0 keeps all."""
 
     def may_archive(self, origin: tuple[int, int]) -> bool:
-        """Return whether a future log entry could still add an unused archive file to its topic.
+        """Return whether an unused archive file must be kept, as a log entry may yet add it to its topic.
 
-        `origin` is the file's topic id, and the Raft index of the file list that it was written to replace.
+        `origin` identifies the rewrite that wrote the file: the topic id, and the version (a Raft index) of
+        the topic's list of archive files when the rewrite began.
         """
 
     @property
@@ -73,4 +74,4 @@ class Machine(Protocol):
 
     @property
     def origin(self) -> bytes:
-        """In a newly restored cluster, the prefix for its birth id, which the restore chose; else empty."""
+        """The prefix that the birth id must have if the cluster was just restored from a backup, or b""."""

@@ -24,7 +24,10 @@ _MATCHED: Final = AppendReply.MATCHED
 
 
 def short_append(term: int, previous_index: int, commit_index: int) -> Short:
-    """Build the compact AppendEntries: at most one entry, no term change, fsync before the reply."""
+    """Build an AppendEntries in the fixed-size encoding, which is cheaper than protobuf.
+
+    It carries at most one entry, and implies the sync policy `always` and a previous entry of the same term.
+    """
     return True, False, term, previous_index, commit_index, 0
 
 

@@ -51,7 +51,7 @@ class ArchiveKeeper:
         return self._poll_at
 
     def tick(self, now: float) -> None:
-        """Mark missing archive files for fetching, delete obsolete ones, and report those not yet used."""
+        """Request missing archive files, delete obsolete ones, and tell the leader of unused new ones."""
         self._poll_at = now + POLL_S
         archive = self._archive
         lacking, unlisted, named_index = archive.differences
@@ -82,9 +82,9 @@ class ArchiveKeeper:
             self._unpublished[topic_id] = max(replaces, self._unpublished.get(topic_id, 0))
 
     def take_unpublished(self) -> dict[int, int]:
-        """Return and clear the ids of the topics with archive files that no log entry refers to yet.
+        """Return, then forget, the topics with archive files that were written but never put into use.
 
-        The result maps each topic id to the version (a Raft index) of the file list that was being rewritten.
+        Each topic id maps to the Raft index of the list of archive files that the new files were to replace.
         """
         taken, self._unpublished = self._unpublished, {}
         return taken
@@ -102,7 +102,7 @@ class ArchiveKeeper:
             self._network.send(leader_id, PeerMessage(term=self._engine.term, files_held=report))
 
     def _useless(self, unlisted: Iterable[int]) -> Sequence[int]:
-        """Return the archive files that are safe to delete, as the log durably records their replacement."""
+        """Return the archive files that can be deleted: the fsynced log shows that no topic can use them."""
         applied = self._raft_log.applied_index
         useless = [file for file in unlisted if file not in self._offered and not self._may_be_named(file)]
         self._useless_since = {file: self._useless_since.get(file, applied) for file in useless}

@@ -59,7 +59,7 @@ class ArchiveReplicator:
         return self._ask_at if self._replication is not None else math.inf
 
     def tick(self, now: float) -> None:
-        """Ask the peers again to fetch the new archive files, or report success or failure."""
+        """Ask peers again to download newly written archive files, until enough have them or time is up."""
         replication = self._replication
         if replication is None:
             return

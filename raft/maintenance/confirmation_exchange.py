@@ -76,7 +76,7 @@ class ConfirmationExchange:
         return self.confirmations.why_stale(identity)
 
     def session_opened(self, peer_id: str, identity: PeerIdentity) -> None:
-        """Record a new peer connection's term, and log an error if the peer has lost fsynced entries."""
+        """Record a newly connected peer's term, and log an error if it has lost fsynced entries."""
         if (lost := self.confirmations.take_loss(identity)) is not None:
             logger.error(
                 "%s has lost entries %d to %d, which it had reported as fsynced: "

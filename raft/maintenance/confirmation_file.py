@@ -57,13 +57,13 @@ def load(files: FileSystem, path: Path) -> list[Confirmed]:
 
 
 def restamp(files: FileSystem, path: Path) -> None:
-    """Rewrite the file, if it exists, with its current inode and birth time. Raises OSError, SyncFailed."""
+    """Update the inode stored in the `confirmed` file, to accept a copy of it. Raises OSError, SyncFailed."""
     if files.exists(path):
         replace_file(files, path, partial(encode, load(files, path)))
 
 
 def why_copied(files: FileSystem, path: Path) -> str:
-    """Return evidence that the file was copied since it was written; empty if there is none."""
+    """Return a message if the file's inode is not the one stored in it, which reveals a copy; else ""."""
     content = read_file(files, path)
     if content is None:
         return ""
@@ -84,7 +84,7 @@ def encode(confirmed: list[Confirmed], stamp: Stamp = NO_STAMP) -> bytes:
 
 
 def decode(content: bytes) -> tuple[list[Confirmed], Stamp]:
-    """Parse the peers' acknowledgement history and the stored inode and birth time. Raises ValueError."""
+    """Parse the file of what each peer acknowledged; also return its recorded inode. Raises ValueError."""
     if len(content) < _HEAD.size + _CRC.size:
         raise ValueError(f"file too short: {len(content)} bytes, at least {_HEAD.size + _CRC.size} expected")
     (stated,) = _CRC.unpack(content[-_CRC.size :])

@@ -1,15 +1,13 @@
-"""Tracks what each peer's data directory has acknowledged, to detect a rolled-back one. No I/O, no clock.
+"""Tracks what each peer has acknowledged, to detect one whose disk was rolled back. No I/O, no clock.
 
-Raft relies on a node remembering its term and its acknowledged entries. A directory that was restored to an
-older state does not, and cannot tell. So its peers record what it has confirmed. If its handshake reports
-less, it is stale, and they refuse it permanently.
+Raft relies on each node remembering its term and the entries that it acknowledged. A node that was restored
+from an old disk image has forgotten some, without knowing it. So its peers record them, and refuse the node
+permanently if it reports less after a restart. Each node also counts its starts, and a new process whose
+count has not risen must be running on a copy.
 
-An entry counts as confirmed if the directory has fsynced it, and it was committed under the sync policy
-`always`. Under `interval` and `os`, a power failure can remove committed entries from a majority, and a node
-that still has them must discard them. That loss is logged, and the node remains a member.
-
-A running process loses nothing, so its Hello is compared only with earlier processes on the directory. Each
-start has a new incarnation number, which also reveals a copy of the directory that has been started since.
+Only the loss of entries that were fsynced, and committed under `log.sync=always`, leads to a refusal. Under
+`interval` and `os`, a power failure can remove committed entries from a majority, which forces the other
+nodes to discard them too. That loss is only logged.
 """
 
 from __future__ import annotations
@@ -24,7 +22,7 @@ from quorumlog.raft.base.peer_identity import PeerIdentity
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """The highest term and entry that one data directory has acknowledged."""
+    """The highest term and entry that a node has acknowledged, kept to detect a later loss of its data."""
 
     node_id: str
     incarnation: int  # the newest that was met
@@ -33,7 +31,10 @@ class Record:
     weak_index: int = 0  # synced there and committed, under any policy
 
     def is_copy(self, identity: PeerIdentity) -> bool:
-        """Return whether a peer restarted without its start count rising, a sign of a copied directory."""
+        """Return whether a peer's new process seems to run on a copy of its data directory.
+
+        The directory counts process starts, so a normal restart reports a higher count than the last process.
+        """
         return identity.incarnation != self.incarnation and _starts(identity.incarnation) <= _starts(
             self.incarnation
         )
@@ -54,7 +55,7 @@ class Record:
         return None
 
     def joined(self, other: Record) -> Record:
-        """Merge two histories of one data directory, keeping the higher term and indexes."""
+        """Merge two reports of what one node has acknowledged, keeping the higher term and indexes."""
         # Of two that were started equally often the first counts: the other is a copy.
         newest = self if _starts(self.incarnation) >= _starts(other.incarnation) else other
         return Record(
@@ -77,9 +78,7 @@ class Verdict:
 class Confirmations:
     """The highest term and entry that each peer has acknowledged, by the id of its data directory.
 
-    These values never decrease, except for `weak_index`, which covers commits that a power failure can undo.
-    `forgotten` maps a directory id to the last process that was caught running on rolled-back data. It names
-    a process because a clone from an old disk image has the same directory id as the healthy original.
+    A peer that later reports less has lost data, and is listed in `forgotten` so that it stays refused.
     """
 
     def __init__(self, own_directory_id: bytes) -> None:
@@ -123,8 +122,9 @@ class Confirmations:
     def why_refuse(self, identity: PeerIdentity) -> str | None:
         """Return the error message if this peer was earlier found to have rolled-back data, or None.
 
-        A restart does not lift the refusal, because lost votes cannot be recovered. The exception is a
-        refused clone of a known healthy node: the restarted process may be that healthy node.
+        Restarting the peer does not lift the refusal, because its lost votes cannot be recovered. But if a
+        node and an old copy of its disk were both started, only the process that ran on the copy is refused:
+        both have the same directory id, so a later process could be the intact original.
         """
         verdict, known = self.forgotten.get(identity.directory_id), self._records.get(identity.directory_id)
         if verdict is None or identity.incarnation == verdict.incarnation:
@@ -149,7 +149,7 @@ class Confirmations:
         return identity.durable_index + 1, known.weak_index
 
     def keep_members(self, members: Mapping[str, Member]) -> None:
-        """Forget the data directories of removed members, and those that members no longer use."""
+        """Drop the acknowledgement history of data directories that no current member uses."""
         self._records = {
             directory_id: record
             for directory_id, record in self._records.items()
@@ -189,7 +189,7 @@ def encode(directory_id: bytes, record: Record) -> Confirmed:
 
 
 def decode(message: Confirmed) -> Record:
-    """Read a data directory's acknowledgement history from a protobuf message."""
+    """Decode from protobuf the highest term and entry that a node has acknowledged."""
     return Record(message.node_id, message.incarnation, message.term, message.index, message.weak_index)
 
 

@@ -2,11 +2,10 @@
 
 The leader transfers only if a majority of the voters, not counting itself, have better disks:
 
-    full   a write failed on the leader for lack of space, and they have space for the largest entry
-    slow   they fsync the same entries much sooner
+    full   a write failed on the leader for lack of space, and those voters have space for the largest entry
+    slow   those voters fsync the same entries much sooner
 
-So leadership stays if all disks are alike. The new leader may develop the same problem, because a leader does
-more I/O and a disk quota does not show in the free space. Repeated transfers back off exponentially.
+Repeated transfers back off exponentially, because each new leader may develop the same problem.
 """
 
 from __future__ import annotations
@@ -60,7 +59,7 @@ class SyncComparison:
         self._total_s = 0.0
 
     def sample(self, now: float) -> list[str]:
-        """Return the faster voters if this node's disk is persistently slow, and otherwise none."""
+        """Return the voters that fsync much faster than this leader, if its disk is persistently slow."""
         entry = self._entry or self._stages.newest
         if entry is None or entry.appended_s < self._sampled_until:  # samples must not share an fsync
             return []
@@ -172,7 +171,10 @@ class DiskHandover:
         return [name for name in peer_ids if self._leader.is_responsive(name, self._timeout_s)]
 
     def _begin(self, better: Iterable[str], fault: str, *, backs_off: bool) -> bool:
-        """Start a transfer to one of the `better` voters if they are a majority; return whether it began."""
+        """Transfer leadership to a voter with a healthier disk, if such voters (`better`) are a majority.
+
+        Returns whether a transfer began.
+        """
         voters, progress = self._responsive(better), self._leader.progress
         if self._clock() < self._retry_at or not quorum.is_majority(
             voters, self._context.members.current.voters

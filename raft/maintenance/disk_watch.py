@@ -1,11 +1,11 @@
 """Detects a hung fsync, and moves leadership away from the affected node.
 
 A leader with a hung disk commits nothing, but its heartbeats prevent an election. So each node times its own
-fsyncs. At half the stall timeout it raises the alarm DISK_STALLED. After the full timeout it does not
-campaign until the fsync returns, and a leader transfers leadership, or else stops sending heartbeats.
+fsyncs, and raises the alarm DISK_STALLED at half the stall timeout. After the full timeout, a follower stops
+campaigning until the fsync returns. A leader transfers leadership or, failing that, stops its heartbeats.
 
-A leader steps down only if a majority without it has stored its entries. Otherwise a new leader could not
-commit them either.
+A leader does so only if the other nodes that stored its entries form a majority, since otherwise no new
+leader could commit either.
 """
 
 from __future__ import annotations

@@ -120,7 +120,7 @@ class Repairer:
             self._not_before[file] = self._clock() + RETRY_S
 
     def _is_still_needed(self, file: SealedFile) -> bool:
-        """Return whether a file is corrupt, or is still missing after this node caught up with the log."""
+        """Return whether `file` is corrupt, or is a missing archive file that the up-to-date log lists."""
         if file in self._log.quarantined:
             return True
         if self._engine.leader_id is None or file.base not in self._log.archive.differences.lacking:

@@ -63,7 +63,7 @@ class RetentionClock:
         self._reached_ms = min(self._reached_ms, self._wall_clock_ms())
 
     def now_ms(self) -> int:
-        """Return milliseconds since the epoch; 0 without replies from the voters, so nothing expires."""
+        """Return the Unix time in ms by which records expire; 0 until a majority reports its clocks."""
         read_at = self._monotonic()
         passed_ms = (read_at - self._read_at) * 1000
         self._read_at = read_at
@@ -92,7 +92,7 @@ class Retention:
 
     @property
     def busy(self) -> bool:
-        """Whether a deletion is in progress."""
+        """Whether old segments are being deleted."""
         return self._drop is not None
 
     def deadline(self) -> float:
@@ -116,9 +116,9 @@ class Retention:
         return True
 
     def _is_archive_safe(self) -> bool:
-        """Return whether a majority has fsynced the entries that refer to archive files.
+        """Return whether a majority has fsynced the log entries that list the current archive files.
 
-        Until then, archived segments must be kept: a power failure could erase the references to the archive.
+        Until then a power failure could lose those entries, so the records' original segments must be kept.
         """
         named = self._log.archive.differences.named_index
         if not named:

@@ -33,7 +33,7 @@ _KINDS: Final = {suffix: kind for kind, suffix in SUFFIXES.items()}
 
 @dataclass(frozen=True, slots=True)
 class SegmentRequest:
-    """A request to a peer for a file chunk. The generator that yields it gets None on a timeout."""
+    """A request for a chunk of a peer's file. A download task yields it to wait for the peer's reply."""
 
     peer_id: str
     session: int
@@ -56,7 +56,7 @@ class ScriptRunner:
     """Runs generators that copy files from peers, one at a time, doing their I/O. It is not thread-safe."""
 
     def __init__(self, context: ReplicaContext, ended: Callable[[bool], None]) -> None:
-        """Create an idle runner. It calls `ended(succeeded)` when a task that copies peers' files ends."""
+        """Create a runner for file downloads from peers. It calls `ended(succeeded)` after each task."""
         self._log = context.log
         self._network = context.host.network
         self._sessions = context.peers.sessions
@@ -144,7 +144,7 @@ class ScriptRunner:
         self._worker.submit(lambda: results.append(wanted()), partial(self._worked, results))
 
     def _request_ahead(self, request: SegmentRequest) -> None:
-        """Request a chunk and the following ones, unless they are in flight already."""
+        """Request a file chunk from a peer, unless it is in flight. A learner also requests the next ones."""
         count = LEARNER_CHUNKS if self._members.is_learner(self._node_id) else 1
         fetch = request.fetch
         end = max(fetch.position + 1, min(request.size, fetch.position + count * CHUNK_BYTES))

@@ -1,11 +1,10 @@
 """Accepts connections, and limits the resources that unauthenticated ones can hold.
 
 At most HANDSHAKES_MAX TLS handshakes run at once, each for up to HANDSHAKE_TIMEOUT_S; a further connection
-aborts the oldest. A real peer needs only milliseconds, so idle connections cannot lock it out. With asyncio's
-own server, a thousand idle connections would each hold a file descriptor for a minute.
+aborts the oldest. A real peer needs only milliseconds, so idle connections cannot lock it out.
 
-A handshake is aborted by shutting down its socket. If its task were cancelled just as it succeeded, uvloop
-would close the transport without notifying the protocol.
+A handshake is aborted by shutting down its socket, not by cancelling its task: if the task were cancelled
+just as it succeeded, uvloop would close the connection without calling `connection_lost`.
 """
 
 from __future__ import annotations
@@ -73,10 +72,7 @@ class Acceptor:
             self._loop.add_reader(listening, self._accept, listening)
 
     def _accept(self, listening: socket.socket) -> None:
-        """Accept one connection per loop iteration.
-
-        It is not a coroutine, since a cancelled one could lose the connection that it was given.
-        """
+        """Accept one pending connection. This is a callback, since a cancelled coroutine could leak one."""
         try:
             accepted = _accepted(listening)
         except BlockingIOError:
