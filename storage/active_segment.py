@@ -17,10 +17,10 @@ from quorumlog.storage.watermark import Watermark
 
 
 class ActiveSegment(Segment):
-    """The segment at the end of the log.
+    """The log's last segment, to which entries are appended.
 
-    - An entry becomes visible in the index only after its bytes are in the file.
-    - The durable position in the header (the watermark) never exceeds what an fdatasync has covered.
+    - An entry becomes visible to readers only after its bytes are in the file.
+    - The file's header records how far the file is durable, never further than an fsync has covered.
     - No entry counts as durable until the previous segment's header records that this segment exists.
     """
 

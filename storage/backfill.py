@@ -1,8 +1,8 @@
 """Backfill: adds older segments at the start of a log.
 
 A new node starts from a snapshot near the end of the log, and receives the earlier segments as files, newest
-first. They are stored under their final names, but belong to the log only once the manifest includes them.
-After a crash before that, they are deleted like files left over from retention.
+first. They become part of the log only when the manifest, the file that records the log's start, is updated.
+If the node crashes before that, it deletes them at startup.
 """
 
 from __future__ import annotations
@@ -48,10 +48,10 @@ class _LogCopy(Copy):
 
 
 class Backfill:
-    """The segments of a backfill. Log.begin_backfill creates it, and Log.join adds the segments to the log.
+    """Older segments that a node copies from its peers, newest first, to extend its log backwards.
 
-    - Each segment ends where the next begins, as verified by the hash chain over all entries.
-    - A log starts with a snapshot or with entry 1. Until one of them is present, `is_whole` is False.
+    The entries' hash chain verifies that the segments are contiguous. Log.join can add them to the log once
+    the oldest one starts at entry 1 or has a snapshot.
     """
 
     def __init__(self, directory: SegmentDirectory, identity: LogIdentity, first: SegmentHeader) -> None:
@@ -75,9 +75,9 @@ class Backfill:
         return self._following
 
     def begin_copy(self, file: SealedFile) -> Copy:
-        """Start a copy of the next file that the backfill needs. Raises NoSpace or SyncFailed.
+        """Create a temporary file to receive an older segment's file from a peer.
 
-        That is the log file or offset index of the segment before `oldest`, or the snapshot at `oldest`.
+        The caller must fetch the segments newest first, without gaps. Raises NoSpace or SyncFailed.
         """
         if file.suffix != "log":
             return Copy(self._directory, file)
@@ -87,7 +87,7 @@ class Backfill:
         return _LogCopy(self._directory, file, self._identity, neighbours)
 
     def begin_check(self, copy: Copy) -> FileCheck:
-        """Return the FileCheck that verifies a downloaded file. For a log file it is already running."""
+        """Return the verifier of a downloaded file. A segment's verifier has run during the download."""
         if isinstance(copy, _LogCopy):
             return copy.check
         file = copy.file
@@ -97,7 +97,7 @@ class Backfill:
         return FileCheck(source, check_offset_index(source, file.base, self._following.base))
 
     def add_segment(self, log: Copy, offset_index: Copy) -> None:
-        """Give a segment's verified, fsynced copies their final names. Raises NoSpace or SyncFailed."""
+        """Rename a downloaded, verified segment and offset index into place. Raises NoSpace, SyncFailed."""
         page = log.content.pread(SEGMENT_HEADER_BYTES, 0)
         header = SegmentHeader.decode(page, self._identity, log.file.base, log.file.name)
         _place(log)

@@ -1,10 +1,10 @@
 """Verifies a whole sealed file, and its consistency with the adjacent segments.
 
-    .log     header page, both checksums of every frame, indexes, terms, the hash chain across the adjacent
-             segments, size: a file that passes is the one that was written, except for the synced slots
-    .index   must match the verified log file byte for byte
-    .view    header, directory, every partition's tables and their positions, size
-    .state   header, snapshot, size
+    .log     the segment: its header, size, and each entry's checksums, index and term; the entries' hash
+             chain must link up with the previous and the next segment
+    .index   the entry index: must equal the one computed from the verified segment
+    .view    the offset index: its header, partition list, each partition's tables, and size
+    .state   the snapshot: its header, checksum and size
 
 Each check is an iterator that reads a small amount per step and yields its cost, so it can be interleaved
 with other work. It uses pread, so an I/O error is reported as corruption and does not kill the process.
@@ -56,7 +56,7 @@ _STAMP_BYTES = STAMP_BYTES + 4
 
 @dataclass(frozen=True, slots=True)
 class Neighbours:
-    """What the adjacent segments say about a sealed segment: its index range, terms and checksums."""
+    """A sealed segment's expected index range, terms and checksums, taken from the adjacent segments."""
 
     base: int
     next_base: int
@@ -72,7 +72,7 @@ class Neighbours:
 
 
 class Source:
-    """A file that a check reads. An I/O error counts as corruption."""
+    """A file that is being verified. An I/O error while reading it counts as corruption."""
 
     def __init__(self, file: File, name: str) -> None:
         self.file = file
@@ -107,7 +107,7 @@ class Source:
 class LogCheck:
     """Verifies a segment's log file as the caller iterates over `steps`, which may raise Corrupt.
 
-    `verified` is the file position reached so far. The other results are valid only at the end.
+    `verified` is the file position reached so far. The entry count and checksums are valid only at the end.
     """
 
     def __init__(
@@ -318,7 +318,7 @@ def check_index(source: Source, log: LogCheck) -> Steps:
 
 
 def check_offset_index(source: Source, base: int, next_base: int) -> Steps:
-    """Verify an offset index: its segment, its checksums, and that its parts have no gaps. Raises Corrupt."""
+    """Verify an offset index file's entry range, checksums and layout. Raises Corrupt."""
     size = source.file.size()
     header = OffsetIndexHeader.decode(source.read(0, OFFSET_INDEX_HEADER_BYTES), size, source.name)
     found = header.base, header.next_base

@@ -18,7 +18,7 @@ class Copy:
     """A temporary file that receives a peer's copy of a file. Only the log's thread may `rename` it."""
 
     def __init__(self, directory: SegmentDirectory, file: SealedFile) -> None:
-        """Start an empty copy, replacing any earlier attempt. Raises NoSpace or SyncFailed."""
+        """Create an empty temporary file to receive a peer's copy of `file`. Raises NoSpace, SyncFailed."""
         self.file = file
         self.size = self._flushed = 0
         self._directory = directory
@@ -44,7 +44,7 @@ class Copy:
         self.content.fdatasync()
 
     def sync(self) -> None:
-        """Make the bytes durable. Raises SyncFailed."""
+        """Fsync the bytes that have been copied so far. Raises SyncFailed."""
         try:
             if self.file.suffix == "log":  # replace the stamp, which identifies the source file
                 write_stamp(self.content, self.file.base, self.content.stamp())
@@ -61,7 +61,7 @@ class Copy:
             raise SyncFailed(f"{self.file.name}: fsync of its directory failed: {error}") from error
 
     def discard(self) -> None:
-        """Delete the copy. Raises SyncFailed."""
+        """Delete the temporary file of an abandoned download from a peer. Raises SyncFailed."""
         try:
             self._directory.files.unlink(self._path)
         except FileNotFoundError:

@@ -29,9 +29,8 @@ class Sealable:
 class DerivedFiles:
     """Tracks, writes and deletes offset indexes and snapshots.
 
-    - They cover committed entries only, so truncation never affects them.
-    - A snapshot is written only after the offset indexes of all earlier segments are durable, because a start
-      from that snapshot would never rebuild them.
+    Both cover committed entries only, so truncation never affects them. A snapshot is written only after all
+    earlier offset indexes are durable: a restart from it skips the replay that would rebuild those.
     """
 
     def __init__(self, directory: SegmentDirectory, offset_indexes: set[int], snapshots: set[int]) -> None:
@@ -72,7 +71,7 @@ class DerivedFiles:
             self._newest_snapshot = max(self._newest_snapshot, base)
 
     def joined(self, offset_indexes: Iterable[int], snapshots: Iterable[int]) -> None:
-        """Register the files of backfilled segments."""
+        """Register the offset indexes and snapshots of older segments that were copied from a peer."""
         with self._lock:
             self._offset_indexes.update(offset_indexes)
             self._snapshots.update(snapshots)
@@ -100,7 +99,7 @@ class DerivedFiles:
     def usable_snapshots(self, bases: tuple[int, ...]) -> list[int]:
         """Return the indexes at which replay can start from a snapshot, newest first.
 
-        All segments before such a snapshot must have offset indexes.
+        A snapshot is omitted if an earlier segment lacks its offset index, which only a replay can rebuild.
         """
         last = self.last_usable(bases)
         with self._lock:

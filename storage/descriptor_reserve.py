@@ -26,7 +26,7 @@ _Result = TypeVar("_Result")
 
 
 class _Reserve:
-    """Spare descriptors, for any thread. It has no lock, because `refill` also runs in finalizers."""
+    """File descriptors held back for when the process runs out. Lock-free, since finalizers use it too."""
 
     def __init__(self) -> None:
         self._spares: list[int] = []
@@ -69,7 +69,7 @@ class _Reserve:
 
 
 class _ReservedFile(OsFile):
-    """A file that returns its descriptor to the reserve before a new connection can take it."""
+    """A file that, on closing, refills the pool of spare descriptors before a socket can take its own."""
 
     __slots__ = ("_reserve",)
 

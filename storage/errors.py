@@ -3,7 +3,7 @@
     StorageError
       NoSpace          the disk is full or no file can be opened; nothing was changed: retry later
       OutOfLog         the entry is not here: dropped by retention, truncated, or not yet appended
-      NotReplicated          an archive file has not yet been copied from another node
+      NotReplicated    an archive file has not yet been copied from another node
       KeyMissing       a batch needs an encryption key that is not here
       NotAuthentic     an encrypted batch was altered, checksums included
       Corrupt          a checksum or a structure is wrong; the file is quarantined: fetch it from a peer
@@ -45,7 +45,7 @@ class NotReplicated(StorageError):
 
 
 class Corrupt(StorageError):
-    """Durable data is corrupt. It is never truncated and never served."""
+    """Data that was fsynced is now corrupt. Unlike a torn write, it is not truncated; nor is it served."""
 
     def __init__(self, file: str, position: int, entry: int | None, reason: str) -> None:
         where = f"{file}, position {position}" + ("" if entry is None else f", entry {entry}")
@@ -73,7 +73,7 @@ class DirectoryGone(SyncFailed):
 
 
 class CannotOpen(StorageError):
-    """The directory cannot be opened as this log."""
+    """The log directory is locked, belongs to another cluster, or has an unknown format."""
 
 
 class Locked(CannotOpen):
@@ -81,7 +81,7 @@ class Locked(CannotOpen):
 
 
 class WrongIdentity(CannotOpen):
-    """The directory belongs to another cluster or another group."""
+    """The log directory belongs to another cluster or another Raft group."""
 
 
 class UnknownVersion(CannotOpen):

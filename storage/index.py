@@ -99,7 +99,7 @@ class Index:
         return INDEX_SLOT.unpack_from(self._slots, (index - self.base) * INDEX_SLOT.size)
 
     def reserve(self, count: int) -> None:
-        """Preallocate disk space for `count` more entries, so that `seal` has enough. Raises NoSpace."""
+        """Preallocate space in the index file for `count` more entries. Raises NoSpace."""
         missing = self.count + count - self._capacity
         if missing <= 0:
             return
@@ -109,7 +109,7 @@ class Index:
         self._capacity = _allocate(self._file, self._capacity + max(missing, self._capacity))
 
     def add(self, position: int, size: int, term: int) -> None:
-        """Add the next entry and make it visible to readers. Call `reserve` first."""
+        """Index the next entry, making it visible to readers. The caller must have reserved space for it."""
         at = self.count * INDEX_SLOT.size
         self._slots[at : at + INDEX_SLOT.size] = INDEX_SLOT.pack(position, size, term)
         self.count += 1
@@ -120,7 +120,7 @@ class Index:
         self.count = count
 
     def seal(self, chain: int) -> None:
-        """Write and trim the file. Raises OSError.
+        """Write the entry index to its file, and cut off the unused preallocated space. Raises OSError.
 
         The file is not synced: after a power loss it is verified, and rebuilt if necessary.
         """
@@ -133,7 +133,7 @@ class Index:
         self.chain = chain
 
     def sync(self) -> None:
-        """Sync the file. Only a clean shutdown needs this. Raises OSError."""
+        """Fsync the entry index file. Only a clean shutdown needs this. Raises OSError."""
         if self._file is not None:
             self._file.fsync()
 

@@ -1,14 +1,13 @@
 """Snapshot installation: a snapshot and an empty segment replace the contents of a log's directory.
 
-A follower that lacks entries which no node retains restarts from the leader's snapshot. A power loss never
-leaves a mix of the old and the new log:
+This happens on a follower that needs entries which the leader has deleted. There are three steps, so that a
+power loss never leaves a mix of the old and the new log:
 
-    prepare   write and sync the new snapshot, log and index under temporary names: a crash discards them
-    decide    replace the manifest, flagged INSTALLING, in one rename: from here on, recovery completes it
-    finish    unlink everything else, sync -> rename the temporary files, sync -> clear the manifest's flag
-
-New files are renamed only after the deletion of all old files is durable. So in a flagged directory, a file
-named after the new base is the new file if its temporary name does not exist.
+1. Write and fsync the new snapshot, segment and index under temporary names. A crash discards them.
+2. Atomically replace the manifest (the file that records the log's start) with one flagged INSTALLING. From
+   here on, crash recovery completes the installation.
+3. Durably delete the old files, then durably rename the new ones, then clear the flag. Recovery can thus tell
+   an old file from a new one of the same name: it is new if its temporary file is gone.
 """
 
 from __future__ import annotations
@@ -28,12 +27,12 @@ SUFFIXES = ("state", "log", "index")
 
 
 def temporary_name(suffix: str) -> str:
-    """Return the name that a new file has until the old log's files are deleted."""
+    """Return a new file's temporary name while a snapshot from the leader replaces the old log."""
     return f"{PREFIX}.{suffix}.tmp"
 
 
 class Installation:
-    """Replaces the log with a snapshot, in two phases. Log.begin_install creates it.
+    """Replaces the log with the leader's snapshot: `prepare` writes new files, `finish` deletes the old.
 
     Once `prepare` has returned, crash recovery yields the new log instead of the old one. Until `finish`,
     nothing else may write to the directory, except to preallocate the next segment.
@@ -60,9 +59,9 @@ class Installation:
         self._snapshot = encode_snapshot(header.base, snapshot)
 
     def prepare(self) -> None:
-        """Write the new files and commit the installation in the manifest. Any thread may call this.
+        """Write the leader's snapshot and an empty segment, then durably record that they replace the log.
 
-        Raises NoSpace with the old log unchanged, or SyncFailed.
+        Any thread may call this. Raises NoSpace with the old log unchanged, or SyncFailed.
         """
         try:
             self._spare.check_space(len(self._snapshot), urgent=False)
@@ -98,9 +97,9 @@ class Installation:
             raise SyncFailed(f"cannot install snapshot {self.header.base}: {error}") from error
 
     def finish(self) -> None:
-        """Delete the old files and rename the new ones. Any thread may call this.
+        """Delete the old log, and rename the leader's snapshot and the new segment into place.
 
-        Raises NoSpace (call it again) or SyncFailed.
+        Any thread may call this. Raises NoSpace, after which it can be retried, or SyncFailed.
         """
         assert self.files is not None, "prepare() must be called before finish()"
         try:
@@ -135,7 +134,7 @@ def finish_install(directory: SegmentDirectory, identity: LogIdentity, manifest:
 def _check_new_files(
     directory: SegmentDirectory, identity: LogIdentity, manifest: Manifest, waiting: list[str]
 ) -> None:
-    """Verify the new files before any old one is deleted. Raises Corrupt."""
+    """Verify a received snapshot and its new segment before the old log is deleted. Raises Corrupt."""
     base = manifest.first_base
 
     def opened(suffix: str) -> tuple[File, str]:

@@ -91,7 +91,7 @@ class Keyring:
         return row._replace(body_size=size, body_crc=crc, flags=row.flags & ~ROW_ENCRYPTED), plain[:size]
 
     def hash_secret(self, key_id: int) -> bytes:
-        """Derive a secret for hashing record keys from key `key_id`; empty for 0. Raises KeyMissing."""
+        """Derive the secret for hashing record keys from an encryption key. Raises KeyMissing."""
         if not key_id:
             return b""
         if key_id not in self._keys:

@@ -1,8 +1,8 @@
-"""Loader: keeps the disk reads of a lookup off the event loop.
+"""Keeps disk reads off the event loop when it looks up offsets in index files.
 
-Lookups are plain functions of the current state. Inside `Loader.attempt`, one that needs the disk raises
-CacheMiss. The caller runs that read in a thread and repeats the lookup, which then finds the result. Results
-describe immutable files, so it does not matter what has changed in between. Outside an attempt, reads block.
+When a lookup that runs in `Loader.attempt` needs the disk, it raises CacheMiss. The caller performs that read
+in a thread, and repeats the lookup with the result. The result cannot become stale, because the files are
+immutable. A lookup outside `Loader.attempt` simply blocks on the disk.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class CacheMiss(Exception):
 
 
 class Loader:
-    """Collects the results of the disk reads that a lookup needs. Used by one thread."""
+    """Lets an offset lookup on the event loop hand its disk reads to a thread, and retry afterwards."""
 
     def __init__(self) -> None:
         self._results: Mapping[Hashable, object] | None = None
@@ -47,7 +47,7 @@ class Loader:
     def attempt(self, lookup: Callable[[], _T], results: Mapping[Hashable, object]) -> _T:
         """Call `lookup` without blocking on the disk. `results` holds the disk reads already done for it.
 
-        Raises CacheMiss if it needs another read.
+        If `lookup` needs a read that is not in `results`, CacheMiss is raised: do that read and call again.
         """
         self._results = results
         try:
@@ -56,7 +56,7 @@ class Loader:
             self._results = None
 
     def load(self, key: Hashable, read: Callable[[], _T]) -> _T:
-        """Return `read()`. Inside `attempt`, return the result stored for `key`, or raise CacheMiss."""
+        """Do the disk read `read`. In non-blocking mode, return its saved result or raise CacheMiss."""
         if self._results is None:
             return read()
         if key not in self._results:

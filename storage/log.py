@@ -31,10 +31,11 @@ from quorumlog.storage.watermark import write_stamp
 
 
 class Drop:
-    """A deletion of segments, created by Log.begin_drop. Call Log.forget between its two phases.
+    """A crash-safe deletion of the log's oldest segments, in three calls.
 
-    1. `record` writes the new log start to the manifest. From then on, crash recovery completes the deletion.
-    2. `remove` unlinks the files, oldest first, and syncs the directory.
+    1. `record` durably saves the new log start. From then on, crash recovery completes the deletion.
+    2. `Log.forget` removes the segments from the in-memory log.
+    3. `remove` unlinks the files, oldest first, and syncs the directory.
     """
 
     def __init__(
@@ -61,7 +62,7 @@ class Drop:
             raise SyncFailed(f"manifest: {error}") from error
 
     def remove(self) -> None:
-        """Delete the segments' files, after Log.forget. Run it in the sealing thread. Raises SyncFailed."""
+        """Unlink the segments that the log has stopped serving, in the sealing thread. Raises SyncFailed."""
         try:
             for base in self.bases:
                 for suffix in ("log", "index", "view", "state"):
@@ -205,7 +206,7 @@ class Log(LogWriter):
             raise self._fail(error) from error
 
     def begin_drop(self, base: int) -> Drop:
-        """Start deleting the segments before `base`. Then call Drop.record, `forget` and Drop.remove."""
+        """Return a Drop, with which the caller deletes the segments before Raft index `base`."""
         self._check_usable()
         number = number_of(self._bases, base)
         assert number is not None, f"no segment starts at entry {base}"
@@ -239,7 +240,7 @@ class Log(LogWriter):
         return Backfill(self._directory, self._identity, self.header_of(self.first_index))
 
     def join(self, backfill: Backfill) -> None:
-        """Prepend the segments of a backfill, which must be complete and durable.
+        """Prepend older segments that were copied from peers. The caller must have fsynced them.
 
         Raises OutOfLog if the log start has moved, NoSpace with nothing changed, or SyncFailed.
         """
@@ -272,10 +273,10 @@ class Log(LogWriter):
         self.end_install(installation)
 
     def begin_install(self, header: SegmentHeader, snapshot: bytes) -> Installation:
-        """Start installing `snapshot`, as of entry header.base - 1, and an empty segment with that header.
+        """Start replacing the log with the leader's `snapshot`, and an empty segment that has `header`.
 
-        Then call Installation.prepare, `switch_to`, Installation.finish and `end_install`. Until the end,
-        nothing may be appended, synced, sealed or dropped, and no sync may be in flight.
+        The caller must then call Installation.prepare, `switch_to`, Installation.finish and `end_install`, in
+        that order. Meanwhile no append, fsync, sealing or deletion of segments may run.
         """
         self._check_usable()
         assert not self._syncs, "cannot install a snapshot during an fsync"
@@ -286,7 +287,7 @@ class Log(LogWriter):
         return Installation(self._directory, self._identity, spare, header, snapshot)
 
     def switch_to(self, installation: Installation) -> None:
-        """Switch reads to the empty log that follows the snapshot being installed."""
+        """While installing the leader's snapshot, replace the in-memory log state with an empty log's."""
         self._check_usable()
         assert not self._syncs, "cannot install a snapshot during an fsync"
         assert installation.files is not None, "prepare() must be called before switch_to()"
@@ -306,7 +307,7 @@ class Log(LogWriter):
         self.offset_indexes.clear()
 
     def end_install(self, installation: Installation) -> None:
-        """Resume normal operation once the installed files have their final names."""
+        """Allow appends again, after a snapshot from the leader has replaced the log's files."""
         assert installation.is_finished, "finish() must be called before end_install()"
         self._is_installing = False
 
@@ -333,8 +334,8 @@ class Log(LogWriter):
     def install_copy(self, copy: Copy, checked: Neighbours | None) -> None:
         """Replace a corrupt sealed file with a verified, fsynced copy, and allow reads of it again.
 
-        For a `.log` file, `checked` describes the adjacent segments at the time of verification. Raises
-        OutOfLog if they have changed since, NoSpace with nothing changed, or SyncFailed.
+        A segment is verified against its adjacent segments, which `checked` describes. Raises OutOfLog if
+        they have changed since the verification, NoSpace with nothing changed, or SyncFailed.
         """
         file = copy.file
         is_busy = self._is_installing or any(pending.segment.base == file.base for pending in self._syncs)
@@ -381,10 +382,7 @@ class Log(LogWriter):
             raise self._fail(error) from error
 
     def restamp(self) -> None:
-        """Save the last segment's inode in its header, so that the next start does not report a copied file.
-
-        Raises SyncFailed.
-        """
+        """Accept a copied log: save the last segment's new inode, which startup checks. Raises SyncFailed."""
         try:
             file = self._active.store.file
             write_stamp(file, self._active.base, file.stamp())

@@ -137,7 +137,7 @@ class LogReader:
         return self._header_of(bases, self._number_of(bases, base), active)
 
     def holds_segment(self, header: SegmentHeader) -> bool:
-        """Return whether a local segment has this header, and so the same history. Raises Corrupt."""
+        """Return whether this log has a segment whose header equals `header`. Raises Corrupt."""
         return number_of(self._bases, header.base) is not None and self.header_of(header.base) == header
 
     def _number_of(self, bases: tuple[int, ...], base: int) -> int:
@@ -288,7 +288,7 @@ class LogReader:
     # Checking
 
     def has_file(self, file: SealedFile) -> bool:
-        """Return whether the file is immutable and expected to exist."""
+        """Return whether `file` belongs to a sealed segment of this log, and should be on disk."""
         if not self._is_sealed(file):
             return False
         match file.suffix:
@@ -341,8 +341,9 @@ class LogReader:
     ) -> FileCheck:
         """Start verifying a sealed file, or a `copy` that will replace it. Raises Corrupt, OutOfLog.
 
-        Verifying an entry index needs `log`, the finished check of its log file. With `whole=False`, a log
-        file is verified even if the next segment's header, which confirms its end, is unreadable.
+        To verify an `.index` file, pass the finished check of its segment as `log`. A segment's end is
+        checked against the next segment's header; with `whole=False`, that is skipped if the header is
+        unreadable.
         """
         if file.suffix == "data":
             return self.archive.begin_check(file, copy)
@@ -385,7 +386,7 @@ class LogReader:
             raise Corrupt(file_name(bases[number], "log"), 0, None, f"cannot be read: {error}") from error
 
     def _note(self, corruption: Corrupt, truncations: int, index: int) -> None:
-        """Report corruption, or raise OutOfLog if a truncation overlapped the read."""
+        """Record a failed read as corruption, or raise OutOfLog if the log was truncated during the read."""
         if truncations % 2 or truncations != self._truncations:
             raise OutOfLog(index, self.first_index, self.last_index) from corruption
         self.report(corruption)

@@ -1,7 +1,7 @@
 """Manifest: a small file with the identity and the start of a log, always replaced as a whole.
 
-Like `node-id` and `term`, it names the directory that it belongs to. If one of these files comes from another
-directory, or exists without the others, that is corruption and not a fresh start (docs/decisions/0011).
+It stores the data directory's id, as the files `node-id` and `term` do. If the three ids differ, or only some
+of these files exist, the directory is treated as corrupt rather than new (docs/decisions/0011).
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ NO_DIRECTORY = bytes(DIRECTORY_ID_BYTES)  # of a manifest that names none
 
 @dataclass(frozen=True, slots=True)
 class LogIdentity:
-    """Identifies a log. The cluster id is 16 bytes; the group is currently always 0.
+    """Identifies a log by its 16-byte cluster id and its Raft group number, which is always 0 so far.
 
-    `directory_id`: the node directory that the log must belong to; empty accepts any.
+    If `directory_id` is not empty, the log must also belong to the data directory with that id.
     """
 
     cluster_id: bytes
@@ -59,7 +59,7 @@ class Manifest:
     directory_id: bytes = NO_DIRECTORY  # as read from the file; a known id replaces it
 
     def installed(self) -> Manifest:
-        """Return a copy with `is_installing` cleared."""
+        """Return a copy of this manifest that marks the snapshot installation as finished."""
         return replace(self, is_installing=False)
 
     @classmethod

@@ -1,12 +1,10 @@
 """A segment's offset index (`.view` file): maps the offsets of all partitions to the bytes of their batches.
 
-It has a row for every batch and a row number for every offset, so finding a record always takes two reads at
-computed positions. A row holds all fields of a BatchHeader, so serving a batch only requires reading its
-body. `ActiveOffsetIndex` grows in memory, bounded by the segment. When the segment is sealed, its `to_bytes`
-becomes the file that `SealedOffsetIndex` maps.
+It has a row of metadata for every batch and a row number for every offset, so finding a record takes two
+reads at computed positions. A row holds the whole batch header, so only the body is read from the segment.
 
-Both publish an offset only after its row exists. An ActiveOffsetIndex is used by one thread until it is
-frozen; a SealedOffsetIndex may be used by any thread.
+The active segment's index, ActiveOffsetIndex, grows in memory and is used by one thread. When the segment is
+sealed, the index is written to a file, which SealedOffsetIndex memory-maps for use by any thread.
 """
 
 from __future__ import annotations
@@ -159,7 +157,10 @@ class Tables:
         return selected
 
     def spans(self, offset: int) -> list[Span]:
-        """Return offset ranges from `offset` on, each with its largest timestamp, for a search by time."""
+        """Divide the batches from `offset` on into groups; return each one's offsets and largest timestamp.
+
+        A search by timestamp uses them to skip whole groups. One call covers at most _SCAN_ROWS batches.
+        """
         first = self._number_at(offset)
         end = min(first + _SCAN_ROWS, len(self.rows) // OFFSET_INDEX_ROW.size)
         self._require_rows(first - 1, end)
@@ -253,7 +254,7 @@ class ActiveOffsetIndex:
             self._tables.pop(key, None)
 
     def add(self, topic_id: int, partition: int, row: BatchRow) -> None:
-        """Index a batch, which must start at its partition's next offset. Call `ensure` first."""
+        """Index a batch. Its partition must be registered, and must end at the batch's first offset."""
         key = topic_id, partition
         assert row.base_offset == self._next_offsets[key], (
             f"the next batch of {topic_id}/{partition} must start at offset {self._next_offsets[key]}, "
@@ -304,7 +305,7 @@ class ActiveOffsetIndex:
         return tables.at_time(append_time_ms) if tables else None
 
     def spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """Return the next offset ranges from `offset` in this segment, each with its largest timestamp."""
+        """Return the offset range and largest timestamp of fixed-size groups of batches from `offset` on."""
         return self._tables[topic_id, partition].spans(offset)
 
     def body_bytes(self, topic_id: int, partition: int) -> int:

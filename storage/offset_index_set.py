@@ -2,9 +2,8 @@
 
 Older records of some topics are read from the archive, even if their segments still exist.
 
-The newest segment's offset index is in memory, as are those of finished segments until their files are
-durable. All others are memory-mapped on first use. The catalogue finds the file for an offset or a time;
-within a segment, a batch's position is computed. Every lookup may raise CacheMiss: see loader.py.
+A segment's offset index stays in memory until its file is durable, and is memory-mapped on demand after that.
+A lookup on the event loop raises CacheMiss if it would have to read the disk: see loader.py.
 """
 
 from __future__ import annotations
@@ -92,20 +91,19 @@ class OffsetIndexSet:
 
     @property
     def active(self) -> ActiveOffsetIndex:
-        """The offset index of the segment that is being applied."""
+        """The in-memory offset index, to which batches are added as their entries are applied."""
         return next(reversed(self._in_memory.values()))
 
     def clear(self) -> None:
-        """Forget all segments after the log was replaced. Call `begin` next."""
+        """Forget all offset indexes after a snapshot replaced the log. The caller must then call `begin`."""
         self._in_memory.clear()
         self._open.clear()
         self.catalogue.clear()
 
     def begin(self, offset_index: ActiveOffsetIndex) -> None:
-        """Make `offset_index` the active one. The previous one stays in memory until `sealed` is called.
+        """Start indexing a new segment in `offset_index`. Earlier indexes stay in memory until written.
 
-        If its segment is not newer than the active one, replay has restarted: all in-memory indexes are
-        discarded first.
+        If the segment is not newer than the current one, the log is being replayed, so they are discarded.
         """
         if self._in_memory and offset_index.base <= self.active.base:
             self._in_memory.clear()
@@ -216,10 +214,7 @@ class OffsetIndexSet:
         return [each for each in located if each[1].base_offset < end_offset]
 
     def _check_joined(self, topic_id: int, partition: int, offset: int) -> None:
-        """Raise NotReplicated if `offset` precedes the partition's first offset in the local segments.
-
-        Such a gap is temporary: it closes when this node learns which archive files hold those records.
-        """
+        """Raise NotReplicated if `offset` precedes the local segments, as older data has yet to arrive."""
         first = self.first_logged_offset(topic_id, partition)
         if offset < first:
             raise NotReplicated(
@@ -228,7 +223,7 @@ class OffsetIndexSet:
             )
 
     def is_archived(self, topic_id: int, partition: int, offset: int) -> bool:
-        """Return whether the offset is read from the archive, which may have removed its record."""
+        """Return whether an offset lies in the range that archive files cover, even if its record is gone."""
         return (
             topic_id in self._source.archive.topics
             and offset < (self.active.first_offset(topic_id, partition) or 0)
@@ -238,7 +233,8 @@ class OffsetIndexSet:
     def _archive_end(self, topic_id: int, partition: int) -> int:
         """Return the offset after a partition's archived records.
 
-        If an archive file is corrupt or missing, derive it from the segments, so newer records stay readable.
+        If an archive file is unreadable, the offset is derived from the segments, so newer records can be
+        read.
         """
         archive = self._source.archive
         try:
@@ -271,9 +267,9 @@ class OffsetIndexSet:
     def offset_at_time(
         self, topic_id: int, partition: int, append_time_ms: int, start: int = 0
     ) -> tuple[int, int] | None:
-        """Return base offset and append time of the first batch from `start` on with at least that time.
+        """Find the first batch from offset `start` on that was appended at or after `append_time_ms`.
 
-        Raises Corrupt, NotReplicated.
+        Returns its base offset and append time, or None if there is none. Raises Corrupt, NotReplicated.
         """
         key, offset = (topic_id, partition), start
         while offset_index := self._offset_index_at(
@@ -316,9 +312,10 @@ class OffsetIndexSet:
             yield from extents.spans(first, timestamp_ms)
 
     def block_spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """Split the next batches from `offset` on into offset ranges, each with its largest timestamp.
+        """Return the offset range and largest timestamp of fixed-size groups of batches from `offset` on.
 
-        A search by timestamp uses them to skip batches. Raises Corrupt, NotReplicated.
+        A search by timestamp uses them to skip whole groups. One call covers a limited number of batches, all
+        from one file. Raises Corrupt, NotReplicated.
         """
         key = topic_id, partition
         if (offset_index := self._offset_index_at(key, offset)) is None:
@@ -360,7 +357,7 @@ class OffsetIndexSet:
         return bisect_left(self._source.bases, next(iter(self._in_memory), 0))
 
     def _logged(self, key: PartitionKey, offset: int) -> Extents:
-        """Return a partition's offset range in each sealed segment, at least from an offset on."""
+        """Return a partition's offset range per sealed segment. Segments before `offset` may be left out."""
 
         def is_enough() -> bool:
             ends = self.catalogue.extents(key).ends

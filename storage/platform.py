@@ -30,7 +30,7 @@ class Platform(Protocol):
         """Make bytes and size durable."""
 
     def allocate(self, descriptor: int, position: int, size: int) -> None:
-        """Reserve space; new bytes are zero."""
+        """Preallocate a zero-filled range of a file."""
 
     def forget_cache(self, descriptor: int) -> None:
         """Drop clean pages from the cache."""

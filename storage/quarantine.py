@@ -89,7 +89,7 @@ class Quarantine:
             )
 
     def release(self, file: SealedFile) -> None:
-        """Release a file that is intact again."""
+        """Remove a file from quarantine after it was repaired or verified, so that it is served again."""
         with self._lock:
             self._keep(lambda each: each != file)
 
@@ -105,9 +105,10 @@ class Quarantine:
             self.corruptions[:] = self._quarantined.values()
 
     def _keep(self, is_kept: Callable[[SealedFile], bool]) -> None:
-        """Release the files for which `is_kept` is false.
+        """Release from quarantine the files for which `is_kept` is false.
 
-        The mapping is replaced only if a file is released, because observers take a new one as a change.
+        If there are none, `quarantined` stays the same object, because callers detect changes by its
+        identity.
         """
         kept = {each: why for each, why in self._quarantined.items() if is_kept(each)}
         if len(kept) < len(self._quarantined):

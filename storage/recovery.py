@@ -1,11 +1,11 @@
 """Recovery: opens the last segment, the only one that a crash can leave torn.
 
-The segment's header records the position up to which it was fsynced. After that position, a power loss can
-leave any subset of pages, so the log simply ends at the first invalid entry. An invalid entry before it, or
-one that a snapshot covers, is corruption: nothing is truncated, and the log rejects appends.
+The segment's header records how far the file was fsynced. An invalid entry after that position is a torn
+write, so the log ends there. An invalid entry before that position, or one that a snapshot covers, is
+corruption: nothing is truncated, and the log rejects appends.
 
-A killed process leaves data in the page cache that is not on disk, and after a failed fsync the cache holds
-data that will never be written. So recovery syncs the file and evicts it from the cache before the scan.
+Recovery first fsyncs the file and evicts it from the page cache, so that it reads what is really on disk.
+After a killed process or a failed fsync, the cache can hold data that the disk lacks.
 """
 
 from __future__ import annotations

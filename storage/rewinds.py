@@ -1,7 +1,7 @@
 """Corrects append times after an operator has set the cluster's clock back (a *rewind*).
 
-Files are immutable, so an earlier batch keeps its stored time, which may lie in the future. Reads cap it at
-the time to which the clock was set. So append times never decrease, and no batch appears older than it is.
+Files are immutable, so a batch written before a rewind keeps its stored append time, which may now lie in the
+future. Reads cap that time at the value to which the clock was set, so that append times never decrease.
 """
 
 from __future__ import annotations

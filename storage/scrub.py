@@ -1,7 +1,7 @@
 """Scrub: reads all sealed files of a log in small steps, to detect corruption before the data is needed.
 
-It bypasses the page cache and reports corruption to the log, which quarantines the file. Segments may be
-sealed, deleted, truncated or repaired concurrently: the scrub skips files that no longer exist.
+It bypasses the page cache and reports corruption to the log, which quarantines the file. Files that are
+deleted while the scrub runs are skipped.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class Scrub:
         return ScrubProgress(self._base, min(self._bytes_done, total), total, self._found)
 
     def step(self, budget: int) -> int:
-        """Verify about `budget` more bytes. Return the bytes read, plus a fixed cost for each entry."""
+        """Verify about `budget` more bytes. Return the work done: bytes read, plus an overhead per entry."""
         spent = 0
         while spent < budget and not self.is_done:
             cost = next(self._steps, None)

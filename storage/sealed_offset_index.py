@@ -51,7 +51,7 @@ class _MappedTables(Tables):
     def __init__(
         self, tables: Tables, sums: array[int], place: tuple[str, int], read: Callable[[int, int], object]
     ) -> None:
-        """Wrap a partition's index with its block checksums, `sums`. `place` is (file name, position)."""
+        """Wrap one partition's memory-mapped offset index, to verify reads against the checksums `sums`."""
         super().__init__(tables.first_offset, tables.rows, tables.numbers)
         self._place = place
         self._sums = sums
@@ -156,9 +156,10 @@ class SealedOffsetIndex:
         report: Callable[[Corrupt], None] | None = None,
         mapped_from: tuple[File, int] | None = None,
     ) -> None:
-        """Verify the header and directory of the file `name`. Raises Corrupt or UnknownVersion.
+        """Wrap the offset index `data`; verify its header and partition list.
 
-        Corruption found later goes to `report`. `mapped_from` is the file and position of `data`.
+        Raises Corrupt or UnknownVersion. The rest is verified on use, and `report` is called if it is
+        corrupt. If `data` is memory-mapped, `mapped_from` gives its file and its position in that file.
         """
         self.loader: Loader | None = None  # if set, lookups may raise CacheMiss, and belong to its thread
         self._report = report
@@ -199,13 +200,13 @@ class SealedOffsetIndex:
         return len(self._data)
 
     def partitions(self) -> Iterator[tuple[PartitionKey, int]]:
-        """Yield each partition that existed with its next offset, ascending."""
+        """Yield (partition, next offset) as of the end of this file, sorted by topic id and partition."""
         for slot in range(self.partition_count):
             topic_id, partition, _, _, next_offset, _, _, _ = self._entry(slot)
             yield (topic_id, partition), next_offset
 
     def ends(self) -> Iterator[tuple[PartitionKey, int, int]]:
-        """Yield each partition with records here, the offset after them, and their size. Raises Corrupt."""
+        """Yield (partition, end offset, bytes) for each partition with records here. Raises Corrupt."""
         return (each[:3] for each in self.extents())
 
     def extents(self) -> Iterator[tuple[PartitionKey, int, int, int]]:
@@ -250,7 +251,10 @@ class SealedOffsetIndex:
         return found
 
     def spans(self, topic_id: int, partition: int, offset: int) -> list[Span]:
-        """Return the next offset ranges from `offset`, with their largest timestamps. Raises Corrupt."""
+        """Return the offset range and largest timestamp of fixed-size groups of batches from `offset` on.
+
+        A search by timestamp uses them to skip whole groups. Raises Corrupt.
+        """
         slot = self._find(topic_id, partition)
         return [] if slot is None else self._ask(slot, Tables.spans, offset)
 

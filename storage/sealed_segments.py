@@ -54,8 +54,9 @@ class SealedSegments:
     ) -> Segment:
         """Return the sealed segment that starts at entry `bases[number]`, opening it if necessary.
 
-        Missing entries raise Corrupt, unless the callback `is_whole` returns False to signal a concurrent
-        truncation. Raises FileNotFoundError if the file is missing, as when retention has just deleted it.
+        Raises Corrupt if the file lacks entries, unless `is_whole()` is false, which means that the log is
+        being truncated. Raises FileNotFoundError if the file is missing, as when retention has just deleted
+        it.
         """
         base = bases[number]
         with self._lock:

@@ -18,7 +18,7 @@ from quorumlog.storage.manifest import LogIdentity
 
 @dataclass(frozen=True, slots=True)
 class SegmentHeader:
-    """A segment's position in the log, and the end of the previous segment. Identical on every replica."""
+    """A segment's first Raft index, and the term and hash of the entry before it. Equal on all replicas."""
 
     base: int  # raft index of the first entry
     previous_term: int  # of entry base - 1

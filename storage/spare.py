@@ -33,8 +33,8 @@ class SpareFiles:
 class Spare:
     """Preallocates the next segment's log and index files, so that a roll cannot run out of disk space.
 
-    Any thread may call `prepare`; the other methods run in the log's thread. `prepare` does nothing between
-    `take` and the end of `install`, because the temporary file names are still in use.
+    Any thread may call `prepare`, which creates the files; the other methods run in the log's thread. During
+    a roll `prepare` does nothing, because the previous pair of files still has the temporary names.
     """
 
     def __init__(self, directory: SegmentDirectory, options: LogOptions, prefix: str = PREFIX) -> None:
@@ -68,7 +68,7 @@ class Spare:
                 self._files = self._make_any(max(min_size, SEGMENT_HEADER_BYTES), urgent)
 
     def _make_any(self, min_size: int, urgent: bool) -> SpareFiles:
-        """Allocate a whole segment, or only `min_size` if the disk lacks the space."""
+        """Preallocate the next segment's files at full size, or with `min_size` bytes if space is short."""
         try:
             return self._make(
                 max(min_size, self._options.segment_bytes), self._options.segment_entries, urgent
@@ -102,7 +102,7 @@ class Spare:
         return spare
 
     def install(self, spare: SpareFiles, header: SegmentHeader) -> ActiveSegment:
-        """Durably give a new segment's files their final names; return it. Raises OSError, SyncFailed."""
+        """Durably rename preallocated files into place, as a new segment. Raises OSError, SyncFailed."""
         files = self._directory.files
         try:
             files.rename(self._index_path, self._directory.file(header.base, "index"))

@@ -25,7 +25,7 @@ _PAUSE_S: Final = 0.05  # shorter pauses are accumulated
 
 
 def main() -> None:
-    """Execute the rewrite requests from stdin."""
+    """Read requests to write archive files from stdin, and execute them."""
     group, bytes_per_s = Path(sys.argv[1]), int(sys.argv[2])
     os.nice(NICE)
     requests = [RewriteRequest.from_json(line) for line in iter(lambda: sys.stdin.readline().strip(), "")]

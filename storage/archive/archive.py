@@ -34,7 +34,7 @@ def archive_file(sum_: int) -> SealedFile:
 
 
 class Differences(NamedTuple):
-    """The differences between the local files and the replicated list of files."""
+    """How this node's archive files differ from those that the replicated state says it should have."""
 
     lacking: Set[int]  # listed files that have not arrived yet
     unlisted: Set[int]  # local files that no topic lists
@@ -134,7 +134,7 @@ class Archive:
         return []
 
     def open(self, sum_: int) -> BatchFile:
-        """Open a file, or return it if it is open. Raises NotReplicated, Corrupt."""
+        """Return the archive file with content hash `sum_`, opened once. Raises NotReplicated, Corrupt."""
         file = self._open.get(sum_)
         if file is not None:
             self._open.move_to_end(sum_)
@@ -156,7 +156,7 @@ class Archive:
         self._quarantine.check(sum_, SUFFIX)
 
     def _opened(self, sum_: int) -> BatchFile:
-        """Open a file. Any thread may call this."""
+        """Open the archive file with hash `sum_`, in any thread. Quarantine it if missing or corrupt."""
         path = self.directory.file(sum_, SUFFIX)
         try:
             with opening_to_read(path.name):
@@ -173,9 +173,9 @@ class Archive:
         return file
 
     def read_origins(self, sums: Iterable[int]) -> None:
-        """Read the headers of the archive files with these content hashes into `origins`. Thread-safe.
+        """Read from archive files' headers which topic and rewrite each came from; cache it in `origins`.
 
-        An origin is the topic id and the version of its file list that was rewritten to produce the file.
+        `sums` are the files' content hashes. Corrupt and missing files are skipped. Any thread may call this.
         """
         for each in sums:
             with suppress(Corrupt, NotReplicated):
@@ -205,7 +205,7 @@ class Archive:
         return bool(self.differences.lacking)
 
     def prepare(self) -> None:
-        """Create the directory if it does not exist. Raises OSError."""
+        """Create the archive directory if it does not exist. Raises OSError."""
         self.directory.files.make_directory(self.directory.path)
 
     def adopt(self, rewritten: RewriteResult) -> None:
@@ -215,7 +215,7 @@ class Archive:
             self.found(file)
 
     def adopt_all(self, requests: Sequence[RewriteRequest], outcomes: Sequence[Outcome]) -> None:
-        """Rename and register the new files of each topic whose rewrites all succeeded. Raises OSError."""
+        """Add newly written files to the archive, except for topics with a failed rewrite. Raises OSError."""
         pairs = list(zip(requests, outcomes, strict=True))
         failed = {request.topic_id for request, outcome in pairs if not isinstance(outcome, RewriteResult)}
         for request, outcome in pairs:
@@ -230,7 +230,7 @@ class Archive:
         self.missing -= {archive_file(sum_)}
 
     def forget(self, sums: Sequence[int]) -> None:
-        """Unregister files that are about to be removed."""
+        """Stop serving the archive files with these content hashes, which are about to be deleted."""
         self.catalogue.forget(sums)
         self._differences = None
         for each in sums:
@@ -240,7 +240,7 @@ class Archive:
             self._quarantine.forget(each)
 
     def remove(self, sums: Iterable[int]) -> None:
-        """Delete files after `forget`. Any thread may call this. Raises SyncFailed."""
+        """Delete already unregistered archive files, by content hash, in any thread. Raises SyncFailed."""
         try:
             for each in sums:
                 self.directory.unlink_if_there(each, SUFFIX)
@@ -251,11 +251,11 @@ class Archive:
     # Checks and copies, with the same interface as Log has for segment files
 
     def has_file(self, file: SealedFile) -> bool:
-        """Return whether the file is expected to exist."""
+        """Return whether an archive file is registered as present on this node. The disk is not checked."""
         return file.base in self._here
 
     def begin_check(self, file: SealedFile, copy: File | None = None) -> FileCheck:
-        """Start verifying a file, or a copy that will replace it. Raises Corrupt."""
+        """Start verifying the hash of an archive file, or of its downloaded `copy`. Raises Corrupt."""
         path = self.directory.file(file.base, SUFFIX)
         try:
             with opening_to_read(file.name):

@@ -19,7 +19,7 @@ class CompactionProgress(NamedTuple):
     tombstones: tuple[int, ...] = ()
 
     def partitions_of(self, group: int) -> range:
-        """Return the `group`th range of partitions that are compacted together. Some may not exist."""
+        """Return the partition numbers in a group that is compacted together, even past the topic's last."""
         return range(group * self.group_size, (group + 1) * self.group_size)
 
 
@@ -67,12 +67,12 @@ class ArchivedTopic(NamedTuple):
         return tuple(dict(pairs).values())
 
     def is_deletion_gone(self, partition: int, offset: int) -> bool:
-        """Return whether a tombstone at or after `offset` was removed."""
+        """Return whether compaction removed a tombstone that a consumer at `offset` has not read yet."""
         return partition < len(self.deletes_gone) and offset < self.deletes_gone[partition]
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all files."""
+        """The total size of the topic's current archive files."""
         return sum(self.sizes)
 
 

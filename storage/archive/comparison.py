@@ -41,7 +41,7 @@ class _Newest(NamedTuple):
 
 
 class _Products:
-    """Reads a partition's rewritten batches, splitting newly merged ones to match the source batches."""
+    """Pairs the batches of a new archive file with the original batches, so that they can be compared."""
 
     def __init__(self, batches: Iterator[Batch], first: int) -> None:
         self._batches = batches
@@ -58,7 +58,7 @@ class _Products:
         return row is not None and _extent(row) == _extent(source)
 
     def take(self, source: BatchRow) -> Batch | None:
-        """Return the output batch for a source batch, or None if it was dropped. Raises RewriteMismatch."""
+        """Return the rewritten form of a batch, or None if it was dropped. Raises RewriteMismatch."""
         row = self.peek()
         if row is None or row.base_offset >= source.next_offset:
             return None
@@ -75,7 +75,7 @@ class _Products:
 
 
 class Comparison:
-    """Compares rewritten files with their sources. Iterate over `steps` to run it."""
+    """Verifies new archive files against the records that they were written from, as `steps` is iterated."""
 
     def __init__(
         self, request: RewriteRequest, source: TopicSource, rewritten: RewriteResult, product: TopicSource
@@ -89,7 +89,10 @@ class Comparison:
         self._redacted = request.redacted_offsets()
 
     def steps(self) -> Iterator[int]:
-        """Compare, and yield how many bytes were read. Raises RewriteMismatch, Corrupt."""
+        """Check rewritten files against their sources, yielding the bytes read as it proceeds.
+
+        Raises RewriteMismatch, Corrupt.
+        """
         for partition, first in self._request.starts():
             self._newest.clear()
             yield from self._compare(partition, first)
@@ -119,7 +122,7 @@ class Comparison:
             )
 
     def _check(self, row: BatchRow, body: bytes, found: Batch | None, redacted: Set[int], first: int) -> None:
-        """Compare one source batch with its output. The records before offset `first` were trimmed."""
+        """Verify that `found`, a batch after a rewrite, retains the right records of the original batch."""
         is_same = found is not None and _content(found[0]) == _content(row)
         is_compacted = self._request.compacts(row)
         if not is_compacted and ((is_same and not redacted) or (found is None and len(redacted) == row.span)):
@@ -142,7 +145,7 @@ class Comparison:
     def _follow(
         self, row: BatchRow, columns: BatchColumns, there: Collection[int], unwanted: Set[int]
     ) -> None:
-        """Check a batch's sampled keys: raise RewriteMismatch if compaction kept a superseded record."""
+        """Raise RewriteMismatch if compaction kept a superseded record. Only a sample of keys is checked."""
         tombstones_go = row.raft_index < self._request.tombstones_before
         keys = columns.keys if columns.keys is not None else [None] * len(columns)
         chosen, share = self._dice % self._share, self._share

@@ -34,7 +34,7 @@ def within(row: BatchRow, offsets: Sequence[int]) -> Sequence[int]:
 def without(
     row: BatchRow, body: bytes, offsets: Sequence[int], kept: Sequence[int] | None = None
 ) -> list[int]:
-    """Return the positions in `kept` (default: all) whose records are not at `offsets`."""
+    """Return the positions in a batch (those in `kept`, or all) of the records not listed in `offsets`."""
     hidden = set(within(row, offsets))
     positions = list(range(row.count)) if kept is None else list(kept)
     if not hidden:

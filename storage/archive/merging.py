@@ -1,8 +1,8 @@
-"""Merged batches: consecutive small native batches of a partition, stored as one.
+"""Merges consecutive small batches of a partition into one, for storage in an archive file.
 
-The body lists the original batches, so `split` restores their offsets, append times and Raft indexes exactly.
-The offset index stores their largest append time, Raft index and timestamp, which keeps searches valid.
-Producer ids and sequences are dropped, because deduplication never reads the archive.
+A merged batch lists the original batches, so `split` can restore their offsets, append times and Raft
+indexes. The offset index stores the largest of their times and indexes, so that a search never skips the
+batch wrongly. Producer ids and sequences are dropped, because deduplication never reads the archive.
 """
 
 from __future__ import annotations
@@ -79,7 +79,10 @@ def first_append_time_ms(row: BatchRow) -> int:
 
 
 def oldest(row: BatchRow, body: bytes) -> BatchRow:
-    """Return `row` with the time and Raft index of the oldest batch merged into it. Raises BadBatch."""
+    """Return a batch's metadata; if it merges several batches, with the oldest's append time and index.
+
+    Raises BadBatch.
+    """
     if row.encoding != ENCODING_MERGED:
         return row
     parts = parts_of(row, decode_checked_batch(row.header(), body))
@@ -88,7 +91,10 @@ def oldest(row: BatchRow, body: bytes) -> BatchRow:
 
 
 def must_split(request: RewriteRequest, row: BatchRow, body: bytes, start: int) -> bool:
-    """Return whether compaction must split a merged batch, to treat its old and new records differently."""
+    """Return whether a batch that was merged from smaller ones must be split again for compaction.
+
+    That is so if only some of its records are trimmed, or old enough for compaction or tombstone removal.
+    """
     if row.encoding != ENCODING_MERGED or not request.newest_only:
         return False
     first = oldest(row, body)
@@ -100,9 +106,9 @@ def must_split(request: RewriteRequest, row: BatchRow, body: bytes, start: int) 
 
 
 def split(row: BatchRow, body: bytes, offset: int = 0) -> Iterator[Batch]:
-    """Split a decrypted merged batch into its original batches, and yield those that end after `offset`.
+    """Split a batch that archiving merged from small ones; yield the originals that end after `offset`.
 
-    They are not compressed. Raises BadBatch, MissingExtra.
+    `body` must already be decrypted. The yielded batches are uncompressed. Raises BadBatch, MissingExtra.
     """
     columns = decode_checked_batch(row.header(), body)
     values, keys, timestamps = columns.values[:], _keys(columns), _timestamps_ms(columns)
@@ -141,7 +147,7 @@ def parts_of(
 
 
 def _decode_if_small(row: BatchRow, body: bytes) -> BatchColumns | None:
-    """Decode a batch if it is small enough to merge. A merged batch qualifies if it is at most half full."""
+    """Decode a batch if it is small enough to be merged with its neighbours; otherwise return None."""
     if row.encoding == ENCODING_COLUMNS:
         max_records, max_bytes = _SMALL_RECORDS, _SMALL_BYTES
     elif row.encoding == ENCODING_MERGED:

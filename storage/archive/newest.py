@@ -53,10 +53,10 @@ class NewestRecords:
     def add(
         self, partition: int, columns: BatchColumns, *, tombstones_go: bool, keeps_last: bool = False
     ) -> None:
-        """Register the keys of the next batch for compaction. Batches must come in partition order.
+        """Record a batch's keys for compaction. The caller must add batches in partition and offset order.
 
-        If `tombstones_go` is true, the batch's tombstones are marked for deletion. If `keeps_last` is true, a
-        tombstone at the end of the batch counts as a normal record, so it triggers no further compaction.
+        `tombstones_go` lets compaction delete the batch's tombstones. `keeps_last` exempts the batch's last
+        record from that, for Kafka clients that wait to read the last offset of a partition.
         """
         while len(self._first_numbers) <= partition:
             self._first_numbers.append(self.count)

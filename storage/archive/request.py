@@ -1,4 +1,4 @@
-"""A rewrite request and its result. Both are passed between processes as JSON."""
+"""The request to rewrite a topic's older records into archive files, and its result, both sent as JSON."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorumlog.storage.rewinds import rewound_ms
 
 
 class RewriteFailed(StorageError):
-    """A rewrite failed; the message says why."""
+    """Rewriting a topic's records into archive files failed; the message says why."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,14 +90,14 @@ Outcome: TypeAlias = RewriteResult | Corrupt | RewriteFailed
 
 
 def outcome_to_json(outcome: Outcome) -> str:
-    """Serialize an outcome as one line of JSON."""
+    """Serialize the result or error of an archive rewrite as one line of JSON."""
     if isinstance(outcome, Corrupt):
         return json.dumps({"damaged": [outcome.file, outcome.position, outcome.entry, outcome.reason]})
     return json.dumps(asdict(outcome) if isinstance(outcome, RewriteResult) else {"failed": str(outcome)})
 
 
 def outcome_from_json(text: str) -> Outcome:
-    """Parse the output of `outcome_to_json`."""
+    """Parse the result or error of an archive rewrite from a line of JSON."""
     fields = _read(text)
     if "damaged" in fields:
         return Corrupt(*fields["damaged"])

@@ -1,9 +1,9 @@
-"""Rewrites a topic's older records, omitting obsolete ones.
+"""Rewrites a topic's older records into archive files, omitting obsolete records.
 
-With `newest_only`, the records are read twice: once to find the newest record of each key, and once to write
-those. A batch that retains all its records is copied unchanged. One that loses some is rebuilt: it covers the
-same offset range and lists the remaining offsets. With `merges`, runs of small batches are then merged.
-Finally, the result is compared with its sources.
+Compaction reads the records twice: once to find the newest record of each key, and once to write those. A
+batch that retains all its records is copied unchanged. One that loses some is rebuilt: it covers the same
+offset range and lists the remaining offsets. Consecutive small batches are merged if the request asks for it.
+Finally, the new files are verified against the original records.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _LOOK_BYTES = 1 << 20  # between two checks of the free space
 def rewrite_all(
     requests: Sequence[RewriteRequest], opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES
 ) -> Iterator[int | Outcome]:
-    """Run the rewrites in order. Yield byte counts as progress, and then each one's result or error."""
+    """Write the archive files for each request. Yield byte counts as progress, then its result or error."""
     archive = opened.archive
     for number, request in enumerate(requests):
         try:
@@ -57,7 +57,7 @@ def rewrite_all(
 
 
 class TopicRewriter:
-    """Executes one rewrite request. Iterate over `steps`, then read the result from `rewritten`."""
+    """Rewrites a topic's older records into archive files as the caller iterates over `steps`."""
 
     def __init__(
         self, request: RewriteRequest, opened: OpenFiles, mark: str, file_bytes: int = FILE_BYTES

@@ -1,4 +1,4 @@
-"""The input of a rewrite: a topic's older records."""
+"""Reads a topic's older records, so that they can be compacted or moved into archive files."""
 
 from __future__ import annotations
 

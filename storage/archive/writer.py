@@ -121,7 +121,7 @@ class ArchiveWriter:
         self._end_file()
 
     def _pass_to(self, partition: int) -> None:
-        """Advance to a partition, completing all earlier ones."""
+        """Start writing `partition`, and mark all lower-numbered partitions as written to their end."""
         for number in range(self._partition, partition):
             self._reached[number] = self._ends[number]
         self._partition = partition

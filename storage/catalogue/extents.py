@@ -72,8 +72,8 @@ class Extents:
     def skip_older(self, offset: int, time_ms: int, last_ms: Callable[[int], int]) -> int:
         """Advance an offset past the files whose last append time, `last_ms(file)`, is before `time_ms`.
 
-        An archive file's time covers all its partitions, so the times may be unsorted. Binary search still
-        works: if one file is too old, so are this partition's records in all earlier files.
+        The times may be unsorted, since each is the maximum over all partitions in the file. Binary search is
+        still safe: if one file is too old, this partition's records in all earlier files are too old as well.
         """
         first = bisect_right(self.ends, offset)
         number = bisect_left(self.files, time_ms, first, key=last_ms)
@@ -87,7 +87,7 @@ class Extents:
             yield Span(self._largest_ms[number], begin, self.ends[number])
 
     def refine(self, span: Span, start: int) -> None:
-        """Cache a file's largest timestamp from the scanned range `span`, unless the scan was partial."""
+        """Remember the partition's largest timestamp in a file, if `span` covers all its records there."""
         number = bisect_left(self.ends, span.end)
         if number < len(self) and self.ends[number] == span.end:
             begin = max(start, self.ends[number - 1] if number else 0)

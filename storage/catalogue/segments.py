@@ -31,7 +31,7 @@ class _Summary(NamedTuple):
 
 
 class SegmentCatalogue:
-    """The offset ranges of partitions in consecutive segments. It loads the newest first, for tail reads."""
+    """An in-memory map of which offsets of each partition are in which sealed segment, loaded lazily."""
 
     def __init__(self, open_offset_index: Callable[[int], SealedOffsetIndex], loader: Loader) -> None:
         self.times: dict[int, SegmentTimes] = {}  # by base
