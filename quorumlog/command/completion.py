@@ -107,7 +107,7 @@ def completion(options: Options) -> int:
 
 
 def complete(parser: click.Command, arguments: Sequence[str]) -> int:
-    """Print shell completions. `arguments` is "bash" and the line so far, or "words" and its words."""
+    """Print shell completions. `arguments` is ["bash", command_line] or ["words", word, word, ...]."""
     if len(arguments) < 2 and arguments[:1] != ["words"]:
         return 0
     how, *given = arguments

@@ -66,7 +66,7 @@ class _Bundle:
         self._missing: list[str] = []
 
     async def collect(self) -> list[str]:
-        """Fill the archive, and return a description of each missing item."""
+        """Add the cluster's diagnostics to the support bundle. Return what could not be collected."""
         client = self._client
         status = await client.status()
         self._add("status.json", status)

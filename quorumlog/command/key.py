@@ -91,7 +91,7 @@ async def list_keys(options: Options) -> int:
 
 
 def _holders(status: ClusterStatus, current: str) -> dict[str, list[str]]:
-    """Return the nodes that have each key, the current key first."""
+    """Return, for each encryption key, the nodes that have it. The active key comes first."""
     holders: dict[str, list[str]] = {current: []} if current else {}
     for node in status.nodes:
         for key_id in node.key_ids:

@@ -225,7 +225,7 @@ def _failed(error: Exception) -> int:
 
 
 def _handle_broken_pipe() -> int:
-    """Succeed if the reader of a pipe has closed it, as in `quorumlog consume t | head`."""
+    """Return exit code 0 after stdout's reader has closed the pipe, as in `quorumlog consume t | head`."""
     _discard_broken_stdout()
     return OK
 

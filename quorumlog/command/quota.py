@@ -97,7 +97,7 @@ def _limits(quota: Quota) -> list[str | None]:
 
 
 def _text(number: int) -> str | None:
-    """Format a size with a decimal unit; None means no limit."""
+    """Format a quota's size with a decimal unit; None means no limit."""
     for unit in ("g", "m", "k"):
         if number >= _UNITS[unit]:
             return f"{number / _UNITS[unit]:g} {unit.upper() if unit != 'k' else unit}B"

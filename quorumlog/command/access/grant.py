@@ -69,7 +69,7 @@ def columns(rights: Rights) -> list[str]:
 
 
 def _split(texts: Sequence[str]) -> list[str] | None:
-    """Split comma-separated names. An empty string gives [], so it is never mistaken for "all"."""
+    """Split an option's comma-separated values. Return None if it was omitted, and [] if a value is empty."""
     names = [[each.strip() for each in text.split(",") if each.strip()] for text in texts]
     return ([] if [] in names else [each for part in names for each in part]) if texts else None
 

@@ -273,7 +273,7 @@ def _cluster_of(options: Options) -> dict[str, Any]:
 
 
 def keys_of(options: Options) -> str:
-    """Read the encryption keys for the backup subprocess, which could not read a piped --key-file itself."""
+    """Return the text of --key-file for the backup subprocess, which cannot open it if it is a pipe."""
     try:
         return text_of(read_path(options.key_file)) if options.key_file else ""
     except BadText as error:

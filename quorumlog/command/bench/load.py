@@ -1,8 +1,8 @@
-"""The schedule and the results of a load for `quorumlog bench`. No I/O.
+"""Schedules the operations of `quorumlog bench`, and collects their latencies. No I/O.
 
-With a rate, a load is an open loop: each operation has a planned start, and its latency counts from then, so
-operations that a stall delays count as late, too. Without a rate it is a closed loop: the next operation
-starts when one ends, and its latency counts from its real start.
+With a target rate, the load is open-loop: latency is measured from each operation's scheduled start, which
+avoids coordinated omission. Without one it is closed-loop: each operation starts when another ends, and its
+latency is measured from its actual start.
 """
 
 from __future__ import annotations
@@ -161,7 +161,7 @@ class Values:
     """Values to send: random hexadecimal digits, which compress to about half their size."""
 
     def __init__(self, size: int, random: Random, run: bytes = b"") -> None:
-        """Prepare values of `size` bytes. Given an 8-byte id `run`, each starts with it and its send time."""
+        """Prepare record values of `size` bytes, prefixed by the id `run` and a send time if `run` is set."""
         self._run = run
         rest = size - STAMP_BYTES if run else size
         self._pool = [random.randbytes((rest + 1) // 2).hex().encode()[:rest] for _ in range(_POOL)]

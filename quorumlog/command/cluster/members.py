@@ -335,7 +335,7 @@ def _reset(options: Options, new: Path) -> int:
 
 
 def _losses(found: Mapping[str, Any]) -> str:
-    """Describe where the node's log ends, and what a reset may lose."""
+    """Describe where a surviving node's log ends, and what `cluster reset` from that node may lose."""
     lines = [f"{found['node_id']} has the log of {found['cluster']} up to entry {found['raft_index']}."]
     if found["time_ms"]:
         lines.append(f"The log last changed at {dt.datetime.fromtimestamp(found['time_ms'] / 1000):%F %T}.")

@@ -154,7 +154,7 @@ def _source_variable() -> Json:
 
 
 def _variable(variable: Variable) -> Json:
-    """Return a multi-value variable. "All" also matches series without the label."""
+    """Return Grafana's JSON for a multi-select variable, whose "All" also matches unlabelled series."""
     chosen = "" if variable.name == "cluster" else '{cluster=~"$cluster"}'
     values = f"label_values({variable.metric}{chosen}, {variable.label})"
     return {

@@ -27,7 +27,7 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class Scraping:
-    """What to scrape. `nodes`: the HTTP addresses by node id."""
+    """The settings for a generated Prometheus scrape job. `nodes` maps node ids to HTTP addresses."""
 
     cluster: str
     nodes: Mapping[str, str]

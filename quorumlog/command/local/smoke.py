@@ -78,7 +78,7 @@ class Input:
             raise UnknownOption(f"--input: {self.path}: {error}") from None
 
     def lines(self) -> Iterator[bytes]:
-        """Yield each line."""
+        """Yield each line of the smoke test's input."""
         for lines, _ in self.chunks():
             yield from lines
 
@@ -253,7 +253,7 @@ class SmokeTest:
     ) -> None:
         """Kill the leader while records are in flight.
 
-        If no record has been acknowledged yet, wait for that instead, and leave the kill to the next call.
+        If no record has been acknowledged yet, only wait for the first one; the caller must then call again.
         """
         if not acknowledgements.first.is_set():
             await acknowledgements.first.wait()

@@ -239,7 +239,7 @@ class LineParser:
         return LineSplitter(most, None if self._options.whole else self._delimiter or b"\n")
 
     def text_stream(self) -> TextStream | None:
-        """Return the decoder for the next file, or None if its bytes are not converted."""
+        """Return a new text decoder for one input file, or None with --raw or --whole."""
         if self._options.raw or self._options.whole:
             return None
         if self._delimiter is not None:
@@ -266,7 +266,7 @@ class LineParser:
         )
 
     def end_file(self) -> None:
-        """Check that the file is complete. Raises BadTable."""
+        """Finish an input file. Raises BadTable if a CSV file ends inside a quoted field."""
         if isinstance(self._format, CsvFormat):
             if (field := self._format.kept_spaces) is not None:
                 print_stderr(f"warning: spaces around unquoted CSV fields were kept, as in {field[:40]!r}")

@@ -44,7 +44,7 @@ class LineSplitter:
         return complete
 
     def take(self, lines: Iterable[bytes]) -> list[bytes]:
-        """Count lines that are already split, and return those that do not exceed the size limit."""
+        """Count input that is already split into lines, and return the lines within the size limit."""
         complete = []
         for line in lines:
             self._keep(line)

@@ -20,7 +20,7 @@ class PortInUse(QuorumlogError):
 def add_listeners(addresses: list[Addresses], first_port: int) -> list[Addresses]:
     """Give each node a Kafka port, from `first_port` on. Raises MissingExtra, PortInUse.
 
-    There is no fallback to free ports: a client that dials the usual one would reach another broker.
+    A busy port is not replaced by a free one, since clients would then reach whatever runs on the busy one.
     """
     require("kafka", "the Kafka listener")
     if taken := taken_ports(range(first_port, first_port + len(addresses))):

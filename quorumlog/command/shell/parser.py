@@ -57,7 +57,7 @@ class OneOf(click.Choice[str]):
     """A choice between words; the error suggests the nearest one."""
 
     def get_invalid_choice_message(self, value: Any, ctx: click.Context | None) -> str:
-        """Return the error message."""
+        """Return the error message for a value that is not one of the choices."""
         known = list(map(str, self.choices))
         return f"expected one of {', '.join(known)}; got {value!r}{nearest(value, known)}"
 
@@ -76,7 +76,7 @@ def _help_option(name: str, text: str, *more: str) -> click.Option:
 
 @contextmanager
 def _errors_name_command(context: click.Context) -> Iterator[None]:
-    """Add the command to errors: click leaves it out if an option lacks its value."""
+    """Attach the current command to click's usage errors; click omits it if an option lacks its value."""
     try:
         yield
     except click.BadOptionUsage as error:

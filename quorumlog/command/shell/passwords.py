@@ -25,14 +25,14 @@ def read_secret(path: str, source: str) -> str:
 
 
 def ask_password(user: str) -> str:
-    """Ask for a user's password on the terminal. Raises UnknownOption if there is none."""
+    """Prompt for a user's password. Raises UnknownOption if there is no terminal."""
     if not sys.stdin.isatty():
         raise UnknownOption("--user needs a password: use --password-file, or set QUORUMLOG_PASSWORD")
     return _ask(f"password for {user}: ")
 
 
 def new_password(user: str) -> str:
-    """Ask twice on a terminal; otherwise read a line of standard input. Raises UnknownOption."""
+    """Read a new password: from a prompt with confirmation, or from piped stdin. Raises UnknownOption."""
     if not sys.stdin.isatty():
         return _first_line(sys.stdin.buffer, "stdin")
     password = _ask(f"new password for {user}: ")

@@ -49,7 +49,7 @@ class Profiles:
     in_use: str = ""
 
     def get(self, name: str) -> Profile:
-        """Return a profile. Raises UnknownOption, with the nearest name."""
+        """Return the named profile. If there is none, raise UnknownOption, which suggests a similar name."""
         if name in self.by_name:
             return self.by_name[name]
         near = difflib.get_close_matches(name, self.by_name, n=1)

@@ -61,7 +61,7 @@ def has_hung_up(descriptor: int) -> bool:
 
 
 def use_blocking_output() -> None:
-    """Make stdout and stderr write all data or fail. Streams that a program has replaced stay as they are."""
+    """Wrap the original stdout and stderr so that no output is lost if they are non-blocking."""
     is_own_stdout, is_own_stderr = sys.stdout is sys.__stdout__, sys.stderr is sys.__stderr__
     if is_own_stdout:
         sys.stdout = _whole(sys.stdout, line_buffering=sys.stdout.isatty())

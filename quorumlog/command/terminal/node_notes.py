@@ -22,7 +22,7 @@ def role_of(status: ClusterStatus, node: NodeStatus) -> str:
 
 
 def is_from_outside(status: ClusterStatus) -> bool:
-    """Return whether only removed, refused or not yet added nodes responded. They know no leader."""
+    """Return whether every node that responded is either not a member, or is refused by the members."""
     reasons = [node.not_voting for node in status.nodes if node.reachable]
     return all("not a member" in each or "the others refuse it" in each for each in reasons)
 

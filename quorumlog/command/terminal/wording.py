@@ -56,7 +56,7 @@ def use_parameters(parameters: Sequence[click.Parameter]) -> None:
 
 
 def message_of(error: QuorumlogError) -> str:
-    """Return the message, with a leading Python argument replaced by the option that sets it."""
+    """Return an error's message. If it starts with a Python parameter's name, use the CLI option instead."""
     found = _NAME.match(error.message)
     return error.message if found is None else f"{_option_for(found[1])}: {error.message[found.end() :]}"
 

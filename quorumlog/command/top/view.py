@@ -1,8 +1,8 @@
 """View: the content of `quorumlog cluster top`. No I/O, no clock.
 
-`advance` takes the current view and a new sample of the cluster, and returns the next view: rates over the
-last interval, and events since the last sample. Samples are far more frequent than rate updates, so the time
-without a leader is exact.
+`advance` computes the next view from the current one and a new poll of the cluster: the throughput rates, and
+events such as a change of leader. The cluster is polled far more often than the rates are updated, so that
+even a short period without a leader is timed accurately.
 """
 
 from __future__ import annotations
@@ -194,7 +194,7 @@ def _about_node(
 
 
 def _about_members(before: ClusterStatus, after: ClusterStatus) -> Iterator[tuple[Severity, str]]:
-    """Yield the membership changes between two statuses, if both have a leader and so are up to date."""
+    """Yield the membership changes between two polls, unless one saw no leader and so may be stale."""
     if not before.leader_id or not after.leader_id:
         return
     old = {member.node_id: member for member in before.members}

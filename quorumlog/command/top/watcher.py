@@ -33,7 +33,7 @@ class Watcher:
     """Polls all nodes in the background for the duration of an `async with` block."""
 
     def __init__(self, link: Link, addresses: Iterable[str], survey_s: float) -> None:
-        """Prepare to poll the nodes. Topics and peers' views are polled only every `survey_s` seconds."""
+        """Prepare to poll each node. Topics and cluster-wide status are fetched every `survey_s` seconds."""
         self._link = link
         self._given = list(addresses)
         self._survey_s = survey_s

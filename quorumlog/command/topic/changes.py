@@ -95,7 +95,7 @@ async def check_record_limit(client: AsyncClient, config: dict[str, Any]) -> Non
 
 
 def warn_if_unlike_kafka(topic: Topic, config: dict[str, Any]) -> None:
-    """Warn if settings with Kafka's names delete records that they would retain in Kafka."""
+    """Warn that retention limits apply to a compacted topic too, if it is configured with Kafka's keys."""
     is_named = config.keys() & {"cleanup.policy", "retention.ms", "retention.bytes"}
     is_cut = topic.cleanup == "compact" and (topic.retention_ms or topic.retention_bytes)
     if is_named and is_cut and "delete" not in str(config.get("cleanup.policy")):

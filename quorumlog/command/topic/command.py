@@ -174,7 +174,7 @@ def _summed(measures: Measures) -> tuple[str | None, str | None, str | None]:
 
 
 def _records(topic: Topic, offsets: int) -> str:
-    """Format a record count. Compaction leaves gaps, so afterwards the offset range is an upper bound."""
+    """Format a number of offsets as a record count: "<=N" if compaction may have left gaps."""
     has_gaps = topic.cleanup == "compact" and topic.archived is not None and offsets > 0
     return f"<={offsets}" if has_gaps else str(offsets)
 
