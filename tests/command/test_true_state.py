@@ -63,9 +63,14 @@ async def test_a_queue_without_a_worker_shows_its_delayed_jobs_and_no_count_of_r
         await queue.send(b"later", delay="1h")
         await queue.send(b"now")
         assert "open: unknown, delayed: 1," in await cli("group describe mailer")
+        assert (await cli("group ls")).split()[-1] == "-"
+        assert "lag of mailer is unknown" in await cli("group lag mailer")
+        assert "no worker has joined" in await cli("group peek mailer")
         async with queue:
             await anext(aiter(queue))
     assert "open: 1, delayed: 1," in await cli("group describe mailer")
+    delayed = (await cli("group peek mailer --which delayed")).splitlines()[1]
+    assert delayed.split()[:3] == ["mails", "-", "-"]
 
 
 @pytest.mark.integration

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from quorumlog.command.group.offsets import export, seek
-from quorumlog.command.group.queue import describe_queue, pause, peek, redrive, resume
+from quorumlog.command.group.queue import awaits_worker, describe_queue, pause, peek, redrive, resume
 from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, CONSISTENCY, OUTPUT
 from quorumlog.command.shell.completions import complete_groups, complete_topics
 from quorumlog.command.shell.confirmation import declined
@@ -82,7 +82,8 @@ async def _list_row(client: AsyncClient, summary: GroupSummary, options: Options
     except (PermissionDenied, UnknownGroup):
         return [name, kind, "-", summary.members, summary.partitions, summary.lag]
     partitions = sum(not each.topic.startswith(PREFIX) for each in group.partitions)
-    return [name, kind, _state(group), len(group.members), partitions, _lag_text(group.partitions)]
+    lag = "-" if awaits_worker(group) else _lag_text(group.partitions)
+    return [name, kind, _state(group), len(group.members), partitions, lag]
 
 
 @command("describe", "", OUTPUT, CONSISTENCY, CONNECTION, example="quorumlog group describe billing")
@@ -179,6 +180,8 @@ async def lag(options: Options) -> int:
         titles = ["GROUP", "TOPIC", "LAG", "HIGHEST PARTITION", "SECONDS"]
         print_table(titles, [row for group in groups for row in _lag_rows(group, now_ms)])
     for group in groups:
+        if awaits_worker(group):
+            print_stderr(f"warning: lag of {group.name} is unknown: no worker has joined this queue yet")
         if unknown := sum(not each.has_lag for each in group.partitions):
             print_stderr(
                 f"warning: lag of {group.name} is unknown in {pluralize(unknown, 'partition')}: no commit yet"

@@ -88,21 +88,30 @@ async def peek(options: Options) -> int:
     async with client_of(options) as client:
         which = options.which.replace("-", "_")
         found = await client.peek_group(options.group, which, max_records=options.count)
-    if print_structured(found, options.output):
-        return 0
+        if print_structured(found, options.output):
+            return 0
+        is_unknown = not found and awaits_worker(await client.describe_group(options.group))
     titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "CONSUMER", "SECONDS", "KEY", "VALUE"]
-    print_table(titles, [_row(each) for each in found])
-    if not found:
+    print_table(titles, [_row(each, which) for each in found])
+    if is_unknown:
+        print_info("the jobs cannot be listed: no worker has joined this queue yet")
+    elif not found:
         print_info(f"no jobs are {options.which}")
     return 0
 
 
-def _row(each: QueuedRecord) -> list[Any]:
+def awaits_worker(group: Group) -> bool:
+    """Return whether this is a queue whose topics are still unknown, because no worker has joined it."""
+    return group.queue is not None and all(each.topic.startswith(PREFIX) for each in group.partitions)
+
+
+def _row(each: QueuedRecord, which: str) -> list[Any]:
     record = each.record
+    is_internal = which == "delayed" and not each.wait_ms  # sent with a delay, so it is in the delay topic
     return [
         record.topic,
-        record.partition,
-        record.offset,
+        "-" if is_internal else record.partition,
+        "-" if is_internal else record.offset,
         each.attempts,
         each.consumer or None,
         each.wait_ms // 1000 if each.wait_ms else None,
