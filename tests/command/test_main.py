@@ -349,7 +349,7 @@ async def test_deleting_several_topics_prints_a_stream_of_documents(cluster: Fak
         (("consume", "one", "--bootstrap-server", "a:1"), "unknown option --bootstrap-server: use -s\n"),
         (("topic", "ls", "more"), "unexpected argument 'more'"),
         (("consume", "one", "-o", "-1h"), "--offset: for a time relative to now, write @-1h"),
-        (("tail", "-f", "one"), "; to follow a topic, no option is needed"),
+        (("tail", "-f", "one"), "; -f means --format, and topics are followed by default"),
     ],
 )
 def test_a_usage_error_suggests_a_valid_call(

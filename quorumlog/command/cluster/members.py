@@ -52,7 +52,7 @@ _RISK: Final = """\
 Later writes that only the other nodes had are lost, even if they were
 acknowledged: records, topics, offsets of groups. Later deletions, redactions
 and changes of grants are undone. Writes with an unknown outcome may appear.
-If several nodes are left, use the one with the most recent last change."""
+If several nodes are left, use the one whose log was written last."""
 
 
 @command("add", "add a node", CONNECTION, OUTPUT, example="quorumlog cluster add n4 10.0.0.4:9651")

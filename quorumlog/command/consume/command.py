@@ -66,8 +66,8 @@ def _format(text: str) -> str:
     if text in ("text", "json", "pretty") or "%" in text:
         return text
     raise click.BadParameter(
-        f"expected text, json, pretty or a template such as '%k %v', got {text!r}; to follow a topic, "
-        "no option is needed"
+        f"expected text, json, pretty or a template such as '%k %v', got {text!r}; -f means --format, "
+        "and topics are followed by default"
     )
 
 
