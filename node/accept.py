@@ -1,8 +1,8 @@
 """python -m quorumlog.node.accept DIRECTORY --because WHY: accept a copied data directory as the node's own.
 
-Use it after moving a stopped node's directory to another disk or machine, once the original is deleted. It
-updates the file identities by which the node detects copies, and records the reason and the time in the file
-`accepted`, next to `node-id`.
+A node distrusts a copied directory, which may lack writes that it has acknowledged. Run this after moving a
+stopped node's directory and deleting the original. It records the files as the node's own, and writes the
+reason and the time to the file `accepted`.
 
 Exit codes: 0 accepted, 1 failure, 2 usage error.
 """
@@ -73,7 +73,7 @@ def accept(path: Path, because: str) -> NodeDirectory | None:
 
 
 def cluster_id_of(name: str) -> bytes:
-    """Return the cluster id that is stored in the files of the cluster with this name."""
+    """Hash a cluster's name to the id that marks data files as belonging to that cluster."""
     return hashlib.blake2b(name.encode(), digest_size=CLUSTER_ID_BYTES).digest()
 
 

@@ -1,7 +1,7 @@
 """The node's event loop: uvloop, with DNS lookups that do not delay each other or the node's exit.
 
-uvloop runs two lookups at a time and cannot cancel them. Retries for a name that times out would fill its
-queue, and a lookup that takes longer than a connection attempt would never be used.
+uvloop's own resolver runs two lookups at a time and cannot cancel them, so retries for one slow name would
+block all others. It would also discard a result that arrives after its connection attempt has timed out.
 """
 
 from __future__ import annotations

@@ -96,7 +96,7 @@ class CannotVerify(Exception):
 
 
 class _NoOffsetIndexes:
-    """A stub without offset index files, for the state machine that replays the log during verification."""
+    """A stub store that has no offset index files. Verification uses it when it replays the log."""
 
     bases = ()
     archive = no_archive()
@@ -391,10 +391,10 @@ class _Replay:
 
 
 def _from_first_release(file: bytes, base: int, expected: bytes) -> bytes | None:
-    """Return the snapshot in a file if it equals `expected`, ignoring fields that the first release lacks.
+    """Compare a snapshot file with `expected`, the result of a log replay, allowing for an old format.
 
-    Those fields, such as the cluster id, legitimately differ from a full replay on a node that was upgraded
-    from a snapshot of quorumlog's first release. Return None if anything else differs.
+    quorumlog's first release did not store some fields, such as the birth id, so they may differ on an
+    upgraded node. Return the file's snapshot if all other fields are equal, and otherwise None.
     """
     try:
         state = decode_snapshot(file, base, file_name(base, "state"))

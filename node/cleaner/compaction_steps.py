@@ -80,7 +80,7 @@ def _start(topic: TopicFacts, files: Sequence[File], compaction: Compaction) -> 
 
 
 def _groups_by_file(topic: TopicFacts, files: Sequence[File], group_size: int) -> list[set[int]]:
-    """Return the partition ranges that each archive file covers. A range is `group_size` partitions."""
+    """Return, per archive file, the partition groups (partition // group_size) that have records in it."""
     groups, begins = [], topic.starts
     for file in files:
         held = layout.beyond(file.ends, begins) | {number for number, size in enumerate(file.sizes) if size}
@@ -98,7 +98,7 @@ def _sizes_by_group(topic: TopicFacts, files: Sequence[File], group_size: int) -
 
 
 def _linked(group: int, shared: Set[frozenset[int]]) -> set[int]:
-    """Return the partition ranges that must be compacted with `group`, as they share archive files."""
+    """Return the groups of partitions that share archive files with `group`, and are compacted with it."""
     linked = {group}
     while more := [each for each in shared if each & linked and not each <= linked]:
         linked.update(*more)
@@ -110,8 +110,8 @@ def _shared_run(
 ) -> tuple[int, int]:
     """Choose archive files to split by partition before a compaction; return their index range in `files`.
 
-    The result is the first adjacent files, up to `step_bytes`, that mix several of the partition groups in
-    `linked`. A partition group is a range of partitions that are compacted together.
+    Partitions are compacted in numbered groups, and `groups[i]` lists those with records in `files[i]`. The
+    result is the first adjacent files, up to `step_bytes`, that each hold several groups, all in `linked`.
     """
     is_shared = [len(each) > 1 and each <= linked for each in groups]
     first = is_shared.index(True)

@@ -34,7 +34,7 @@ class Segment(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """An estimate of a segment's live bytes. It guides the cleaner, but an error cannot cause data loss."""
+    """An estimate of how many of a segment's bytes are still needed, used only to decide when to archive."""
 
     next_base: int
     size: int
@@ -82,7 +82,7 @@ class TopicFacts:
     sized_from: Sequence[int] = ()
 
     def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
-        """Return whether this topic's records (`run`) prevent the deletion of the log segment `base`."""
+        """Return whether a range of records in segment `base` is neither fully trimmed nor archived yet."""
         return archived is not None and archived.next_base <= base and run.end > self.starts[run.partition]
 
 

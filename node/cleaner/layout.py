@@ -35,7 +35,7 @@ class LoggedRecords(NamedTuple):
 def has_gap(topic: TopicFacts, files: Mapping[int, File]) -> bool:
     """Return whether some of a topic's offsets are covered by neither its archive files nor the log.
 
-    An early version (35a39b7) left such gaps: it deleted archive files whose records had all been removed.
+    Early builds of quorumlog left such gaps, by deleting archive files that compaction had emptied.
     """
     last = files.get(topic.archived.files[-1]) if topic.archived.files else None
     if (last is None and topic.archived.files) or topic.archived.progress:  # a compaction closes gaps
@@ -65,10 +65,10 @@ def moved(
     logged: LoggedRecords | None,
     step_bytes: int,
 ) -> Layout | None:
-    """Plan new archive files for a topic that add records from the log (`logged`) and omit redacted ones.
+    """Plan how to add records from log segments (`logged`) to a topic's archive files (`archived`).
 
-    Return None if a corrupt file prevents that. `archived` describes the files to start from. About
-    `step_bytes` of the files with redacted records are rewritten; the rest are left to later calls.
+    The plan also rewrites about `step_bytes` of the files that hold redacted records, to erase those records;
+    later plans rewrite the rest. Return None if a corrupt file makes this impossible.
     """
     kept = _kept(topic, archived, files)
     running = archived.running_compaction
@@ -105,7 +105,7 @@ def moved(
 
 
 def untrimmed(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:
-    """Return the topic's archive files that cover untrimmed offsets. Requires that none is corrupt."""
+    """Return a topic's archive files that are not fully trimmed. Do not call it if any file is corrupt."""
     return [files[file] for file, _ in _kept(topic, topic.archived, files)]
 
 
@@ -149,8 +149,8 @@ def _unchanged(archived: ArchivedTopic, parts: Sequence[tuple[int, int] | Piece]
 def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File]) -> list[tuple[int, int]]:
     """Return the checksum and size of each archive file that still covers untrimmed offsets.
 
-    A file whose records were all removed is included, as proof that they were not lost. A corrupt file is
-    included until a later file that covers all partitions, or the whole archive, has been trimmed.
+    That includes a file that compaction left empty, which shows that its records were removed and not lost. A
+    corrupt file's offsets are unknown, so it is kept until a later file or the whole archive is trimmed.
     """
     if archived is topic.archived and topic.logged_from and _covers(topic.starts, topic.logged_from):
         return []

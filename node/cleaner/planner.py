@@ -4,9 +4,9 @@
   segments to archive files, a few segments at a time, so that it needs little free disk space.
 - The age and size limits of the whole log apply to segments and archive files, but not to compacted topics.
 - To erase redacted records, the other records in their segments are archived and the segments are deleted.
-  At most one batch of compactions may delay that.
-- The files that a compaction replaced (its *undo*) are kept for a while, so that it can be reverted. They are
-  exempt from the log's limits, except for segments in a cluster below feature level 3.
+  Pending compactions may postpone this erasure only once.
+- The files that a compaction replaced are kept for a while, so that it can be undone. The log's limits do not
+  delete them, except that below feature level 3 they may delete replaced segments.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def plan(facts: Facts) -> Plan:
 
 
 def _last_boundary(facts: Facts) -> int:
-    """Return the first Raft index of the newest segment that can become the start of the log."""
+    """Return the highest Raft index that the log's start could advance to by deleting whole segments."""
     if (
         facts.feature_level < CLEANER_LEVEL
         or not facts.oldest_segments
@@ -140,7 +140,7 @@ def _groups(segments: Sequence[Segment]) -> Iterator[Sequence[Segment]]:
 
 
 def _drop(facts: Facts, result: Plan, *, is_held: bool) -> bool:
-    """Plan to delete the oldest segments. Return True if an expired segment has records to archive first."""
+    """Plan to delete the oldest segments. Return True if an expired one must wait to be archived first."""
     rest, starts = facts.log_bytes, dict[int, list[int]]()
     last_purge, overhead = max(facts.purges, default=0), facts.overhead_bytes
     for group in _groups(facts.oldest_segments):
@@ -169,7 +169,7 @@ def _is_needed(facts: Facts, segment: Segment) -> bool:
 
 
 def _pinning(facts: Facts, segment: Segment) -> str:
-    """Return a topic that needs the segment to undo a compaction. Applies only below feature level 3."""
+    """Name a topic that needs this segment to undo a compaction, or "". From feature level 3, none does."""
     for topic in facts.topics.values() if facts.feature_level < 3 else ():
         if topic.archived.before is not None and topic.archived.before.next_base < segment.next_base:
             return topic.name
@@ -177,7 +177,7 @@ def _pinning(facts: Facts, segment: Segment) -> str:
 
 
 def _protected(facts: Facts, segment: Segment) -> set[int]:
-    """Return the topics that need a segment and are exempt from the log's retention limits."""
+    """Return the topics with records in this segment that the log's retention limits must not delete."""
     return {
         topic.topic_id
         for topic, run in facts.runs_of(segment)
@@ -237,7 +237,7 @@ def _starts_by_log_limits(facts: Facts, topic: TopicFacts, cutoff_ms: float) -> 
 
 
 def _size_cutoff_ms(facts: Facts) -> float:
-    """Return the append time before which archived records exceed the size limit of the whole log.
+    """Return the append time before which archived records must be deleted to meet the log's size limit.
 
     An archive file is counted only after its source segments are deleted, so that no record counts twice.
     """
@@ -313,7 +313,7 @@ def _compactions(facts: Facts, result: Plan) -> list[Rewrite]:
 
 
 def _compaction_step(facts: Facts, topic: TopicFacts, compaction: Compaction) -> tuple[Rewrite, int]:
-    """Return the next step of a topic's compaction, and the size of its input."""
+    """Plan the next increment of a topic's compaction. Return that plan and the bytes that it must read."""
     assert topic.backlog is not None
     files, size = layout.untrimmed(topic, facts.files), topic.archived.size_bytes + topic.backlog.size
     if facts.feature_level < CLEANER_LEVEL:
@@ -352,7 +352,7 @@ def _may_compact(facts: Facts, topic: TopicFacts, young_after_ms: int) -> bool:
 
 
 def _is_free(facts: Facts, topic: TopicFacts, result: Plan) -> bool:
-    """Return whether a topic's archive files may be rewritten: not during a retry backoff or a deletion."""
+    """Return whether a topic may be rewritten: it is not in retry backoff, nor about to lose any files."""
     return topic.topic_id not in facts.resting and topic.topic_id not in result.releases
 
 
@@ -411,7 +411,7 @@ def _move(
 
 
 def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
-    """Return the oldest segments that hold data that must be erased, or mostly unneeded bytes."""
+    """Return the oldest segments to archive and delete, either to erase data or to free disk space."""
     last_purge, worthwhile_base = max(facts.purges, default=0), _worthwhile_base(facts)
     segments: list[Segment] = []
     for group in _groups(facts.oldest_segments):
@@ -430,7 +430,7 @@ def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
 
 
 def _worthwhile_base(facts: Facts) -> int:
-    """Return the Raft index up to which archiving live records would free enough disk space, or 0."""
+    """Return the Raft index up to which replacing segments by archive files frees enough space, or 0."""
     least_bytes = FREED_BYTES if facts.free_bytes >= LOW_BYTES else 1
     most_bytes = facts.log_bytes - _replay_bytes(facts)
     found = size = freed = 0
@@ -466,7 +466,7 @@ def _logged(
 ) -> tuple[dict[int, LoggedRecords], dict[int, LoggedRecords]]:
     """Find the records that must be archived before these segments can be deleted.
 
-    Return two maps by topic id: the topics' current records, and those kept to revert a compaction.
+    Return two maps by topic id: the readable records, and older ones kept so that a compaction can be undone.
     """
     logged, undo_logged = dict[int, LoggedRecords](), dict[int, LoggedRecords]()
     for segment in segments:

@@ -74,8 +74,8 @@ class Rewriter:
     async def abandon_unpublished(self) -> None:
         """Make all nodes delete archive files that were written but never committed. Raises raft.errors.
 
-        This commits each affected topic's current file list again, which invalidates all rewrites that were
-        planned before. So call it only while no rewrite is running.
+        It does so by committing each affected topic's current file list again. That would also invalidate a
+        running compaction or archiving task, so the caller must ensure that there is none.
         """
         operations = []
         for topic_id, replaces in sorted(self._raft_group.consensus.take_unpublished().items()):
@@ -92,8 +92,8 @@ class Rewriter:
     def _can_abandon(self) -> bool:
         """Whether the feature level allows discarding archive files that were written but never committed.
 
-        Discarding commits the topic's old file list again. Below level 3 that has side effects: the last
-        compaction can no longer be reverted, and the retention period of tombstones restarts.
+        Such files are discarded by committing the topic's current file list again. Below level 3, that would
+        make the topic's last compaction irreversible, and restart the retention period of its tombstones.
         """
         return self._machine.feature_level >= 3
 
@@ -182,7 +182,7 @@ class Rewriter:
         return str(error)
 
     async def _copy_to_majority(self, written: list[_Written]) -> list[_Written]:
-        """Copy new archive files to a majority, with retries. Return the rewrites that are still valid."""
+        """Copy new archive files to a majority. Return `written` without items that became obsolete."""
         try:
             for attempt in count(1):
                 written = [each for each in written if self._is_wanted(each[0])]
@@ -283,7 +283,7 @@ def _add_results(change: entry_pb2.ArchiveTopic, rewritten: Sequence[RewriteResu
 def _add_step(
     change: entry_pb2.ArchiveTopic, pieces: Sequence[Piece], rewritten: Sequence[RewriteResult]
 ) -> None:
-    """Record in the operation `change` how far an incremental compaction has come, and the topic's totals."""
+    """Add an incremental compaction's progress and record counts to `change`, the operation to replicate."""
     progress = change.progress
     young = set(progress.young)
     for piece, result in zip(pieces, rewritten, strict=True):

@@ -108,7 +108,7 @@ class Survey:
     def unremoved(self) -> dict[int, int]:
         """Find the topics whose replaced archive files are still on disk, and may hold redacted records.
 
-        Map each topic id to the Raft index up to which redactions were applied to all of those files.
+        Return a Raft index per topic id. Records redacted after that index may still be in the files.
         """
         through: dict[int, int] = {}
         for sum_ in self._log.archive.differences.unlisted & self._origins.keys():
@@ -208,7 +208,7 @@ class Survey:
         return usage
 
     def _copies_of(self, run: Run, base: int) -> int:
-        """Return how many copies of the records `run` must be archived before their segment is deleted.
+        """Return how many archive copies a range of records needs before its segment can be deleted.
 
         A topic may need two: one for its readers, and one so that its last compaction can be reverted.
         """
@@ -361,10 +361,9 @@ class Overhead:
 
 
 class LimitSurvey:
-    """Finds the offsets at which the age and size limits trim each partition.
+    """Finds, for each partition, the offset before which retention by age or size deletes records.
 
-    It uses the in-memory summaries of the files (the catalogue), and reads a file only when a partition's
-    oldest record has expired.
+    It uses in-memory file summaries, and reads a file only when a partition's oldest record has expired.
     """
 
     def __init__(self, raft_group: RaftGroup) -> None:

@@ -72,7 +72,7 @@ class DirectoryRefused(Exception):
 
 
 class DirectoryCopied(DirectoryRefused):
-    """The data directory is a copy, so it may lack entries that the node acknowledged later."""
+    """The data directory is a copy, so it may lack entries that were acknowledged after it was made."""
 
 
 class DirectoryCorrupt(DirectoryRefused):

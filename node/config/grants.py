@@ -37,9 +37,9 @@ class BadTable(ValueError):
 class Grant:
     """Gives a client roles on the topics, consumer groups and named producers that match its patterns.
 
-    If `topics` is None, the grant covers all topics and cluster-wide calls, and `groups` and `producers`
-    default to all. Otherwise those two default to none. A client needs a match in `producers` to take over a
-    producer name from another client.
+    If `topics` is None, the grant covers all topics and cluster-wide calls. An unset `groups` or `producers`
+    then means all, and otherwise means none. Taking over a producer name from another client always needs an
+    explicit match in `producers`.
     """
 
     roles: frozenset[str]

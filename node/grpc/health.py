@@ -32,7 +32,7 @@ class Health:
         health_pb2_grpc.add_HealthServicer_to_server(self._servicer, server)
 
     async def start(self) -> None:
-        """Start updating the gRPC health statuses. The overall status is NOT_SERVING until `serving`."""
+        """Start updating the gRPC health statuses. The node reports NOT_SERVING until it is ready."""
         await self._set_reads(_NOT_SERVING)
         consensus = self._consensus
         consensus.on_role.append(lambda role, term, leader_id: self._update(LEADER))

@@ -85,7 +85,7 @@ def open_port(
 def open_login_port(
     config: Config, interceptor: grpc.aio.ServerInterceptor, certificates: Certificates
 ) -> ClientPort:
-    """Bind the login port. Raises OSError.
+    """Bind the gRPC port for clients that log in with a password or token. Raises OSError.
 
     It has its own server, so that unauthenticated clients cannot exhaust the connections that nodes need.
     """
@@ -190,7 +190,7 @@ class GrpcListener:
         self.health.add_to(port.server)
 
     async def start(self) -> None:
-        """Start the health service, which reports NOT_SERVING until `serve`."""
+        """Start the gRPC health service, which reports NOT_SERVING until serve() is called."""
         await self.health.start()
 
     async def serve(self) -> None:

@@ -106,7 +106,7 @@ class GroupViews:
         return JSONResponse(summary | details)
 
     async def _describe(self, name: str, topic: str, viewer: Caller) -> service_pb2.DescribeGroupResponse:
-        """Describe a group with the partitions of at most one topic, so as not to block the event loop."""
+        """Describe a group, listing only `topic`'s partitions; listing all could block the event loop."""
         request = service_pb2.DescribeGroupRequest(group=name, topics=[topic])
         raw = await self._service.describe(request.SerializeToString(), HttpCall(viewer))
         return service_pb2.DescribeGroupResponse.FromString(raw)

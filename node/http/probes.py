@@ -70,7 +70,7 @@ class Probes:
         return JSONResponse(await self._shared_status())
 
     async def _shared_status(self) -> dict[str, Any]:
-        """Return the cached cluster status, so that more viewers cause no more requests to other nodes."""
+        """Return the cluster's status from a shared cache, so that not every request polls the peers."""
         now = asyncio.get_running_loop().time()
         if self._status is None or now >= self._status_until:
             self._status = asyncio.ensure_future(self._gather())

@@ -1,7 +1,7 @@
 """The HTTP server: uvicorn's protocol class on the node's event loop, with limits on connections.
 
 uvicorn's Server is not used: it would take over the process's signals, wake up ten times a second, and poll
-during shutdown. Connections are accepted by the same Acceptor as those of peers, which limits TLS handshakes.
+during shutdown. As on the peer port, the number of concurrent TLS handshakes is limited.
 """
 
 from __future__ import annotations

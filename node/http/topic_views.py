@@ -56,7 +56,7 @@ class TopicSizes:
         return None if found is None else found.size
 
     async def refresh(self, topics: Sequence[Topic], *, is_whole_list: bool = False) -> None:
-        """Start measuring the topics' sizes, and wait briefly. Do nothing if a measurement is running."""
+        """Unless a measurement is running, start measuring these topics' sizes and wait briefly for it."""
         task = self._rounds.get(is_whole_list)
         if task is None or task.done():
             task = self._rounds[is_whole_list] = asyncio.ensure_future(self._round(topics, is_whole_list))

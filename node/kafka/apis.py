@@ -1,7 +1,7 @@
-"""The table of API keys. ApiVersions, the permission checks and docs/kafka.md are derived from it.
+"""The supported Kafka APIs. ApiVersions, the permission checks and docs/kafka.md derive from this table.
 
-Keep the lowest versions: librdkafka before 2.11.1 turns a feature on only if one exact old version is in the
-range. Keep the highest too: some new clients support nothing older.
+Do not narrow an API's version range. librdkafka before 2.11.1 enables a feature only if the range includes
+one specific old version, and some new clients support only the highest versions.
 """
 
 from __future__ import annotations

@@ -220,7 +220,7 @@ class KafkaConnection(asyncio.Protocol):
             self._listener.record_buffered(self, held if self._is_holding else 0)
 
     def _begin_all(self) -> bool:
-        """Start as many buffered requests as possible. Return True if a fully received one must wait."""
+        """Start handling the buffered requests. Return True if a complete request could not start yet."""
         buffer = self._buffer
         while len(buffer) >= _SIZE.size and (self._is_draining or not self.transport.is_closing()):
             (size,) = _SIZE.unpack_from(buffer)

@@ -32,7 +32,7 @@ _POLL_S: Final = 0.02
 class KafkaListener(TcpListener[KafkaConnection]):
     """The listener for Kafka clients.
 
-    Kafka has no error that tells a client to retry any kind of request. So a request beyond
+    Kafka has no retriable error code that works for every request type. So a request beyond
     `limits.concurrent_calls` is not refused: its connection waits for a free slot, in order of arrival.
     """
 

@@ -21,7 +21,7 @@ _CLIENT_FINAL: Final = re.compile(r"(c=([^,]*),r=([^,]+)(?:,.*)?),p=([A-Za-z0-9+
 
 
 class Sasl:
-    """The SASL exchange of one connection, which gets a single attempt."""
+    """The state of one Kafka connection's SASL authentication. A connection may try only once."""
 
     def __init__(self, logins: Logins | None, peer: str) -> None:
         """Start a SASL exchange. `logins` verifies passwords; it is None if password logins are off."""

@@ -53,10 +53,10 @@ class TimeIndex:
         return None
 
     async def largest(self, place: TopicPartition) -> TimestampedOffset | None:
-        """Return the first record with the largest timestamp.
+        """Return the offset and timestamp of the partition's first record with the largest timestamp.
 
-        This is a best-first search through files, blocks and batches. Their stored maximums are only upper
-        bounds, because redaction or trimming may have removed the record with the largest timestamp.
+        The indexes store a maximum timestamp per file and batch, but the record that had it may have been
+        redacted or trimmed. So these maximums only guide a best-first search of the records.
         """
         start = await self._reader.earliest(place)
         files = await self._reader.look_up(

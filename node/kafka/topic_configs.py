@@ -26,7 +26,7 @@ _FOR_EVER: Final = 2**53  # larger values mean no limit: clients send the larges
 
 
 class Config(NamedTuple):
-    """One Kafka topic config. `setting` is its field in TopicSettings, or empty if it has no effect."""
+    """A Kafka topic config. `setting` names the TopicSettings field that it maps to, if there is one."""
 
     kind: int
     default: str
@@ -124,7 +124,7 @@ def items(text: str) -> list[str]:
 
 
 def _stored(text: str) -> dict[str, str]:
-    """Parse the stored configs. Ignore invalid ones, since a native client can store any text."""
+    """Parse the Kafka configs stored with a topic. Skip invalid ones, which a native client could store."""
     with suppress(ValueError, AttributeError, TypeError, RecursionError, KafkaError):
         configs: dict[str, str] = json.loads(text or "{}")
         for name, value in configs.items():

@@ -1,1 +1,1 @@
-"""A node's logging: its log, the most recent lines, and the audit log."""
+"""A node's logging: the log output, an in-memory buffer of recent lines, and the audit log."""

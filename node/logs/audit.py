@@ -20,7 +20,7 @@ _logger = logging.getLogger(NAME)
 
 
 def audit(event: str, *, is_denied: bool = False, **fields: object) -> None:
-    """Write an event; denials are warnings. Fields without a value are left out."""
+    """Write an audit event, at warning level if it is a denial. Fields without a value are left out."""
     said = {name: value for name, value in fields.items() if value not in ("", None)}
     text = " ".join(f"{name}={value!r}" for name, value in said.items())
     level = logging.WARNING if is_denied else logging.INFO

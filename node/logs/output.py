@@ -119,7 +119,7 @@ class _Folding(logging.StreamHandler[TextIO]):
         self._logged: dict[tuple[str, str], _LoggedMessage] = {}  # by logger and message, the oldest first
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Write the record, or count it if it is a repeat."""
+        """Write a log record, or only count it if the same message was logged within FOLD_S seconds."""
         try:
             now, key = self._clock(), (record.name, record.getMessage())
             self._end_before(now - FOLD_S)

@@ -16,7 +16,7 @@ _Pairs = Sequence[tuple[int, int]]
 
 
 class ClockChanges(Part):
-    """Records the forward jumps and rewinds of the cluster's clock that entry headers announce."""
+    """The replicated history of forward jumps and rewinds of the cluster's clock."""
 
     def __init__(self, _parts: Parts) -> None:
         # Never replaced, because storage holds a reference to it; see storage/rewinds.py.

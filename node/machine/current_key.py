@@ -21,9 +21,9 @@ MAX_KEYS: Final = 1_000  # keys whose counts are kept: a dozen bytes each in eve
 class CurrentKey(Part):
     """Tracks the id of the current encryption key, and counts how many batches each key has encrypted.
 
-    A UseKey operation selects the key. Without one, the key of the first encrypted batch becomes current.
-    From then on, batches that are unencrypted or use another key are refused. So once all earlier records
-    have been rewritten, no older key is needed. A key that is selected again keeps its count.
+    A UseKey operation selects the key; without one, the first encrypted batch does. New batches are then
+    refused unless they use that key, so older keys can be discarded once the earlier records have been
+    re-encrypted. Switching back to an older key continues its batch count.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -38,7 +38,7 @@ class CurrentKey(Part):
     def encryptions(self) -> int:
         """Return an upper bound on how many batches the current key encrypted, in the log and archives.
 
-        For a key that was in use before the cluster began to count, each record is counted as one batch.
+        Below feature level 3 no counts were kept. For a key from that time, return the number of all records.
         """
         if not self.key_id:
             return 0

@@ -131,7 +131,7 @@ class Part:
         return _save_nothing
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        """Decode the state from a snapshot, in any thread. Return a function that installs it."""
+        """Decode this component's state from a snapshot, in any thread. Return a function to install it."""
         return _load_nothing
 
 

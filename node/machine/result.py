@@ -128,7 +128,7 @@ class GuardHeld:
 
 @dataclass(frozen=True, slots=True)
 class Transacted:
-    """A transaction was committed. For a retry it has the time and index of the original commit."""
+    """The result of a committed transaction. A retry gets the time and index of the original commit."""
 
     time_ms: int
     raft_index: int
@@ -166,14 +166,14 @@ class MemberJoined:
 
 @dataclass(frozen=True, slots=True)
 class MembersLeft:
-    """Members left the group. Their partitions are unassigned, or went to members that waited for them."""
+    """Members left the group. Their partitions are now unassigned, or with their designated next owners."""
 
     member_ids: tuple[int, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class PartitionsAssigned:
-    """Free partitions were assigned; the owners of the others are asked to release them."""
+    """Partitions were assigned. Any that has an owner moves only when that owner gives it up."""
 
     epoch: int
 
@@ -199,7 +199,7 @@ class GroupSought:
 
 @dataclass(frozen=True, slots=True)
 class RecordsSettled:
-    """Job outcomes were recorded. All of the queue's jobs in the partition below `offset` are done."""
+    """The result of acknowledging or failing jobs: all jobs of the partition before `offset` are done."""
 
     offset: int
 
@@ -234,7 +234,7 @@ class KeyChosen:
 
 @dataclass(frozen=True, slots=True)
 class LogLimitSet:
-    """A retention limit of the whole log, an entry_pb2.LogLimit, has changed."""
+    """A retention limit that applies to the whole log, not to one topic, was changed."""
 
     limit: int
 

@@ -18,8 +18,8 @@ from quorumlog.proto.reason import Reason
 class Retention(Part):
     """Advances the start of the log and the start offsets of partitions.
 
-    - The log start only increases, and is the first entry of a segment that follows a sealed one.
-    - The operation carries the partitions' new start offsets, so applying it reads no file.
+    The log's start only moves forward, and always to the first entry of a segment. The leader computes the
+    partitions' new start offsets and replicates them, so that the state machine need not read any file.
     """
 
     def __init__(self, parts: Parts) -> None:

@@ -55,8 +55,8 @@ class SnapshotInterval:
     A snapshot at every roll could more than double the disk writes. So the next snapshot is taken only once
     the log has grown by four times the size of a snapshot.
 
-    The size used is that of the second newest snapshot, because the newest may not be serialized yet. Each
-    snapshot stores its predecessor's size, so all replicas choose the same rolls, even after a restart.
+    All replicas must choose the same rolls. The newest snapshot may still be being serialized, so they use
+    the size of the one before it. Each snapshot stores that size, so that it is known after a restart.
     """
 
     def __init__(self) -> None:

@@ -45,7 +45,7 @@ def check_name(name: str) -> Refused | None:
 
 
 def has_controls(text: str) -> bool:
-    """Return whether a text has control characters. str.isprintable() varies with the Python version."""
+    """Return whether text has control characters. Unlike str.isprintable(), all Python versions agree."""
     return _CONTROLS.search(text) is not None
 
 

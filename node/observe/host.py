@@ -59,7 +59,7 @@ def _limit() -> int:
 
 
 def open_descriptors() -> list[int]:
-    """Return all open descriptors, or an empty list if the system does not list them. Takes 1 us each."""
+    """List the process's open file descriptors, at about 1 us each; none if the OS cannot list them."""
     for directory in _DIRECTORIES:
         with contextlib.suppress(OSError):
             return [int(name) for name in os.listdir(directory)]

@@ -156,7 +156,7 @@ class WorkMetrics:
 def _by_quota(
     limits: Iterable[tuple[str, str]], values: Mapping[tuple[str, str], float]
 ) -> list[tuple[Labels, float]]:
-    """Return a sample for each quota, labelled by clients and kind; 0 if it has no value yet."""
+    """Return one metric sample per quota, with the labels `clients` and `kind`. A missing value is 0."""
     known = dict.fromkeys((*limits, *values))
     return [({"clients": clients, "kind": kind}, values.get((clients, kind), 0)) for clients, kind in known]
 

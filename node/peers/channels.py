@@ -1,7 +1,7 @@
 """gRPC channels to other nodes' client addresses, kept open and shared by all calls.
 
-A channel reconnects by itself. The options below make it notice a dead or unreachable node within about
-three seconds, which a forwarded call would otherwise wait out until its deadline.
+A channel reconnects by itself, and detects a dead or unreachable node within about three seconds, so that a
+forwarded call fails quickly instead of waiting until its deadline.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Checks the addresses of members, because a wrong address looks like a node that is slow to start.
+"""Checks that members' addresses work. Otherwise a wrong address looks like a node that is slow to start.
 
-A new cluster logs the names that DNS cannot resolve. AddMember first connects to the new node: a wrong
-address would leave a learner in the cluster forever.
+While a new cluster waits for its members, the nodes log the peer names that DNS cannot resolve. Before adding
+a member, the leader connects to it, because a node with a wrong address would remain a learner forever.
 """
 
 from __future__ import annotations

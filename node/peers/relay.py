@@ -126,7 +126,7 @@ class _Relay:
             self._sender.cancel()
 
     def stop(self) -> None:
-        """End the call immediately, because the leader has changed."""
+        """End the stream that is proxied to the leader immediately, because the leader has changed."""
         self._is_stopped = True
         self._leader.cancel()
 

@@ -19,8 +19,8 @@ LEASES_MAX: Final = 64
 class BackupLeases:
     """Tracks the leases with which running backups pause retention and compaction.
 
-    After HOLD_S_MAX of pause, new leases are refused until no lease has been held for REST_S. A backup can
-    renew its existing lease as long as it has made progress within the last HOLD_S_MAX.
+    So that backups cannot block cleaning forever, new leases are refused once the pause has lasted HOLD_S_MAX
+    seconds, until REST_S seconds pass without a lease. A backup that makes progress can still renew its own.
     """
 
     def __init__(self, now_s: Callable[[], float]) -> None:
@@ -36,12 +36,12 @@ class BackupLeases:
 
     @property
     def problems(self) -> list[str]:
-        """The reasons for an alarm, if backups have delayed the cleaner for too long."""
+        """The alarm messages to report if backups have delayed retention and compaction for too long."""
         is_long = self.is_held and self._now_s() > self._hold_began_s + HOLD_S_MAX
         return ["a backup has postponed retention and compaction for over an hour"] if is_long else []
 
     def renew(self, lease_id: int, *, has_progressed: bool = False) -> bool:
-        """Let a backup pause retention. Return False if too many do so, or the pause has lasted too long."""
+        """Start or extend a backup's pause of retention. Return False if pauses are too many or too long."""
         now_s = self._now_s()
         for expired in [each for each, expiry_s in self._expiry_s.items() if expiry_s <= now_s]:
             self.release(expired)

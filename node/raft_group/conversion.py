@@ -109,7 +109,7 @@ def as_produced(
 ) -> tuple[list[Batch], int]:
     """Split batches that were merged for storage back into the original batches, from `offset` on.
 
-    Return them, still encrypted if they were, and the offset to continue from if a limit was reached (or 0).
+    Return the batches, and the offset to resume at if a limit was reached (else 0). Encryption is preserved.
     """
     found: list[Batch] = []
     for stored in batches:
@@ -134,7 +134,7 @@ class AppendTimes:
     """The offsets and append times of the produced batches that were merged into one stored batch."""
 
     def __init__(self, row: BatchRow, body: bytes) -> None:
-        """Read the times from a merged batch, which must be decrypted. Raises BadBatch, MissingExtra."""
+        """Read the original append times from a merged batch's plaintext. Raises BadBatch, MissingExtra."""
         parts = list(parts_of(row, decode_checked_batch(row.header(), body)))
         self._base = row.base_offset
         self._starts = array("I", [part[0] - self._base for part in parts])

@@ -39,9 +39,9 @@ class Leadership:
         self._leads = consensus.is_leader
 
     async def confirm(self, timeout_s: float) -> None:
-        """Wait until a majority confirms that this node has led since before the read.
+        """Wait until a majority confirms that this node has been the leader since this object was created.
 
-        The read then saw every acknowledged write. Raises NotLeader, Busy.
+        State that was read in between is then known to have been up to date. Raises NotLeader, Busy.
         """
         consensus = self._consensus
         if self._leads:

@@ -40,10 +40,10 @@ class Lookups:
     async def offset_at_time(
         self, place: TopicPartition, time_ms: int, *, or_earlier: bool = False
     ) -> tuple[int, int]:
-        """Return the first retained offset that was appended at that time or later, and its append time.
+        """Return the first retained offset appended at or after `time_ms`, and its append time.
 
-        If there is none, return the end offset and 0. With `or_earlier`, return the start of a batch that
-        cannot be read, instead of failing. Raises StorageError, Refusal.
+        If there is none, return the end offset and 0. If the batch that holds the answer cannot be read,
+        `or_earlier` returns that batch's first offset instead of failing. Raises StorageError, Refusal.
         """
         offset_indexes = self._offset_indexes
 
@@ -74,7 +74,7 @@ class Lookups:
             offset = row.next_offset  # its later parts have lost their records
 
     async def append_time_ms(self, located: Located, offset: int, *, backwards: bool = False) -> int:
-        """Return the append time at an offset; if its batch is unreadable, the batch's first or last time."""
+        """Return the append time of the record at `offset`, or an estimate if its batch is unreadable."""
         row = located[1]
         is_at_edge = offset >= row.next_offset - 1 if backwards else offset <= row.base_offset
         if row.encoding == ENCODING_MERGED and not (is_at_edge and row.count == row.span):

@@ -1,4 +1,4 @@
-"""The one definition of whether this node is fit to serve reads.
+"""Decides whether this node is up to date enough to serve reads.
 
 A node cannot tell from the leader's messages alone how far behind it is: on a slow link, the commit index in
 them is as old as the entries. So it repeats a *probe*: it requests a read index (section 6.4 of the Raft
@@ -32,7 +32,7 @@ class ReadReadiness:
     """Measures how far this node lags behind acknowledged writes, to decide whether it may serve reads."""
 
     def __init__(self, consensus: Consensus, leader_wait_s: float) -> None:
-        """Set how long this node may lag and still serve reads: longer than an election (`leader_wait_s`)."""
+        """Derive how long this node may lag and still serve reads from the election time `leader_wait_s`."""
         self.is_stale = False
         self.on_stale: list[Callable[[], None]] = []
         self._consensus = consensus
@@ -81,7 +81,7 @@ class ReadReadiness:
         return self.why_stale or ("the node has not caught up since it started" if self._is_starting else "")
 
     async def confirm(self, timeout_s: float) -> None:
-        """Wait until the node has every write acknowledged so far, or is stale, or the time is up."""
+        """Wait until this node has applied all acknowledged writes. Give up on timeout or if it is stale."""
         loop = asyncio.get_running_loop()
         probe, until_s = self._begun + 1, loop.time() + timeout_s
         while self._tasks and not self.is_stale and self._succeeded < probe:

@@ -1,8 +1,8 @@
 """Distinguishes internal topics from user topics with the same names.
 
-The first release reserved no names, so a log can contain a user topic named `_audit` or `_later.7`. The name
-alone must never decide that a topic is hidden, protected or deleted. Clients cannot create such topics any
-more, nor give an existing one the properties that are tested here.
+quorumlog's first release reserved no names, so an old user topic may be named like an internal one (`_audit`,
+`_later.7`). A topic therefore counts as internal only if its settings or partition count match too. Clients
+can no longer create topics with such names, nor change an old one so that it matches.
 """
 
 from __future__ import annotations

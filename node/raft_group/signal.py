@@ -1,7 +1,7 @@
-"""Waiting for a change, without polling.
+"""Lets asyncio tasks wait for a change without polling, using a counter that each change increments.
 
-A waiter reads `count`, checks its state, and waits for the count to change. No change between the check and
-the wait is missed, because everything runs on one event loop.
+A task reads the counter, checks the condition that it needs, and then waits for the counter to change. No
+change between the check and the wait is missed, because everything runs on one event loop.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Signal:
         return bool(self._waiters)
 
     def fire(self) -> None:
-        """Wake all waiting tasks. A task's callback, if any, runs first and can keep the task asleep."""
+        """Wake all waiting tasks, except those whose `serve` callback handles the change and returns True."""
         self.count += 1
         if not self._waiters:
             return
@@ -41,7 +41,7 @@ class Signal:
                 waiter.set_result(None)
 
     async def wait(self, seen: int, timeout_s: float | None = None, serve: Serve | None = None) -> bool:
-        """Wait until the signal has fired since its `count` was `seen`. Return False on timeout."""
+        """Wait until the signal's fire counter differs from `seen`. Return False on timeout."""
         if self.count != seen:
             return True
         waiter = asyncio.get_running_loop().create_future()

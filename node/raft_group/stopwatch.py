@@ -24,7 +24,7 @@ _AGE_PARTS: Final = 100  # a merged run covers at most 1% of its age
 
 @dataclass(slots=True)
 class _Run:
-    """A range of log entries whose append times convert to this node's monotonic time by one offset."""
+    """Consecutive log entries with about the same difference between append time and local apply time."""
 
     raft_index: int  # the index and both times are those of the run's last entry
     time_ms: int
@@ -39,7 +39,7 @@ class ApplyTimes:
     The difference between append time and monotonic time is normally constant, so it is stored once for a
     whole range of entries. A new range begins when it changes, as after a clock jump or when this node lags.
 
-    A returned time is never earlier than the moment at which the entry was applied.
+    Times are therefore approximate: a returned time may be later than the true one, but never earlier.
     """
 
     def __init__(self) -> None:
@@ -110,7 +110,7 @@ class Stopwatch:
         consensus.on_applied.append(self._on_applied)
 
     def since_entry_ms(self, raft_index: int, time_ms: int) -> int:
-        """Return the time since an applied entry, given its raft index and its time."""
+        """Return the age in ms of an applied log entry, given its Raft index and its timestamp."""
         if self._caught_up is None:
             return self.since_time_ms(time_ms)
         caught_up_index, caught_up_ms = self._caught_up

@@ -60,7 +60,7 @@ async def yield_now() -> None:
 
 
 async def sliced(items: Iterable[T], each_us: int) -> AsyncIterator[T]:
-    """Iterate over a copy of `items`, letting other tasks run at times. `each_us` is an item's CPU cost."""
+    """Iterate over a copy of `items`, yielding to the event loop regularly. Each costs `each_us` of CPU."""
     budget = YieldBudget()
     for item in list(items):
         await budget.spend(each_us)

@@ -6,8 +6,8 @@ the forwarding node names, and the leader checks that client's grants again.
 A denied request has no effect. The audit log gets one line for each denial, and for each call that changes
 the cluster.
 
-Only a service knows a request's topics, so it checks them with `Caller.require`, repeatedly on a stream. A
-revoked grant, an expired certificate or a changed password ends the stream at its next message.
+Topic permissions are checked by the request handlers, with `Caller.require`. Streams repeat the check, so a
+revoked grant, an expired certificate or a changed password ends a stream at its next message.
 """
 
 from __future__ import annotations

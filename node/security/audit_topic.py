@@ -149,7 +149,7 @@ class AuditTopic(logging.Handler):
         self._counts.subtract(is_denial for is_denial, _ in taken)
 
     async def _keep_topic(self) -> None:
-        """On the leader, create the topic and set its size limit from this node's configuration."""
+        """If this node leads, ensure that the audit topic exists and has the configured size limit."""
         if not self._raft_group.consensus.is_leader:
             return
         topic = self._raft_group.machine.topics.named(AUDIT_TOPIC)

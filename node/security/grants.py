@@ -78,7 +78,7 @@ class Grants:
         return granted(client, in_file, self._in_log())
 
     def user(self, name: str) -> entry_pb2.User | None:
-        """Return the user of this name, if there is one. Raises Refusal if users are not known yet."""
+        """Return the user with this name, or None. Raises Refusal if this node has not caught up yet."""
         if self._raft_group is None or not self.are_known:
             raise Refusal(Reason.NOT_CAUGHT_UP, "this node has not loaded the users yet; retry later")
         return self._raft_group.machine.access.users.get(name)

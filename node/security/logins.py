@@ -70,7 +70,7 @@ class LoginRateLimiter:
         self._forgiven_s: OrderedDict[str, float] = OrderedDict()
 
     def begin(self, peer: str, user: str, now_s: float) -> bool:
-        """Count an attempt. Return False if there were too many, and this one is not allowed."""
+        """Count a login attempt. Return False if it exceeds the rate limit and must be rejected."""
         forgiven_s = {}
         for key, limit in _limits(peer, user).items():
             owed_s = max(0.0, self._forgiven_s.get(key, now_s) - now_s)
@@ -97,7 +97,7 @@ def _limits(peer: str, user: str) -> dict[str, Limit]:
 
 
 def _source(peer: str) -> str:
-    """Return the host of "ipv4:10.0.0.1:5000". For IPv6 return the /64, which one machine usually owns."""
+    """Return the key by which a peer's logins are rate-limited: its IPv4 address, or its IPv6 /64 prefix."""
     host = unquote(peer).partition(":")[2].rpartition(":")[0].strip("[]")
     try:
         address = ipaddress.IPv6Address(host)
@@ -112,7 +112,7 @@ class _Login(NamedTuple):
 
 
 class Challenge(NamedTuple):
-    """A SCRAM exchange in progress. An unknown user gets a verifier that no proof matches."""
+    """The state of a SCRAM login in progress. An unknown user gets dummy credentials that always fail."""
 
     user: entry_pb2.User | None
     verifier: entry_pb2.ScramVerifier

@@ -62,8 +62,7 @@ class AccessService:
     def _check(self, caller: Caller, operation: entry_pb2.Operation, *, may_open: bool) -> None:
         """Raise Refusal if an access control change would take away the caller's own admin rights.
 
-        Removing the last grant can give clients full access, so that is also refused unless `may_open` is
-        set.
+        Removing the last grant can open the cluster to all clients, so that also requires `may_open`.
         """
         if caller.identity is None:
             return

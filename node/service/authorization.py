@@ -71,9 +71,10 @@ def require_queue_topics(caller: Caller, machine: LogMachine, group: Group | Non
 async def require_job_topics(
     caller: Caller, batches: Iterable[EncodedBatch], budget: YieldBudget | None = None
 ) -> None:
-    """Raise Refusal unless the caller may access the topics that these delayed jobs were sent to.
+    """Raise Refusal unless the caller may access the destination topic of each delayed job in `batches`.
 
-    Each job's header is checked, since a queue has no topics until its first worker joins. Raises BatchError.
+    The destination is read from the job's record header. Checking the queue's topics instead would not be
+    enough, because a queue has none until its first worker joins. Raises BatchError for an invalid batch.
     """
     budget = budget or YieldBudget()
     for batch in batches:
@@ -100,9 +101,9 @@ def trusted_subscription(
 ) -> tuple[list[str], list[str]]:
     """Return the topic names and patterns that a joining group member may subscribe to.
 
-    Raises Refusal if a worker subscribes a queue to a topic that the queue's creator may not read, because
-    the creator could then see that topic's records as dead letters. A pattern that is broader than the
-    creator's grants is replaced by the topics that it matches now (`matching`), and each of them is checked.
+    A queue's creator can read its dead letters. To prevent a leak, a queue with dead letters may only add
+    topics for which its creator has a grant; any other raises Refusal. A pattern that those grants do not
+    cover is first expanded, by `matching`, into the names of existing topics.
     """
     names, globs = list(join.topics), list(join.globs)
     grants = caller.grants_of(group.creator) if group.settings.dead_letters and group.creator else None
@@ -139,7 +140,7 @@ def sees_all_topics(caller: Caller) -> bool:
 
 
 def require_changeable(caller: Caller, machine: LogMachine, topic: str) -> None:
-    """Raise Refusal if a client would write to the audit topic or change it, whatever its grants are."""
+    """Raise Refusal if `topic` is the audit topic, which no client may write to or change."""
     if topic != AUDIT_TOPIC:
         return
     if is_user_topic(machine.topics.named(topic)):
@@ -156,7 +157,7 @@ def require_changeable(caller: Caller, machine: LogMachine, topic: str) -> None:
 
 @contextmanager
 def hiding_names(asked_for: str) -> Iterator[None]:
-    """Strip topic and group names from permission errors, so that a client cannot learn them from ids."""
+    """Omit topic and group names from permission errors, for requests that identify them only by id."""
     try:
         yield
     except Refusal as refusal:

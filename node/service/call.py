@@ -45,9 +45,9 @@ class Caller(Protocol):
         """Return whether the caller may see the group."""
 
     def require_producer(self, name: str) -> bool:
-        """Return whether the caller may open a producer name that another client opened first.
+        """Raise Refusal (PERMISSION_DENIED, UNAUTHENTICATED) unless the caller may use this producer name.
 
-        Raises Refusal (PERMISSION_DENIED, UNAUTHENTICATED) if it may not open it at all.
+        Returns True if a grant lists the name explicitly, which lets the caller take it from another client.
         """
 
     def grants_of(self, client: str) -> Sequence[Grant] | None:
@@ -147,7 +147,7 @@ class StreamCall(Call, Protocol):
         """Send a response, and wait for buffer space for the next. Raises Refusal (SLOW_READER)."""
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        """Let the transport pass incoming requests to `take`. `read` returns only those that it declines."""
+        """Offer each incoming request to the callback `take`. read() returns those that `take` declines."""
 
     def try_write(self, message: bytes) -> bool:
         """Send a response without waiting, if possible. Return False if the caller must await `write`."""
@@ -198,7 +198,7 @@ def handlers_of(*services: object) -> dict[Method, Handler]:
 
 
 def without_margin(remaining_s: float) -> float:
-    """Return the time left for the work, less a margin for an error response to reach the caller."""
+    """Shorten a request's remaining time, so that a timeout error reaches the client before its deadline."""
     return max(0.0, remaining_s - min(_MARGIN_S, remaining_s * _MARGIN_SHARE))
 
 

@@ -46,7 +46,10 @@ class ClockMonitor:
         self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, "")
 
     async def _watch(self, offset_ms: float) -> None:
-        """Detect jumps of the cluster's clock, which should stay `offset_ms` ahead of the monotonic clock."""
+        """Record forward jumps of the cluster's clock, and raise an alarm if append times are ahead of it.
+
+        `offset_ms` is the initial difference between the cluster's clock and this node's monotonic clock.
+        """
         while True:
             if now_ms := self._consensus.cluster_time_ms:
                 ahead_ms = self._machine.time_ms - now_ms
@@ -70,7 +73,7 @@ class ClockMonitor:
 
 
 async def rewind(raft_group: RaftGroup, timeout_s: float) -> Committed:
-    """Set the append time back to the cluster's clock, if it is ahead. Raises Refusal, raft.errors."""
+    """Reset the log's append time if it is ahead of the nodes' clocks. Raises Refusal, raft.errors."""
     consensus, level = raft_group.consensus, raft_group.machine.feature_level
     if 0 < level < CLOCK_LEVEL:
         problem = f"rewind-time requires feature level {CLOCK_LEVEL}, but the log is at level {level}"

@@ -46,7 +46,7 @@ class FigureService:
         self._queues = queues
 
     def fill(self, figures: service_pb2.Figures, caller: Caller) -> None:
-        """Add read traffic and queue counts to a status response. With TLS, only other nodes get them."""
+        """Add read traffic and queue job counts to a status response; with TLS, only if a node asks."""
         if caller.identity is not None and not caller.identity.is_node:
             return
         for topic_id, traffic in self._raft_group.reader.traffic.by_id.items():
@@ -135,7 +135,7 @@ class ClusterService:
         return await self._router.submit(Method.ADD_MEMBER, raw, call, apply, timeout_s)
 
     def _never_connected(self, node_id: str) -> bool:
-        """Return whether the most recently added node has failed to connect to this leader in time."""
+        """Return whether `node_id` is the member that this leader added last, and is overdue to connect."""
         added, term, added_s = self._newcomer
         peer = self._consensus.peers.get(node_id)
         is_late = (added, term) == (
@@ -183,10 +183,10 @@ class ClusterService:
         return {node.node_id: node.peer_address for node in nodes if node.reachable}
 
     async def _why_moved(self, stopping: str, left_s: float) -> str:
-        """Return a warning if a voter has moved and is unreachable at its registered address, or else "".
+        """Return a warning if a voter's address changed without `cluster set-address`, or else "".
 
-        Such a voter still works, because it connects to the others. But two moved voters cannot reach each
-        other, so stopping another node could lose the quorum.
+        Peers cannot dial such a voter, but it still works because it dials them. Two such voters cannot reach
+        each other, however, so stopping the node `stopping` could lose the quorum.
         """
         if self._probe_address is None:
             return ""
@@ -265,7 +265,7 @@ def _seconds(asked_ms: int, default_s: float, most_s: float) -> float:
 
 
 def _checked(request: service_pb2.AddMemberRequest | service_pb2.SetMemberAddressRequest) -> tuple[str, str]:
-    """Return the request's node id and peer address, strictly validated: the log keeps them forever."""
+    """Validate and return a membership request's node id and peer address, which the log keeps forever."""
     field, value = "node_id", request.node_id
     try:
         node_id = parse_name(value)

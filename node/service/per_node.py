@@ -40,8 +40,8 @@ FILES_MAX: Final = 10_000
 class SegmentChecksums:
     """Verifies this node's segments and archive files, for `quorumlog verify` to compare replicas.
 
-    Only applied entries count, since later ones may still be replaced. It serves one caller at a time, and
-    reads in a thread at a limited rate.
+    Checksums cover only applied entries, since a new leader may overwrite later ones. One request is served
+    at a time, and files are read in a thread at a limited rate.
     """
 
     def __init__(self, raft_group: RaftGroup) -> None:
@@ -146,7 +146,7 @@ async def _sum_part(log: Log, base: int, last_index: int, rate: int) -> service_
 
 
 def _add_entries(answer: service_pb2.SegmentSum, log: Log, index: int) -> int:
-    """Checksum some entries from `index` on, and return the next index. Raises Corrupt or OutOfLog."""
+    """Add the next log entries to a segment's checksum; return the next index. Raises Corrupt, OutOfLog."""
     raw, count = log.read_raw(index, _STEP_COST)
     end = 0
     for _ in range(min(count, answer.last_index + 1 - index)):
@@ -160,7 +160,7 @@ def _add_entries(answer: service_pb2.SegmentSum, log: Log, index: int) -> int:
 
 
 class SnapshotExport:
-    """Exports a snapshot of the replicated state for a backup, which fetches the records separately."""
+    """Sends a snapshot of the replicated state to a backup client. The snapshot contains no records."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._machine = raft_group.machine
@@ -170,9 +170,9 @@ class SnapshotExport:
 
     @handles(Method.READ_STATE)
     async def read(self, raw: bytes, call: StreamCall) -> None:
-        """Stream the snapshot in chunks. It covers everything acknowledged before the call.
+        """Stream a snapshot to a backup client. It reflects all writes acknowledged before the call.
 
-        It first takes a lease that pauses retention and compaction, so the backup can still read the records.
+        Retention and compaction are paused first, so that the backup can then fetch the matching records.
         """
         request = parse(service_pb2.ReadStateRequest, raw)
         is_leased = False
@@ -222,5 +222,5 @@ def _files(data: Path) -> list[str]:
 
 
 def _printable(text: str) -> str:
-    """Return text that protobuf accepts, since file names may be any bytes."""
+    """Make text, such as a file name, valid UTF-8 so that it can be stored in a protobuf string."""
     return text.encode(errors="replace").decode()

@@ -44,7 +44,7 @@ _REASONS: Final[tuple[tuple[type[Exception], Reason], ...]] = (
 
 
 def refused_for(error: Exception) -> Refused:
-    """Return the refusal for an exception. An unlisted one is a bug: it is logged, and is INTERNAL."""
+    """Map an exception to an error response. An unexpected exception is logged and reported as INTERNAL."""
     if isinstance(error, Refusal):
         return error.refused
     if isinstance(error, raft_errors.NotLeader):
@@ -61,7 +61,7 @@ def refused_for(error: Exception) -> Refused:
 
 
 def failure_for(refused: Refused) -> service_pb2.Failure:
-    """Return the result of one batch that failed; other batches of the request may have succeeded."""
+    """Convert a refusal to the Failure message that reports one failed batch in a produce response."""
     return service_pb2.Failure(
         code=refused.reason.status,
         reason=refused.reason.value,

@@ -114,7 +114,7 @@ class ResponseBudget:
             self._released.fire()
 
     def check_pace(self, late_s: float) -> None:
-        """Raise Refusal (SLOW_READER) if the client needed more than the write timeout to read a response."""
+        """Raise Refusal (SLOW_READER) if `late_s`, the time a client read nothing, exceeds the timeout."""
         if late_s > self.write_timeout_s:
             raise Refusal(
                 Reason.SLOW_READER,

@@ -31,10 +31,10 @@ class ListenerCall(Call, Protocol):
         """End the call successfully; `response` is None for a stream."""
 
     async def refuse(self, refused: Refused) -> None:
-        """Send an error response and end the call. With some transports this raises an exception."""
+        """Send an error response and end the call. Some transports, such as gRPC, do that by raising."""
 
     def close(self) -> None:
-        """Release the call's resources. It always follows `admit`, however the call ends."""
+        """Release the call's resources. This is called at the end of every call, even a refused one."""
 
 
 class CallMetrics:

@@ -41,7 +41,7 @@ class LeaderTask(Protocol):
     """A background task that runs only while this node is the leader."""
 
     def lead(self) -> Coroutine[Any, Any, None]:
-        """Return the coroutine for one term. It is cancelled when the term ends."""
+        """Return the coroutine to run while this node is the leader. It is cancelled when the term ends."""
 
     def resign(self) -> None:
         """Discard the state that this task keeps as leader. Called as soon as the node's role changes."""

@@ -323,7 +323,7 @@ def _empty(request: service_pb2.CreateTopicRequest, topic_id: int) -> service_pb
 async def offsets_to_redact(reader: Reader, place: TopicPartition, offset: int) -> list[int]:
     """Return the offsets to redact: this one and, in a compacted topic, all earlier ones with the same key.
 
-    Otherwise the previous value would become the key's newest again. Raises Refusal, Corrupt.
+    Redacting only a key's newest record would make its previous value current again. Raises Refusal, Corrupt.
     """
     if offset < place.partition.start_offset:  # trimmed, like all records before it
         return [offset]

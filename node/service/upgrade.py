@@ -46,15 +46,15 @@ class UpgradeService:
 
     @property
     def _lacks_birth_id(self) -> bool:
-        """Whether this node lacks the cluster's unique id, which the first release's snapshots omitted."""
+        """Whether this node lacks the birth id, as after loading a snapshot of quorumlog's first release."""
         machine = self._raft_group.machine
         return bool(machine.membership) and not machine.birth_id
 
     async def _birth_id(self, timeout_s: float) -> bytes:
         """Return the cluster's unique id (birth id), which all members adopt during an upgrade.
 
-        A node that started from a snapshot of the first release lacks the id. It is then derived from the
-        start of the log, or obtained from another member. A new id is generated only as a last resort,
+        Snapshots written by quorumlog's first release lack the id. A node that loaded one derives the id from
+        the start of the log, or gets it from another member. It generates a new id only as a last resort,
         because nodes reject peers with a different id.
         """
         group = self._raft_group

@@ -66,7 +66,7 @@ class NodeTracer:
     def forward(self, raw: bytes) -> tuple[bytes, list[Span]]:
         """Start a span for each traced batch of a request that is forwarded to the leader.
 
-        Return the request, changed so that the leader's spans become children of these, and the spans.
+        Return (request, spans). The returned request makes the leader's spans children of the new ones.
         """
         try:
             parents = parents_in(RequestTraces.FromString(raw).traces)

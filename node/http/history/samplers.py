@@ -107,7 +107,7 @@ class NodeSampler:
 class PeerSampler:
     """Polls the other nodes for their read traffic per topic, and the leader for its queues' job counts.
 
-    It sums the increases between consecutive responses of each node, so its traffic totals never decrease.
+    A node's counters start from zero when it restarts, so only their increases are added to the totals.
     """
 
     def __init__(self, topics: Topics, ask: AskPeers) -> None:
@@ -158,7 +158,7 @@ class _Reading(NamedTuple):
 
 
 class TopicSampler:
-    """Derives topic rates and events from consecutive samples. `rates` has the active topics, by id."""
+    """Derives topics' traffic rates and change events for the status page, by comparing periodic samples."""
 
     def __init__(self, raft_group: RaftGroup, peers: PeerSampler, events: Events) -> None:
         self.rates: dict[int, Rates] = {}

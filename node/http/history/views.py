@@ -17,7 +17,7 @@ from quorumlog.node.service.call import Caller
 
 
 class HistoryViews:
-    """Serves the node's charts and events, and the viewer's identity."""
+    """Serves the status page's charts and recent events, and the identity of the user who views it."""
 
     def __init__(self, history: History) -> None:
         self._history = history

@@ -110,7 +110,7 @@ class RecordFilter:
 
 
 def _spellings(text: str) -> tuple[bytes, ...]:
-    """Return the text, and the ways in which common encoders write it in a JSON string."""
+    """Return a search text together with its escaped forms, as common JSON encoders would write it."""
     ascii_only = json.dumps(text)[1:-1]
     upper_case = re.sub(r"\\\\|\\u(\w{4})", lambda m: f"\\u{m[1].upper()}" if m[1] else m[0], ascii_only)
     escaped = [json.dumps(text, ensure_ascii=False)[1:-1], ascii_only, upper_case]

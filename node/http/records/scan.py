@@ -3,8 +3,8 @@
 Each HTTP request scans until it has enough matches, or for SCAN_S. The response has the offsets reached, and
 the client sends them back to continue, so the node keeps no state between requests.
 
-Matching runs on the event loop and yields often. A thread would delay the loop more, because it would hold
-the GIL for 5 ms after each of the loop's system calls. Only large batches are decompressed in a thread.
+Matching runs on the event loop and yields often. A worker thread would slow the loop more, by competing for
+the GIL in 5 ms slices. Only large batches are decompressed in a thread.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ WINDOW_BYTES: Final = 64 * 1024  # a larger batch is read alone, and only when i
 class PartitionCursor:
     """Iterates over the batches of one partition in either direction, reading a small window at a time.
 
-    `position` is the next offset when reading forwards, and one past it when reading backwards. The caller
-    advances it over the records of each batch that it takes.
+    Forwards, the next record to read is at the offset `position`; backwards, it is at `position` - 1. The
+    caller must update `position` as it consumes records.
     """
 
     def __init__(
@@ -104,9 +104,10 @@ class PartitionCursor:
         return await self._lookups.append_time_ms(selected.located[0], self.position)
 
     async def _select_before(self) -> int | None:
-        """Try to select the batches just before the cursor's position, for reading backwards.
+        """Select the batches just before the cursor, and return the append time of the last one.
 
-        The first offset has to be guessed, because the log reads only forwards and compaction leaves gaps.
+        The log reads only forwards and compaction leaves gaps, so the offset to read from is guessed. After a
+        wrong guess the result is None, and the caller must try again.
         """
         first = max(await self._reader.earliest(self.place), self.position - self._span)
         selected = await self._reader.select(self.place, first, WINDOW_BYTES)

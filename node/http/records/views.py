@@ -124,7 +124,7 @@ class RecordViews:
     async def _positions(
         self, request: Request, viewer: Caller, places: Sequence[TopicPartition], backwards: bool
     ) -> list[int]:
-        """Return where a record search starts in each partition, including the requested offset or time."""
+        """Return each partition's start offset for a search, from the request's cursor, offset or time."""
         topic = places[0].topic
         if (cursor := request.query_params.get("cursor")) is not None:
             topic_id, *positions = (query.as_number("cursor", each) for each in cursor.split("."))

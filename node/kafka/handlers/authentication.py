@@ -10,7 +10,7 @@ from quorumlog.proto.reason import Reason
 
 
 async def sasl_handshake(call: KafkaCall, request: Fields) -> Fields:
-    """Handle SaslHandshake. Version 0 is refused, though advertised because librdkafka looks for it."""
+    """Handle SaslHandshake. Version 0 is refused; it is advertised only because librdkafka requires that."""
     sasl, code = call.client.sasl, ErrorCode.none
     if call.version == 0:
         code = ErrorCode.unsupported_version

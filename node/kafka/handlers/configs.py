@@ -170,7 +170,7 @@ async def _alter(
 
 
 async def list_config_resources(call: KafkaCall, request: Fields) -> Fields:
-    """List topics and brokers. Version 0 lists only subscriptions for client metrics, and there are none."""
+    """List the topics and brokers. Version 0 asks only for client metrics, so its response is empty."""
     kinds = request.get("resource_types", [0]) or [_TOPIC, _BROKER]
     await call.context.brokers.confirm()
     names = {

@@ -132,7 +132,7 @@ def _left_s(call: KafkaCall, wait_s: float) -> float:
 
 
 async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
-    """Look up a Fetch's partitions. Return those whose topic or offset was not found, perhaps due to lag."""
+    """Look up a Fetch's partitions. Return those whose topic or offset this node does not have (yet)."""
     redirect, doubtful, budget = _redirect_error(call), [], YieldBudget()
     for each in wanted:
         await budget.spend(_PARTITION_US)
@@ -173,7 +173,7 @@ async def _refuse_stale(call: KafkaCall, wanted: list[_Wanted]) -> None:
 
 
 def _committed_as_owner(call: KafkaCall, place: TopicPartition) -> list[int | None]:
-    """Return the committed offsets of the groups that assign this partition to the caller.
+    """Return this partition's committed offset in each Kafka group in which the caller owns the partition.
 
     A Fetch has no member id, so the caller is matched by client id and host.
     """

@@ -90,7 +90,7 @@ def _opaque(call: KafkaCall, member: ClassicMember, rebalancer: Rebalancer) -> F
 
 
 async def list_groups(call: KafkaCall, request: Fields) -> Fields:
-    """List the groups that the caller may see. Clients ask every broker, so only the leader lists any."""
+    """List the groups that the caller may see. Followers list none, as clients merge all brokers' lists."""
     manager, consensus = call.context.services.classic, call.context.raft_group.consensus
     if not await call.context.brokers.confirm() or (consensus.is_leader and not manager.is_ready):
         return {"error_code": ErrorCode.coordinator_load_in_progress}

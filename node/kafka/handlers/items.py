@@ -14,7 +14,7 @@ _ITEM_US = 20
 
 
 async def outcome(work: Awaitable[Fields | None], area: Area, /, **names: object) -> Fields:
-    """Build a response entry from the identifying fields `names`, plus the result or error of `work`."""
+    """Await `work` and return one entry of a Kafka response: `names`, plus the result or the error code."""
     try:
         return {**names, **(await work or {})}
     except Exception as error:  # noqa: BLE001 - the table knows each, or logs it
@@ -30,7 +30,7 @@ async def by_partition(
 ) -> list[Fields]:
     """Call `work` for each partition of a request, and return the response entries grouped by topic.
 
-    `unknown` has default values for the fields that `work` does not return, for example when it fails.
+    The keyword arguments are defaults for response fields that `work` does not return, as when it fails.
     """
     budget, entries = YieldBudget(), []
     for topic in topics:

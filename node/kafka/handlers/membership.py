@@ -58,7 +58,10 @@ async def coordinating(call: KafkaCall, name: str) -> ClassicManager:
 
 
 def audit_operator(call: KafkaCall, name: str) -> None:
-    """If the caller may not join the group, require its permission to reset offsets, and audit the call."""
+    """Treat a caller that may not join the group as an operator, and audit its request.
+
+    Raises Refusal if such a caller does not have permission to reset the group's offsets.
+    """
     if not call.caller.calling(Method.JOIN_GROUP).sees_group(name):
         call.caller.calling(Method.SEEK_GROUP).require_group(name)
 
@@ -237,7 +240,7 @@ def _member_of(request: Fields) -> tuple[str, str]:
 
 
 class _Waiter:
-    """Holds a JoinGroup or SyncGroup until the rebalance answers. A disconnect does not end membership."""
+    """Holds a JoinGroup or SyncGroup request until its result is known. A disconnect removes no member."""
 
     def __init__(self) -> None:
         self._future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()

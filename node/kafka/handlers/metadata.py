@@ -74,7 +74,7 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
 async def _find(
     call: KafkaCall, name: str | None, topic_id: bytes, *, is_confirmed: bool, creates: bool
 ) -> Topic | Fields:
-    """Return a topic, or its response entry with an error code."""
+    """Look up a topic by name or id. On failure, return the error entry for the Metadata response."""
     try:
         if name and topic_id == _NO_ID:
             return await _named(call, name, creates and is_confirmed)

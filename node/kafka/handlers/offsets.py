@@ -81,7 +81,7 @@ async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
 
 
 async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
-    """Return the caller's replicated member id and generation, or zeros if it is not a member."""
+    """Return the member id and generation under which an OffsetCommit is made; zeros for a non-member."""
     name, generation = request["group_id"], request["generation_id_or_member_epoch"]
     manager = await coordinating(call, name)
     rebalancer, group = manager.rebalancer(name), call.context.raft_group.machine.groups.named(name)

@@ -1,7 +1,7 @@
-"""Produce and InitProducerId.
+"""Handles Kafka's Produce and InitProducerId requests.
 
-A Produce request that needs no waiting starts without a task, and responds from a callback. Every `acks`
-value waits for a majority's fsync; 0 only suppresses the response.
+Every write is fsynced by a majority, whatever its `acks`; acks=0 only suppresses the response. For speed, a
+Produce request that can be proposed immediately is handled by callbacks instead of an asyncio task.
 """
 
 from __future__ import annotations
@@ -237,7 +237,7 @@ def _result(outcome: _Outcome) -> int | Fields:
 
 
 async def init_producer_id(call: KafkaCall, request: Fields) -> Fields:
-    """Allocate a producer id. As in Kafka, a producer that sends its current id also gets a new one."""
+    """Allocate a new producer id. As in Kafka, it is new even if the producer sends an existing id."""
     refused = {"producer_id": -1, "producer_epoch": -1}
     if request["transactional_id"] is not None:
         return refused | {"error_code": ErrorCode.transactional_id_authorization_failed}

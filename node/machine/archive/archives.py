@@ -25,8 +25,8 @@ _FIELD_LEVELS: Final = _LEVEL_3 | {"progress": CLEANER_LEVEL}
 class Archives(Part):
     """Tracks each topic's archive files.
 
-    The leader proposes a topic's new file list once a majority of nodes has the files. The Raft index up to
-    which the topic is archived must not decrease in such a proposal.
+    The leader proposes a topic's new file list once a majority of nodes has the files. A list that covers
+    less of the log than the current one is refused.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -66,7 +66,7 @@ class Archives(Part):
         return is_there and (present is None or present.raft_index <= replaces)
 
     def log_starts_at(self, base: int) -> None:
-        """Handle a new log start: compactions that need the deleted segments can no longer be undone."""
+        """After old segments are deleted, mark as final the compactions that needed them to be undone."""
         for topic_id, topic in self.topics.items():
             if topic.before is not None and topic.before.next_base < base:
                 self.topics[topic_id] = topic._replace(before=None)
@@ -217,7 +217,7 @@ def _rewound(archived: ArchivedTopic, time_ms: int) -> ArchivedTopic:
 def _with_tombstones(
     archived: ArchivedTopic, present: ArchivedTopic | None, change: entry_pb2.ArchiveTopic, context: Context
 ) -> ArchivedTopic:
-    """Update a topic's archive state after a compaction with what is needed to expire its tombstones."""
+    """Return a topic's archive state after a compaction, with its tombstone expiry fields updated."""
     last = present or NOT_ARCHIVED
     if change.progress.pending or (last.alone_before and not change.tombstones_before):
         archived = archived._replace(

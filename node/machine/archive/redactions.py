@@ -4,8 +4,8 @@ A record is hidden from readers as soon as its redaction is applied. It is erase
 redaction's entry are deleted and the topic's archive files have been rewritten without it. The leader then
 marks the redaction as done.
 
-From feature level 3, a topic's oldest pending redactions are tracked separately (`earlier`), so that a stream
-of new redactions cannot postpone their completion.
+From feature level 3, a topic's older pending redactions can be marked as done before its newer ones, so that
+a steady stream of new redactions cannot keep them pending forever.
 
 Rotating the encryption key uses the same mechanism to rewrite topics, without hiding any record.
 """
@@ -53,9 +53,9 @@ _NOTHING: Final = RedactedRecords(0, {})
 class Redactions(Part):
     """Tracks redactions and topic deletions until their bytes are erased.
 
-    `topics` has the redacted records that may still be on disk, by topic id; from feature level 3 it includes
-    deleted topics. Log entries up to the index `deleted_before` may hold records of deleted topics, and
-    `deleted_ms` is the time of the earliest such deletion. Both are 0 if there is none.
+    `topics` maps topic ids to redacted records that may still be on disk (from feature level 3, even after
+    the topic is deleted). Log entries up to the index `deleted_before` may hold records of deleted topics,
+    and `deleted_ms` is the time of the earliest such deletion. Both are 0 if there is none.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -108,7 +108,10 @@ class Redactions(Part):
             self.deleted_before = self.deleted_ms = 0
 
     def needs_snapshot_after(self, base: int) -> bool:
-        """Return whether to take a snapshot after this segment, so that it can be deleted to erase data."""
+        """Return whether erasing data requires a snapshot after the segment that starts at index `base`.
+
+        Redacted records and deleted topics are erased by deleting segments, which needs a later snapshot.
+        """
         oldest = 1 if self._level.level >= CLEANER_LEVEL else base
         return bool(self.topics) or self.deleted_before >= oldest
 

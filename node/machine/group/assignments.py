@@ -20,9 +20,9 @@ from quorumlog.proto.reason import Reason
 class Assignments(Part):
     """Applies partition assignments and revocations.
 
-    A partition has one owner, which keeps it during a rebalance until it releases it or the leader revokes
-    it. The first assignment of a partition also commits the group's initial offset there, so that records
-    appended afterwards cannot be skipped.
+    In a rebalance, a partition stays with its owner until the owner releases it or the leader revokes it. A
+    partition's first assignment also commits the group's initial offset, so that a consumer that starts at
+    the end and then crashes does not make the group skip records.
     """
 
     def __init__(self, parts: Parts) -> None:

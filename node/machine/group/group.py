@@ -96,8 +96,8 @@ class Member(NamedTuple):
 class TopicChange(NamedTuple):
     """A topic deletion or an increase of its partition count, to be applied to the groups that read it.
 
-    Groups without members apply it lazily. It carries the sequence number and time of the original command,
-    so the result is the same whenever that happens.
+    Groups without members apply the change later, at their next use. It stores the sequence number and time
+    of the command that caused it, so that the delay does not affect the result.
     """
 
     topic_id: int

@@ -80,7 +80,7 @@ class Totals:
         return self._counted[name].keys()
 
     def adjust(self, name: str, differences: Mapping[int, int]) -> None:
-        """Adjust the groups' usage of a limited resource, such as partitions, by an amount per group id."""
+        """Update each group's count of the resource `name`, such as partitions, by its given difference."""
         counted = self._counted[name]
         for group_id, difference in differences.items():
             counted[group_id] = counted.get(group_id, 0) + difference
@@ -225,7 +225,7 @@ class Groups(Part):
         return changed
 
     def add_topics(self, group: Group, topic_ids: Iterable[int]) -> None:
-        """Start tracking these existing topics in a group. Check the limit with `why_no_capacity` first."""
+        """Add topics to a group. The caller must have checked the partition limit with why_no_capacity()."""
         added = {}
         for topic_id in topic_ids:
             if topic_id not in group.topics:
@@ -257,7 +257,7 @@ class Groups(Part):
                     total += len(text)
 
     def why_no_capacity(self, group: Group, topic_ids: Iterable[int]) -> Refused | None:
-        """Return an error if adding these topics would exceed the partition limit of all groups."""
+        """Return an error if adding these topics would exceed the limit on partitions across all groups."""
         added = 0
         for topic_id in dict.fromkeys(topic_ids):
             topic = self._topics.with_id(topic_id)
@@ -266,7 +266,7 @@ class Groups(Part):
         return self._why_full(added, f"group {group.name}")
 
     def why_not_grow(self, topic: Topic, partitions: int) -> Refused | None:
-        """Return an error if a topic's new partitions would exceed the partition limit of all groups."""
+        """Return an error if growing a topic would exceed the limit on partitions tracked by all groups."""
         readers = len(self._readers.get(topic.topic_id, ()))
         return self._why_full(readers * partitions, f"topic {topic.name}")
 
@@ -295,7 +295,7 @@ class Groups(Part):
                 self.change(group)
 
     def _change_topic(self, readers: Mapping[int, Group], change: TopicChange) -> None:
-        """Apply a topic's deletion or new partitions to the groups that read it; lazily for empty ones."""
+        """Update the groups that read a deleted or grown topic. Those without members are updated later."""
         if not readers:
             return
         before = len(next(iter(readers.values())).topics[change.topic_id])
@@ -317,8 +317,8 @@ class Groups(Part):
     def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """After a trim, advance the committed offsets that point to deleted records.
 
-        A group with the setting GAP_STOP also stops reading such a partition. In a cluster with very many
-        groups, those without members are updated only at their next use, to keep trims fast.
+        A group that is configured to stop when it loses unread records (GAP_STOP) also stops reading that
+        partition. If there are very many groups, idle ones are updated at their next use, to keep trims fast.
         """
         is_large = self._level.level >= CAPACITY_LEVEL and (
             len(self) > LEVEL_3_GROUPS or self.usage.partitions > LEVEL_3_PARTITIONS
@@ -326,7 +326,7 @@ class Groups(Part):
         self._lift_groups(self.active() if is_large else self, topic_ids, context)
 
     def wake(self, group: Group, context: Context, topic_ids: Collection[int] = ()) -> None:
-        """Advance an empty group's committed offsets past trimmed records, in `topic_ids` or all topics."""
+        """Advance a memberless group's offsets past trimmed records, in `topic_ids` or in all its topics."""
         if group.is_idle and self._level.level >= CAPACITY_LEVEL:
             self._lift_groups([group], topic_ids or group.topics, context)
 
@@ -479,7 +479,7 @@ class Groups(Part):
     # Snapshots --------------------------------------------------------------------------------
 
     def save(self) -> Saved:
-        """Capture the groups for a snapshot. Only changed ones are copied, at 40 bytes per partition."""
+        """Copy the groups for a snapshot. Unchanged groups reuse their previous copy, for speed."""
         frozen = [group.frozen or group.freeze() for group in self]
         return partial(_write, frozen, [group.deferred for group in self])
 

@@ -119,7 +119,7 @@ class JobAcks(Part):
         return RecordsSettled(offset)
 
     def _count(self, settle: entry_pb2.Settle, found: _Finding, count: int, context: Context) -> None:
-        """Add abandoned jobs to the queue's count of dead letters or expired jobs, and record an event."""
+        """Add `count` to a queue's total of dead-lettered or of expired jobs, and note it in its history."""
         if settle.given_up == entry_pb2.EXPIRED:
             found.ownership.expired += count
         else:

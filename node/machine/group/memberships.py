@@ -88,7 +88,7 @@ class Memberships(Part):
         return MemberJoined(member.member_id, group.epoch)
 
     def _make_ordered(self, group: Group, context: Context) -> None:
-        """Convert an empty Kafka group to a native one, clamping its offsets to the partitions' ranges."""
+        """Convert an empty Kafka group to a native one, capping each offset at its partition's end."""
         group.kind = entry_pb2.GROUP_ORDERED
         for topic in filter(None, map(self._topics.with_id, group.topics)):
             ownership = group.topics[topic.topic_id]

@@ -227,7 +227,7 @@ def _why_not_current(group: Group, commit: entry_pb2.CommitOffsets) -> Refused |
 
 
 def _why_not_owner(group: Group, member_id: int, topic: Topic, step: _Step) -> Refused | None:
-    """Return why the member, or a caller that is not a member, may not commit to this partition."""
+    """Return a refusal unless the committer owns the partition. Non-members may commit to unowned ones."""
     ownership = group.topics.get(topic.topic_id)
     owner = ownership.owners[step.partition] if ownership is not None else 0
     granted_at = ownership.granted_at[step.partition] if ownership is not None else 0

@@ -127,7 +127,7 @@ class Settled:
 def runs_of(first: int, lengths: Sequence[int]) -> Iterator[Run]:
     """Decode run lengths into the offset ranges of completed jobs.
 
-    Starting at offset `first`, `lengths` alternately counts completed and uncompleted jobs.
+    `lengths` alternates between the lengths of completed and uncompleted ranges, starting at offset `first`.
     """
     bounds = list(accumulate(lengths, initial=first))
     return (run for number, run in enumerate(pairwise(bounds)) if number % 2 == 0 and run[0] < run[1])
@@ -136,7 +136,7 @@ def runs_of(first: int, lengths: Sequence[int]) -> Iterator[Run]:
 def lengths_of(offset: int, runs: Iterable[Run]) -> list[int]:
     """Encode the offset ranges of completed jobs as run lengths.
 
-    Starting at `offset`, the result alternately counts uncompleted and completed jobs.
+    The result alternates between the lengths of uncompleted and completed ranges, starting at `offset`.
     """
     lengths = []
     for first, end in runs:

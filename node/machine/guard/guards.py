@@ -1,6 +1,6 @@
-"""Guards: conditions on the state just before a command. If one fails, the whole command is refused.
+"""Checks guards: the preconditions of a conditional write. If one fails, the whole write is refused.
 
-They are checked at apply time, because other entries can be applied after the command is proposed.
+Guards are checked when the write is applied, because other entries may change the state after it is proposed.
 """
 
 from __future__ import annotations

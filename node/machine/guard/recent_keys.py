@@ -22,7 +22,7 @@ KEYS_MAX: Final = 65_536
 
 
 def key_hash(key: bytes | None, secret: bytes) -> int:
-    """Hash a record key for conditional writes. A collision can only cause a write to be refused."""
+    """Hash a record key for conditional writes. A collision may wrongly refuse a write, never allow one."""
     return 0 if key is None else int.from_bytes(blake2b(key, key=secret, digest_size=8).digest(), "little")
 
 

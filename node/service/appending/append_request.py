@@ -132,9 +132,10 @@ class AppendRequest:
     async def check_contents(
         self, caller: Caller, raft_group: RaftGroup, budget: YieldBudget, request_records: int
     ) -> None:
-        """Decode and check the records if necessary. Raises Refusal, BatchError, KeyMissing.
+        """Check a batch's records against the topic's rules. Raises Refusal, BatchError, KeyMissing.
 
-        If the topic has `key_guards`, also hash the keys, unless `request_records` exceeds KEY_HASHES_MAX.
+        If the topic allows writes that are conditional on a key (`key_guards`), also hash the record keys,
+        unless the whole request has more than KEY_HASHES_MAX records.
         """
         header, settings = self.header, self.topic.settings
         if is_restricted_in(caller, self.topic):

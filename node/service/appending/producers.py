@@ -62,7 +62,7 @@ class ProducerService:
 
     @handles(Method.LIST_PRODUCERS)
     async def list(self, raw: bytes, call: Call) -> bytes:
-        """List the named producers, with the id, epoch and stored outbox position (mark) of each."""
+        """List the named producers, each with its id, epoch and last published row of a database outbox."""
         request = parse(service_pb2.ListProducersRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
@@ -83,7 +83,7 @@ class ProducerService:
 
     @handles(Method.FORGET_PRODUCER)
     async def forget(self, raw: bytes, call: Call) -> bytes:
-        """Delete a named producer, including its stored outbox position."""
+        """Delete a named producer, including its record of the last outbox row that it published."""
         request = parse(service_pb2.ForgetProducerRequest, raw)
         audit_request(call.caller, request)
 

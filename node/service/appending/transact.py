@@ -146,7 +146,7 @@ class TransactService:
         return entry_pb2.Operation(commit_offsets=offsets)
 
     def _settles(self, settles: Iterable[service_pb2.JobSettle], call: Call) -> Iterator[entry_pb2.Operation]:
-        """Yield the job acknowledgements, as one operation per partition."""
+        """Yield the operations that acknowledge a transaction's queue jobs, one per queue and partition."""
         offsets: dict[AckTarget, Settled] = {}
         for each in settles:
             group = group_of(self._raft_group.machine.groups.find(each.group_id))

@@ -46,7 +46,7 @@ class LeaseClock:
         self._now = 0.0
 
     def __call__(self) -> float:
-        """Return the seconds since the clock was created."""
+        """Return the seconds since this clock was created, counting at most one second per reading."""
         seen = self._clock()
         self._now += min(max(0.0, seen - self._seen), _STEP_S_MAX)
         self._seen = seen
@@ -121,7 +121,7 @@ class Coordinator:
             self._due_s[group_id] = now_s
 
     def topics_changed(self, now_s: float) -> None:
-        """Retry pending rebalances, as deleting a topic may bring the groups below their partition limit."""
+        """Retry unfinished rebalances after a topic change, which may have freed the capacity they need."""
         self._due_s.update(dict.fromkeys(self._unsettled, now_s))
 
     @property
@@ -231,12 +231,12 @@ class Coordinator:
         return entry_pb2.Operation(assign_partitions=assignment)
 
     def _settles_s(self, group: Group) -> float:
-        """Return when to rebalance: once the group has stopped changing, or after GATHER_S_MAX at most."""
+        """Return when to rebalance: shortly after the group's last change, but within GATHER_S_MAX."""
         _, last_s = self._epochs[group.group_id]
         return min(last_s + GATHER_S, self._unsettled[group.group_id] + GATHER_S_MAX)
 
     def _moves(self, group: Group) -> Owners:
-        """Return the partitions that need a new owner, or a first one."""
+        """Return the group's partitions that must be assigned, or reassigned to another member."""
         read = self._subscribers.of(group)
         if stalled := self._stalled.get(group.group_id):
             read = {topic_id: _eligible(group, topic_id, read[topic_id], stalled) for topic_id in read}
@@ -259,7 +259,7 @@ class Coordinator:
                     yield topic_id, partition
 
     def _readable(self, group: Group, topic_id: int) -> list[int]:
-        """Return a topic's partitions, except any that the group halted on after losing unread records."""
+        """List a topic's partitions, except where the group halted because unread records were deleted."""
         topic = self._topics.with_id(topic_id)
         assert topic is not None, f"cannot assign partitions of topic {topic_id}: it does not exist"
         stopped = group.topics[topic_id].stopped_at if topic_id in group.topics else {}

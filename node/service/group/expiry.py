@@ -22,11 +22,11 @@ UNUSED_NAME_MS: Final = 7 * _DAY_MS
 
 
 def expired(groups: Iterable[Group], machine: LogMachine, now_ms: int) -> Iterator[entry_pb2.DeleteGroup]:
-    """Yield a DeleteGroup for each long-unused group. It has no effect if the group is used meanwhile.
+    """Yield a DeleteGroup operation for each consumer group that has been unused for too long.
 
-    Members, commits, offset resets, setting changes and delayed jobs count as use. A group restored from a
-    backup cannot expire before its next use. `now_ms` must be the time that the nodes agree on for retention,
-    so that one node's wrong clock cannot delete a group.
+    The operation has no effect if the group is used first: by a member, commit, offset reset, setting change
+    or delayed job. Groups restored from a backup are exempt until they are used again. `now_ms` must be the
+    time that the nodes agree on, so that one node's wrong clock cannot delete a group.
     """
     for group in groups:
         after_ms = _expires_after_ms(group, machine)
@@ -36,7 +36,7 @@ def expired(groups: Iterable[Group], machine: LogMachine, now_ms: int) -> Iterat
 
 
 def unused_names(producers: Iterable[Producer], now_ms: int) -> Iterator[entry_pb2.ForgetProducers]:
-    """Yield operations that delete long-unused named producers, unless they are used again meanwhile."""
+    """Yield operations that delete long-unused named producers. A use before they apply cancels them."""
     for producer in producers:
         if producer.name and not producer.mark and producer.used_ms + UNUSED_NAME_MS <= now_ms:
             yield entry_pb2.ForgetProducers(producer_ids=[producer.producer_id], used_ms=producer.used_ms)

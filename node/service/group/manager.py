@@ -1,4 +1,4 @@
-"""GroupManager: runs the coordinator while this node leads, and proposes what it decides."""
+"""Runs the consumer group coordinator while this node is the leader, and replicates its decisions."""
 
 from __future__ import annotations
 
@@ -248,7 +248,7 @@ class GroupManager:
         return group.settings.start_time_ms == time_ms
 
     async def _offset_at(self, topic_id: int, partition: int, time_ms: int) -> int:
-        """Return the offset at a time, or 0 if a file is corrupt: the group must not skip records."""
+        """Look up a partition's offset by time. If a file is corrupt, return 0 so as to skip no record."""
         await yield_now()
         if (topic := self._machine.topics.with_id(topic_id)) is None:
             return 0

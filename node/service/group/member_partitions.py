@@ -65,7 +65,7 @@ class MemberPartitions:
         return [entry_pb2.Operation(commit_offsets=offsets)]
 
     def end(self) -> None:
-        """Do nothing when the consumer's stream ends: it keeps its partitions while it is a member."""
+        """Do nothing: a consumer whose stream ends keeps its partitions until it leaves or times out."""
 
     async def _commit(self, commit: service_pb2.MemberCommit) -> service_pb2.MemberCommitted:
         answer = pb.MemberCommitted(number=commit.number)

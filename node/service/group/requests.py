@@ -46,7 +46,7 @@ async def group_named(
 
 
 def require_quota(raft_group: RaftGroup, name: str, kind: str, count: int, what: str) -> None:
-    """Raise Refusal if the client has reached this quota."""
+    """Raise Refusal if `count`, such as the number of a client's groups, has reached the client's quota."""
     limit, pattern = lowest_limit(raft_group.machine.quotas, name, kind)
     if limit and count >= limit:
         problem = f"client {name} has {count} {what}, the maximum that the quota for {pattern} allows"

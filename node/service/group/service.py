@@ -190,8 +190,8 @@ class GroupService:
     async def _seek_once(self, request: service_pb2.SeekGroupRequest, left_s: float, owner: str) -> bool:
         """Try once to reset a group's offsets. Return False if the caller must try again.
 
-        A separate proposal records the reset in the offsets' metadata, for consumers that store offsets
-        themselves. The attempt fails if a concurrent commit or rebalance interferes with that proposal.
+        The reset is also noted in the offsets' metadata, so that consumers with an external offset store
+        notice it. The attempt fails if a concurrent commit or rebalance leaves an offset without that note.
         """
         offsets, group = await self._with_ids(request.offsets), self._named(request.group)
         mark = f"{SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
@@ -264,7 +264,7 @@ class GroupService:
     def _copied_topics(
         self, group: Group, names: Collection[str]
     ) -> Sequence[tuple[Topic, Ownership, Sequence[tuple[int, int]]]]:
-        """Copy a group's offsets and its partitions' bounds, for the topics in `names` (all if empty)."""
+        """Copy a group's offsets and each partition's start and end, for the named topics (default: all)."""
         topics = filter(None, map(self._machine.topics.with_id, group.topics))
         return [
             (
@@ -303,9 +303,9 @@ class GroupService:
 def _marking(
     group: Group, offsets: Iterable[service_pb2.GroupOffset], mark: str
 ) -> list[entry_pb2.Operation]:
-    """Build the commits that record an offset reset, by writing the string `mark` to the offset metadata.
+    """Build offset commits that store `mark` as their metadata, to tell consumers of an offset reset.
 
-    Each commit is made in the name of the partition's owner. An application's own metadata is not replaced.
+    Each commit is made on behalf of the partition's owner. Metadata that an application set is not replaced.
     """
     if group.kind != entry_pb2.GROUP_ORDERED:
         return []

@@ -222,7 +222,7 @@ class MemberSession:
                 await self._written.wait(self._written.count)
 
     async def _leave(self, leave: service_pb2.MemberLeave) -> None:
-        """Commit, then end the membership, so that processed records are not redelivered."""
+        """Commit a leaving member's final offsets, then remove it from the group unless `leave.keep`."""
         self._has_left = True
         while len(leave.offsets) > _LEAVE_OFFSETS:
             part = pb.MemberLeave(offsets=leave.offsets[-_LEAVE_OFFSETS:], keep=leave.keep)

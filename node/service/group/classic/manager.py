@@ -134,8 +134,8 @@ class ClassicManager:
     def _evict_readers_of_replaced_topics(self, name: str, rebalancer: Rebalancer) -> None:
         """Remove the members that subscribe to a topic that was deleted and recreated since their assignment.
 
-        Kafka clients track positions by topic name, so they would skip the new topic's first records. A
-        rebalance would not help: members commit before it, and cooperative members keep their positions.
+        Kafka clients track positions by topic name, so they would skip the new topic's first records. An
+        ordinary rebalance is not enough, because members would commit or keep their old positions.
         """
         group, topics = self._machine.groups.named(name), self._machine.topics
         if group is None or group.classic is None or self._checked.get(name) == (group.epoch, topics.version):

@@ -3,7 +3,7 @@
     metadata     version (int16) | topic count (int32) | topic names
     assignment   version (int16) | topic count (int32) | per topic: name | count (int32) | partitions (int32)
 
-A name is an int16 length and UTF-8. Malformed data only ends parsing, as a coordinator must accept any bytes.
+A name is an int16 length and UTF-8. Parsing stops silently at malformed data, because Kafka allows any bytes.
 """
 
 from __future__ import annotations

@@ -109,7 +109,7 @@ class AckBatcher:
             gathered.proposed.set_result(None)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """After one batch of job acks, replicate the next; fail it instead if `task` was cancelled."""
+        """When the task that replicates job acks ends, restart it if more wait; if cancelled, fail them."""
         self._task = None
         if not task.cancelled() and self._gathered:  # it arrived after the last check
             self._begin()

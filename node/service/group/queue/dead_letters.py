@@ -71,7 +71,7 @@ class DeadLetters:
         results_of((await self._raft_group.consensus.propose(proposal, PROPOSAL_S)).result)
 
     async def _read(self, place: TopicPartition, offset: int, headers: tuple[Header, ...]) -> Record:
-        """Return the record with these headers added, or without its content if that is unreadable."""
+        """Read a job's record and add `headers`. If it is unreadable, return a placeholder that says why."""
         reader = self._raft_group.reader
         problem = "the record was redacted, or removed by compaction"
         try:

@@ -62,7 +62,7 @@ class Backlog:
             del self._ready[topic_id]
 
     def begin_round(self) -> None:
-        """Reset the baseline for fair scheduling, so that a topic that was idle cannot starve the others."""
+        """Rebase the per-topic delivery counts, so that a topic that was idle cannot starve the others."""
         served = {topic_id: self._served.get(topic_id, 0.0) for topic_id in self._ready}
         least = min(served.values(), default=0.0)
         self._served = {topic_id: records - least for topic_id, records in served.items()}
@@ -155,7 +155,7 @@ class Job(NamedTuple):
 
 
 class Dispatcher:
-    """Tracks a queue's in-flight jobs and dispatches ready ones. Times come from a LeaseClock."""
+    """Tracks a queue's in-flight jobs and dispatches ready ones. Callers pass the time of a LeaseClock."""
 
     def __init__(self, group: Group, topics: Topics, subscribers: Subscribers, now_s: float) -> None:
         self.group = group
@@ -235,7 +235,7 @@ class Dispatcher:
     # The log.
 
     def changed(self, now_s: float) -> Iterable[Job]:
-        """Apply changes of the queue's workers and settings. Return the jobs revoked by an offset reset."""
+        """Adopt the queue's new workers, settings and offsets. Return the jobs revoked by an offset reset."""
         group, lost = self.group, list[Job]()
         self._silent &= group.members.keys()
         self._wants = {member: count for member, count in self._wants.items() if member in group.members}
@@ -348,7 +348,7 @@ class Dispatcher:
                 yield self.take_over(place, Range(offset, 1, attempt), now_s)
 
     def take_over(self, place: PartitionKey, records: Range, now_s: float) -> Job:
-        """Reserve jobs for a limited time, so that no worker gets them while their failure is replicated."""
+        """Withhold jobs from all workers for a limited time, while the leader replicates their outcome."""
         partition = self._active[place] = self._partitions[place]
         partition.take(0, records, now_s + _SETTLE_S)
         return Job(0, place, partition.granted_at, records)
@@ -378,7 +378,7 @@ class Dispatcher:
             partition.credit_waits(since_ms, now_s)
 
     def is_pause_over(self, now_s: float) -> bool:
-        """Return whether a user's timed pause of the queue has run out, and must now be cleared."""
+        """Return whether a user paused the queue for a limited time, and that time has now elapsed."""
         settings = self.group.settings
         is_over = settings.paused_for_ms != 0 and self._paused_until_s <= now_s
         return is_over and not self.breaker.is_trying(settings)
@@ -389,7 +389,7 @@ class Dispatcher:
         return self._partitions
 
     def is_source(self, place: PartitionKey) -> bool:
-        """Return whether workers read this partition, as opposed to one that stores jobs not yet due."""
+        """Return whether workers get jobs from this partition; False if it holds jobs that are not due."""
         topic = self._topics.with_id(place[0])
         return topic is not None and (place[1] == READY or not topic.name.startswith(PREFIX))
 

@@ -1,7 +1,7 @@
-"""Gaps: finds the offsets of a queue that redaction or compaction has left without a record.
+"""Finds the offsets in a queue's topics whose records were removed by redaction or compaction.
 
-No worker can acknowledge those, so the leader marks them as done. Retention and trimming need none of this:
-they move the queue's offset in the state machine.
+No worker can acknowledge such an offset, so the leader marks it as done. Records that are deleted by
+retention or a trim are not handled here: the state machine advances the queue's committed offset past them.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class Gaps:
         return gaps
 
     async def _deltas_of(self, selected: Selection) -> Sequence[int]:
-        """Return the offset deltas of the records in the first batch."""
+        """Return the offsets of the records in the first selected batch, relative to its base offset."""
         row = selected.located[0][1]
         key = *selected.place.key, row.base_offset, row.body_crc
         if key not in self._deltas:

@@ -51,7 +51,7 @@ class Lanes:
         self._moving: dict[AckTarget, asyncio.Task[None]] = {}
 
     def forward_due(self, dispatcher: Dispatcher) -> None:
-        """Start moving delayed jobs whose wait is over to the next of the queue's internal partitions."""
+        """Move delayed jobs that have waited long enough to a partition for shorter delays or due jobs."""
         topic = self._machine.topics.named(topic_of(dispatcher.group.group_id))
         if topic is None:
             return
@@ -78,7 +78,7 @@ class Lanes:
             task.add_done_callback(lambda _: self._moving.pop(where))
 
     def _left_ms(self, where: AckTarget, row: BatchRow) -> int | None:
-        """Return a job's remaining delay, or None if the job must still wait in its current partition."""
+        """Return a delayed job's remaining delay, or None if it is not yet due to leave its partition."""
         waited_ms = self._raft_group.stopwatch.since_entry_ms(row.raft_index, row.append_time_ms)
         wait_ms = row.last_timestamp_ms - row.first_timestamp_ms
         if waited_ms < stay_ms(where.place[1], wait_ms):

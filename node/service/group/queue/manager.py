@@ -382,7 +382,7 @@ class QueueManager:
         return task
 
     async def _ignoring_errors(self, work: Coroutine[Any, Any, None]) -> None:
-        """Await a queue's background write and only log its errors, because a periodic check retries it."""
+        """Await a queue's background write. Errors are only logged: a periodic check retries the write."""
         try:
             await work
         except (Refusal, RaftError, NotReplicated) as error:

@@ -185,9 +185,9 @@ class MemberJobs:
         await self._manager.fail(where, records, why, delay_ms, final=failed.final)
 
     def _check_offsets(self, jobs: service_pb2.SettledJobs, runs: Iterable[Run]) -> None:
-        """Raise Refusal for jobs that do not exist, or whose outcome the member may not report.
+        """Raise Refusal if a worker acknowledges or fails jobs that do not exist, or that it may not read.
 
-        Outcomes are replicated in shared batches, so an invalid one would fail those of other members.
+        The reports of many workers are replicated together, so one invalid report would fail the others too.
         """
         topic = self._machine.topics.with_id(jobs.topic_id)
         if topic is None:
@@ -203,7 +203,7 @@ class MemberJobs:
             )
 
     def _jobs(self, ranges: Iterable[service_pb2.JobRange]) -> list[Job]:
-        """Convert a worker's offset ranges to jobs. Return none if they exceed _RECORDS_MAX records."""
+        """Convert the offset ranges in a worker's message to jobs; ignore all if there are too many."""
         jobs = [self._job(each) for each in ranges]
         return jobs if sum(job.records.count for job in jobs) <= _RECORDS_MAX else []
 

@@ -90,7 +90,7 @@ class QueuePartition:
 
     @property
     def is_full(self) -> bool:
-        """Whether so many jobs are failed or acknowledged out of order that new jobs must be held back."""
+        """Whether the list of failed and out-of-order acknowledged jobs is full, so new jobs must wait."""
         return len(self._settled) >= MAX_SETTLED
 
     @property
@@ -232,7 +232,10 @@ class QueuePartition:
         self._clear(0, start)
 
     def withdraw(self, end: int) -> list[Run]:
-        """Return the offset ranges of the jobs before `end` to expire: those neither done nor in flight."""
+        """Stop dispatching new jobs before `end`, which have expired. Return the offset ranges to discard.
+
+        Jobs that are already done or in flight are left out of the result.
+        """
         self.next_offset = max(self.next_offset, end)
         taken = Settled(self._settled.runs)
         for offset in self.in_flight:
@@ -307,7 +310,7 @@ class QueuePartition:
     def _take_ready(self, most: int, *, isolated: bool) -> Range | None:
         """Remove and return up to `most` consecutive jobs that await redelivery, or None if there are none.
 
-        Jobs that were running when their worker died are skipped unless `isolated` is true.
+        Jobs that may have crashed a worker must run alone, and are returned only if `isolated` is true.
         """
         found, passed = None, []
         while self._ready and found is None:
@@ -351,7 +354,7 @@ class QueuePartition:
 
 
 def _among(first: int, end: int, offsets: Collection[int]) -> Iterable[int]:
-    """Return the offsets from `first` to `end` to look up in `offsets`, scanning whichever is smaller."""
+    """Return the members of `offsets` in [first, end), or that whole range if it is quicker to iterate."""
     if end - first <= len(offsets):
         return range(first, end)
     return [offset for offset in offsets if first <= offset < end]
