@@ -103,7 +103,7 @@ class Parts(NamedTuple):
         return cls(deltas, stored.spans[:], times_ms, indexes)
 
     def write(self, stored: batch_pb2.BatchParts) -> None:
-        """Encode a merged batch's list of original batches into an empty protobuf message."""
+        """Write into the empty message `stored` which original batches this merged batch consists of."""
         stored.spans.extend(self.spans)
         for steps, column in (
             (stored.offset_steps, self.offset_deltas),
@@ -368,7 +368,7 @@ def decode_checked_batch(
 def with_records(
     header: batch_pb2.BatchHeader, body: Buffer, positions: Sequence[int]
 ) -> tuple[batch_pb2.BatchHeader, bytes]:
-    """Return a batch with a proper subset of its records, which keep their offsets. Raises BadBatch."""
+    """Rebuild a batch with only the records at `positions`, which keep their offsets. Raises BadBatch."""
     found = decode_checked_batch(header, body)
     if header.encoding == ENCODING_KAFKA:
         codec, packed = header.codec, kafka.filter_records(bytes(body), positions)
@@ -404,12 +404,12 @@ def body_of(
 
 
 def readable_encodings() -> tuple[int, ...]:
-    """Return the optional batch encodings that this client can read. Kafka's needs all codecs installed."""
+    """List the optional batch encodings that this client can read: Kafka's only if it has all codecs."""
     return (ENCODING_KAFKA, ENCODING_MERGED) if has_all_codecs() else (ENCODING_MERGED,)
 
 
 def _decode_kafka(header: batch_pb2.BatchHeader, body: bytes, limit: int) -> BatchColumns:
-    """Decode a Kafka batch. Its size limit is higher, as Kafka producers bound only the compressed size."""
+    """Decode a Kafka batch. It may exceed the native size limit: Kafka limits only the compressed size."""
     try:
         found = kafka.decode(body, kafka.UNPACKED_BYTES_MAX if limit >= BATCH_BYTES_MAX else limit)
     except BadBody as error:
@@ -460,7 +460,10 @@ def seal(
 
 
 def _pack(codec: batch_pb2.Codec, body: bytes, min_bytes: int) -> tuple[batch_pb2.Codec, bytes]:
-    """Return (codec used, body). Compression is skipped if it saves nothing or yields under `min_bytes`."""
+    """Compress a batch body, and return (codec used, bytes).
+
+    The body stays uncompressed if it is tiny, does not shrink, or would shrink below `min_bytes`.
+    """
     if codec == batch_pb2.CODEC_NONE or len(body) < _MIN_COMPRESSED_BYTES:
         return batch_pb2.CODEC_NONE, body
     if codec not in _CODECS:

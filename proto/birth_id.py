@@ -20,7 +20,7 @@ def origin_of(state: bytes) -> bytes:
 
 
 def birth_id_of(origin: bytes, first_membership: bytes) -> bytes:
-    """Return a cluster's unique id. In a restored cluster, it starts with `origin`, the backup's hash."""
+    """Derive a cluster's unique id from its first membership and, after a restore, the backup's hash."""
     return origin + blake2b(first_membership, digest_size=BIRTH_ID_BYTES).digest()[len(origin) :]
 
 

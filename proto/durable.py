@@ -1,4 +1,4 @@
-"""Durable writes of small files outside a log. Storage has its own version, which tests can simulate."""
+"""Helpers to fsync small files and their directories. The log's own files use the storage package instead."""
 
 from __future__ import annotations
 

@@ -68,7 +68,7 @@ class TextStream:
 
 
 def read_whole(file: IO[bytes]) -> bytes:
-    """Return the content of a file that should be small. Raises OSError."""
+    """Read a whole file. Raises OSError, also if the file is larger than FILE_BYTES_MAX."""
     content = file.read(FILE_BYTES_MAX + 1)
     if len(content) > FILE_BYTES_MAX:
         raise OSError(
@@ -80,7 +80,7 @@ def read_whole(file: IO[bytes]) -> bytes:
 
 
 def read_path(path: str | os.PathLike[str]) -> bytes:
-    """Read a small file by its path, like read_whole(). Raises OSError."""
+    """Read the whole file at `path`. Raises OSError, also if it is larger than FILE_BYTES_MAX."""
     with open(path, "rb") as file:
         return read_whole(file)
 

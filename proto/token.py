@@ -73,7 +73,7 @@ class Token(bytes):
         return urlsafe_b64encode(self).decode().rstrip("=")
 
     def __int__(self) -> int:
-        """Return the plain Raft index, the deprecated form of a position. Raises BadToken."""
+        """Return the token's Raft index, for code that uses deprecated integer tokens. Raises BadToken."""
         return self.indexes().get(0, 0)
 
     @property
@@ -127,7 +127,7 @@ class Token(bytes):
         return self.merged(other) == self
 
     def _newer(self, other: Token) -> Token | None:
-        """Return the later of two tokens, or None unless both hold just one index of the same Raft group."""
+        """Return the later of two session tokens, or None if they cannot be compared without decoding."""
         head = _HEAD_BYTES + 1  # with the number of the group
         if len(self) != len(other) or len(self) <= head or self[:head] != other[:head]:
             return None

@@ -1,7 +1,7 @@
-"""SCRAM verifiers (RFC 5802, RFC 7677): they check a password, but cannot be used as one.
+"""SCRAM verifiers (RFC 5802, RFC 7677): stored hashes that can check a password but cannot log in.
 
-Mechanisms and iterations are those that Kafka accepts. As in Kafka, a password is its UTF-8 bytes, without
-SASLprep.
+The supported mechanisms and iteration counts are Kafka's. As in Kafka, a password is hashed as its UTF-8
+bytes, without SASLprep normalization.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def derive(mechanism: str, password: bytes, salt: bytes, iterations: int = ITERA
 
 
 def matches(verifier: ScramVerifier, password: bytes) -> bool:
-    """Return whether a password matches the verifier. The duration does not reveal the iteration count."""
+    """Check a password against a SCRAM verifier. It takes equally long for any iteration count."""
     derived = derive(verifier.mechanism, password, verifier.salt, verifier.iterations)
     if rest := ITERATIONS_MAX - verifier.iterations:
         derive(verifier.mechanism, password, verifier.salt, rest)
@@ -67,5 +67,5 @@ def proves(verifier: ScramVerifier, transcript: bytes, proof: bytes) -> bool:
 
 
 def server_signature(verifier: ScramVerifier, transcript: bytes) -> bytes:
-    """Return the server's proof that it has the verifier."""
+    """Return SCRAM's ServerSignature, which proves that the server knows the user's stored credentials."""
     return hmac.digest(verifier.server_key, transcript, HASHES[verifier.mechanism])
