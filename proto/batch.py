@@ -113,7 +113,7 @@ class Parts(NamedTuple):
             steps.extend(map(sub, column, (0, *column)))
 
     def number_at(self, offset_delta: int) -> int:
-        """Return the number of the original batch that held the merged batch's record at `offset_delta`."""
+        """Return the index, within this merged batch, of the produced batch that has `offset_delta`."""
         return bisect_right(self.offset_deltas, offset_delta) - 1
 
     def times_at(self, offset_deltas: Sequence[int], latest_ms: int) -> Sequence[int]:

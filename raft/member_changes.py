@@ -151,7 +151,7 @@ class MemberChanges:
             return False, f"{reason}, but without {node_id} only {len(rest)} would be in sync"
         if node_id == self._node_id:
             return True, f"{node_id} is the leader: transfer leadership first to avoid a pause in writes"
-        return True, f"{len(rest)} of {len(voters)} voters are in sync without {node_id}"
+        return True, f"{len(rest)} of {len(voters)} voters remain in sync if {node_id} stops"
 
     def advance(self) -> None:
         """Make the next automatic change: record members' data directory ids, or promote a learner."""

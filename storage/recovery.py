@@ -74,7 +74,7 @@ class LastSegment:
             )
         if self._slots.bad_count:
             recovery.notes.append(
-                f"{self._name}: one of the header's two copies of the last fsynced position is corrupt"
+                f"{self._name}: the header stores the last fsynced position twice, and one copy is corrupt"
             )
         said, found = decode_stamp(page, base), self._file.stamp()
         if said.differs(found):

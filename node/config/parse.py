@@ -238,6 +238,6 @@ def _parse_names(text: str) -> PeerNames:
         raise BadValue(_EXPECTED)
     stem, first, last, domain = match.groups(default="")
     if not 0 <= int(last) - int(first) < _MEMBERS_MAX:
-        raise BadValue(f"an ascending range of at most {_MEMBERS_MAX} members")
+        raise BadValue(f"an ascending range of at most {_MEMBERS_MAX} members, such as n{{1..3}}")
     numbers = (str(number).zfill(len(first)) for number in range(int(first), int(last) + 1))
     return PeerNames(stem, tuple(numbers), domain, int(port))

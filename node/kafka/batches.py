@@ -49,7 +49,7 @@ def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, b
     if head.records < 1 or head.records != head.last_offset_delta + 1:
         raise BadBatch(f"invalid record count {head.records} for last offset delta {head.last_offset_delta}")
     if head.records > (most := min(records.RECORDS_MAX, _RECORDS_PER_BYTE_MAX * len(body))):
-        raise BatchTooLarge(f"record count {head.records} exceeds the limit of {most} for a batch this size")
+        raise BatchTooLarge(f"record count {head.records} exceeds the limit of {most} for {len(body)} bytes")
     header = batch_pb2.BatchHeader(
         encoding=ENCODING_KAFKA,
         count=head.records,

@@ -63,7 +63,7 @@ class ReadReadiness:
 
     @property
     def why_stale(self) -> str:
-        """Why the node is stale; empty if it is not."""
+        """Why this node may lack recently acknowledged writes; empty if it is up to date."""
         if not self.is_stale:
             return ""
         leader_id = self._consensus.leader_id

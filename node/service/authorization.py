@@ -147,7 +147,7 @@ def require_changeable(caller: Caller, machine: LogMachine, topic: str) -> None:
         if caller.identity == AUDITOR:  # of a node that lags, and does not know the topic yet
             raise Refusal(
                 Reason.PERMISSION_DENIED,
-                f"topic {topic}: cannot write audit events: a user created this topic",
+                f"cannot write audit events: a user's topic already has the reserved name {topic}",
             )
     elif caller.identity != AUDITOR:
         why = "only nodes can write to or change this topic; see the setting logging.audit_topic_bytes"

@@ -144,7 +144,7 @@ class StreamCall(Call, Protocol):
         """Return the next request, None after the last one."""
 
     async def write(self, message: bytes) -> None:
-        """Send a response, and wait for buffer space for the next. Raises Refusal (SLOW_READER)."""
+        """Send a response, then wait until the send buffer has space. Raises Refusal (SLOW_READER)."""
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
         """Offer each incoming request to the callback `take`. read() returns those that `take` declines."""

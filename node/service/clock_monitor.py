@@ -66,7 +66,7 @@ class ClockMonitor:
             try:
                 await self._consensus.propose(_proposal(entry_pb2.EntryHeader(step_ms=step_ms)), PROPOSAL_S)
             except RaftError as error:
-                logger.debug("failed to record a forward jump of the clocks: %s", error)
+                logger.debug("failed to replicate that the cluster's clock jumped forward: %s", error)
                 return False
         logger.warning("the cluster's clock has stepped forward by up to %d s", step_ms // 1000)
         return True

@@ -44,7 +44,7 @@ def export_spans(node_id: str, environment: Mapping[str, str]) -> SpanExport | N
     protocol = next((environment[name] for name in _PROTOCOLS if environment.get(name)), "grpc")
     if protocol != "grpc":
         logger.warning(
-            "tracing is off: nodes export only with grpc, but the environment specifies %r", protocol
+            "tracing is off: nodes export only with grpc, but the OTLP protocol is set to %r", protocol
         )
         return None
     try:

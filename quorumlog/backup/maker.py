@@ -66,7 +66,7 @@ class Rotation:
         return due
 
     def save(self) -> None:
-        """Record which reused files the next backup should verify first. Raises BackupError, OSError."""
+        """Save where the next incremental backup resumes verifying files. Raises BackupError, OSError."""
         self._target.write(self._name, b"%d %d\n" % (self._last_sum, self._allowance))
 
 

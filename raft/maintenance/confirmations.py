@@ -115,7 +115,7 @@ class Confirmations:
             starts = _starts(identity.incarnation), _starts(known.incarnation)
             return _stale_message(
                 known.node_id,
-                "a restart must raise the node's start count, which went from {} to {}".format(*starts[::-1]),
+                "the node restarted, but its stored count of starts went from {} to {}".format(*starts[::-1]),
             )
         return None
 

@@ -58,5 +58,7 @@ class LeaderWatch:
             self.leaderless_s,
             quorum.majority(voters),
             len(voters),
-            f"not connected to {', '.join(missing)}" if missing else "all voters are connected: see alarms",
+            f"not connected to {', '.join(missing)}"
+            if missing
+            else "all voters are connected, so run `quorumlog doctor` to find the cause",
         )

@@ -28,7 +28,7 @@ MAPPED_BYTES: Final = 32 << 20
 class TopicSource:
     """Reads a topic's older records, first from archive files, then from sealed segments.
 
-    It needs only the file names, so it works in any process.
+    It opens the files by name instead of through the node's log object, so a child process can use it.
     """
 
     def __init__(

@@ -115,7 +115,7 @@ def test_an_external_address_counts_only_if_its_own_node_answers() -> None:
     rest = (probe(NODES[0]), probe(NODES[2]), Probe("n2:9650", False, "unknown name"))
     own, other = (replace(probe(each), address="localhost:9660") for each in (published, NODES[0]))
     assert troubles(replace(seen, probes=(*rest, own))) == []
-    assert "check localhost:9660" in str(troubles(replace(seen, probes=(*rest, other))))
+    assert "can reach localhost:9660" in str(troubles(replace(seen, probes=(*rest, other))))
 
 
 def test_a_full_disk_names_the_topics_that_hold_most() -> None:

@@ -100,7 +100,7 @@ async def test_no_event_goes_to_a_user_topic_of_that_name(node: LocalNode) -> No
     assert await events(node) == [{"own": True}]
     assert node.raft_group.reader.topic(AUDIT_TOPIC).settings.retention_bytes == 0
     request = pb.ProduceRequest(batches=[batch_of(AUDIT_TOPIC)]).SerializeToString()
-    with pytest.raises(Refusal, match="cannot write audit events: a user created"):
+    with pytest.raises(Refusal, match="cannot write audit events: a user's topic"):
         await node.node._parts.services.produce.produce(request, AuditorCall())
     await node.topics.DeleteTopic(pb.DeleteTopicRequest(name=AUDIT_TOPIC))
     assert "orders" in [each.get("name") for each in await events(node)]

@@ -100,7 +100,7 @@ async def test_a_trace_of_a_batch_that_is_not_there_is_ignored(
         ({"OTEL_EXPORTER_OTLP_ENDPOINT": "http://c:4317", "OTEL_TRACES_EXPORTER": "none"}, ""),
         (
             {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://c:4318", "OTEL_EXPORTER_OTLP_PROTOCOL": "http/protobuf"},
-            "tracing is off: nodes export only with grpc, but the environment specifies 'http/protobuf'",
+            "tracing is off: nodes export only with grpc, but the OTLP protocol is set to 'http/protobuf'",
         ),
     ],
 )

@@ -55,8 +55,8 @@ class TestRecords:
         [
             (said(4, durable_index=49), "had acknowledged entry 50, but its log ends at 49"),
             (said(4, term=3), "was in term 4, but now reports term 3"),
-            (said(2), "start count, which went from 3 to 2"),
-            (said(3, drawn=8), "start count, which went from 3 to 3"),
+            (said(2), "count of starts went from 3 to 2"),
+            (said(3, drawn=8), "count of starts went from 3 to 3"),
         ],
     )
     def test_who_knows_less_has(self, known: Confirmations, identity: PeerIdentity, why: str) -> None:

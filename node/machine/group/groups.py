@@ -448,9 +448,7 @@ class Groups(Part):
             problem = f"group {group.name} has {len(group.members)} members: stop them first"
             return Refused(Reason.GROUP_NOT_EMPTY, problem)
         if deletion.emptied_ms not in (0, group.emptied_ms):
-            return Refused(
-                Reason.STALE_EPOCH, f"group {group.name}: not deleted, because it was used in the meantime"
-            )
+            return Refused(Reason.STALE_EPOCH, f"group {group.name}: not expired, because it is in use again")
         return group
 
     def _delete(self, _deletion: entry_pb2.DeleteGroup, group: Group, _context: Context) -> GroupDeleted:

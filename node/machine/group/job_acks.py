@@ -119,7 +119,7 @@ class JobAcks(Part):
         return RecordsSettled(offset)
 
     def _count(self, settle: entry_pb2.Settle, found: _Finding, count: int, context: Context) -> None:
-        """Add `count` to a queue's total of dead-lettered or of expired jobs, and note it in its history."""
+        """Count jobs that expired or became dead letters, and add an event for `group explain`."""
         if settle.given_up == entry_pb2.EXPIRED:
             found.ownership.expired += count
         else:

@@ -200,5 +200,7 @@ def _check_size(request: service_pb2.TransactRequest) -> None:
         raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"transaction: {problem}")
     ((topic, partition), most), *_ = Counter((each.topic, each.partition) for each in batches).most_common(1)
     if most > RECENT_BATCHES:
-        problem = f"{topic}/{partition} has {most} batches, but the limit per partition is {RECENT_BATCHES}"
+        problem = (
+            f"it has {most} batches for {topic}/{partition}, but the limit per partition is {RECENT_BATCHES}"
+        )
         raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"transaction: {problem}")

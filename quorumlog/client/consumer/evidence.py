@@ -68,7 +68,7 @@ class Traversal:
         yield from ()
 
     def index(self, index: SupportsIndex | slice) -> None:
-        """Record which items the application has read through a valid index or slice."""
+        """Record which items the application has accessed as `batch[index]`."""
         if isinstance(index, slice):
             self._indexed.update(range(self._size)[index])
         else:
