@@ -270,7 +270,7 @@ async def test_keys_come_from_a_command_that_is_not_shown(start_node: StartNode,
         ({KeyFile.setting: "/dev/zero"}, "at most"),
         ({KeyCommand.setting: "exit 3"}, "code 3"),
         ({KeyCommand.setting: "echo nonsense"}, "line 1"),
-        ({KeyCommand.setting: "true", KeyFile.setting: "keys"}, "either"),
+        ({KeyCommand.setting: "true", KeyFile.setting: "keys"}, "cannot be combined"),
     ],
 )
 def test_a_log_does_not_open_with_bad_keys(tmp_path: Path, settings: dict[str, str], problem: str) -> None:
