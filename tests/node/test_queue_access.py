@@ -82,7 +82,7 @@ async def test_delayed_jobs_are_protected_before_the_first_worker_joins(clients)
 async def test_a_tenant_cannot_prepare_a_queue_to_collect_dead_letters(clients):
     owner, tenant = clients
     await tenant.queue("own", group="payer", dead_letters="own").send(b"bait", delay="1h")
-    with pytest.raises(PermissionDenied, match="creator tenant has no grant for pay"):
+    with pytest.raises(PermissionDenied, match="creator tenant has no grant for topic pay"):
         await owner.queue("pay", group="payer").next_job()
     await owner.delete_group("payer")
     await owner.queue("pay", group="payer").send(b"private", delay="1h")
@@ -118,7 +118,7 @@ async def test_a_pattern_reads_the_known_topics_after_the_creator_lost_its_grant
         (member,) = (await orphaned.describe_group("payer")).members
         assert list(member.topics) == ["pay"], "the pattern would match topics that are created later"
     await orphaned.create_topic("pay-new")
-    with pytest.raises(PermissionDenied, match="creator owner has no grant for pay-new"):
+    with pytest.raises(PermissionDenied, match="creator owner has no grant for topic pay-new"):
         await orphaned.queue("pay*", group="payer").next_job()
 
 
@@ -126,5 +126,5 @@ async def test_a_member_cannot_add_an_untrusted_topic_by_subscribing_again(orpha
     await orphaned.create_topic("secret")
     async with orphaned.queue("pay", group="payer") as queue:
         await queue._membership.subscribe(["pay", "secret"])  # as when a regular expression has a new match
-        with pytest.raises(PermissionDenied, match="creator owner has no grant for secret"):
+        with pytest.raises(PermissionDenied, match="creator owner has no grant for topic secret"):
             await asyncio.wait_for(queue.next_job(), 10)
