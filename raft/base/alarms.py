@@ -58,7 +58,9 @@ class Alarms:
         except NoSpace as error:
             self.disk_full(error)
             return False
-        self.space_available()
+        if Alarm.DISK_FULL in self.raised:  # the entries may merely fit into preallocated space
+            self._check_space(payload_size)
+        self._lacks_descriptors = False
         return True
 
     def ensure_follower_space(self, payload_size: int, count: int, *, rolls: bool) -> bool:
@@ -149,13 +151,13 @@ class Alarms:
         """Bring the disk and corruption alarms up to date."""
         if Alarm.DISK_FULL in self.raised and now >= self._poll_at:
             self._poll_at = now + POLL_S
-            self._check_space()
+            self._check_space(FREE_BYTES_MIN)
         self._check_corruption()
 
-    def _check_space(self) -> None:
+    def _check_space(self, size: int) -> None:
         """Clear DISK_FULL if space was freed, even if nothing has been written since."""
         try:
-            self._log.check_space(FREE_BYTES_MIN)
+            self._log.check_space(size)
         except NoSpace:
             return
         self.space_available()

@@ -260,3 +260,16 @@ def test_an_fsync_error_ends_the_node_and_the_cluster_goes_on() -> None:
     leader.start()  # the page cache still held what never reached the disk
     cluster.run_until(cluster.converged)
     cluster.check()
+
+
+def test_a_write_into_preallocated_space_does_not_clear_the_alarm() -> None:
+    node = grown(segments=2).await_leader()
+    alarms = up(node).alarms
+    assert alarms.ensure_space(10, 1, rolls=False)
+    fill(node)
+    assert not alarms.ensure_space(16 << 20, 1, rolls=True)
+    assert alarms.ensure_space(10, 1, rolls=False)
+    assert "DISK_FULL" in alarms.raised
+    empty(node)
+    assert alarms.ensure_space(10, 1, rolls=False)
+    assert "DISK_FULL" not in alarms.raised
