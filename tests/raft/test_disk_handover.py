@@ -58,7 +58,7 @@ class TestFullDisk:
         fill(old)
         load(cluster, 0.001, 300_000, 0.001)
         load(cluster, 0.001, 100, 0.001)
-        assert not up(old).alarms.raised
+        assert "DISK_FULL" in up(old).alarms.raised
         cluster.run_until(lambda: cluster.leader not in (None, old), 3.0)
 
     @pytest.mark.parametrize("full_followers", [1, 2])
