@@ -130,6 +130,18 @@ def test_create_partitions(wire, client, validate_only):
     assert len(wire.describe("t").partitions) == (2 if validate_only else 5)
 
 
+@pytest.mark.parametrize(
+    ("policy", "error", "start"), [("compact", "policy_violation", 0), ("compact,delete", "none", 1)]
+)
+def test_delete_records_needs_the_delete_policy(wire, client, policy, error, start):
+    wire.create("t", 1, {"cleanup.policy": policy})
+    with client.producer() as producer:
+        producer.send("t", b"schema", key=b"a")
+    topics = [{"name": "t", "partitions": [{"partition_index": 0, "offset": -1}]}]
+    (result,) = wire.call("DeleteRecords", 2, topics=topics).topics[0].partitions
+    assert (result.error_code.name, wire.list_offset("t", EARLIEST, 0).offset) == (error, start)
+
+
 def test_delete_records(wire):
     def delete(offset, partition=0):
         topics = [{"name": "t", "partitions": [{"partition_index": partition, "offset": offset}]}]

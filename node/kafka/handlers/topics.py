@@ -12,7 +12,7 @@ from quorumlog.node.kafka.codec.errors import ADMIN, PARTITIONS, ErrorCode, Kafk
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.configs import config_entries, given_configs
 from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition, outcome
-from quorumlog.node.kafka.topic_configs import changes_for
+from quorumlog.node.kafka.topic_configs import POLICY, changes_for, configs_of
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import yield_now
@@ -158,6 +158,8 @@ async def delete_records(call: KafkaCall, request: Fields) -> Fields:
     async def trim(name: str, given: Fields) -> Fields:
         await barrier()
         place = call.place(name, given["partition_index"])
+        if "delete" not in configs_of(place.topic.settings).get(POLICY, "delete"):
+            raise KafkaError(ErrorCode.policy_violation)
         offset = place.partition.next_offset if given["offset"] == _END else given["offset"]
         if not 0 <= offset <= place.partition.next_offset:
             raise KafkaError(ErrorCode.offset_out_of_range)
