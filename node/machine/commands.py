@@ -59,7 +59,7 @@ class Commands:
     def perform(self, command: entry_pb2.Command, context: Context) -> CommandResult:
         """Check and apply all operations, or apply none and return the refusal."""
         operations = command.operations
-        if len(operations) == 1:  # nearly all commands: the same steps as below, but 30% less CPU time
+        if len(operations) == 1:  # nearly all commands: the same results as below, with less CPU time
             only = operations[0]
             if only.HasField("append") and (appended := self._appends.apply_next_batch(only.append, context)):
                 return (appended,)
