@@ -82,6 +82,7 @@ class KafkaConfig:
     rack: str
     auto_create_topics: bool
     default_partitions: int
+    validate_records: bool = True
 
     @property
     def advertised(self) -> list[str]:
@@ -589,7 +590,8 @@ class _Builder:
         except MissingExtra as error:
             raise ConfigError("configuration", "kafka.listen", str(error)) from error
         rack = self._optional("kafka.rack", str) or ""
-        return KafkaConfig(tuple(map(Endpoint, listen, advertised)), rack, creates, partitions)
+        validates = self._required("kafka.validate_records", bool)
+        return KafkaConfig(tuple(map(Endpoint, listen, advertised)), rack, creates, partitions, validates)
 
     def _audit_topic_bytes(self) -> int | None:
         key = "logging.audit_topic_bytes"

@@ -97,6 +97,7 @@ _TABLE = (
         "addresses that Kafka clients connect to, one for each port (default: the listen addresses)",
     ),
     Setting("kafka.rack", parse_text, None, "rack of this node, for Kafka consumers with client.rack"),
+    Setting("kafka.validate_records", parse_switch, "true", "refuse Kafka batches with malformed records"),
     Setting(
         "kafka.auto_create_topics",
         parse_switch,
