@@ -56,18 +56,22 @@ class RequestTraces(_message.Message):
     def __init__(self, traces: _Optional[_Iterable[_Union[BatchTrace, _Mapping]]] = ...) -> None: ...
 
 class TopicBatch(_message.Message):
-    __slots__ = ("topic", "partition", "header", "body", "expected_end")
+    __slots__ = ("topic", "partition", "header", "body", "expected_end", "has_largest_timestamp", "is_kafka")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_END_FIELD_NUMBER: _ClassVar[int]
+    HAS_LARGEST_TIMESTAMP_FIELD_NUMBER: _ClassVar[int]
+    IS_KAFKA_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     header: _batch_pb2.BatchHeader
     body: bytes
     expected_end: int
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., expected_end: _Optional[int] = ...) -> None: ...
+    has_largest_timestamp: bool
+    is_kafka: bool
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., expected_end: _Optional[int] = ..., has_largest_timestamp: bool = ..., is_kafka: bool = ...) -> None: ...
 
 class ProduceResponse(_message.Message):
     __slots__ = ("results", "correlation", "sync_policy", "throttled_ms")
