@@ -43,7 +43,7 @@ class Sasl:
                 return await self._plain(logins, message.decode())
             if self._challenge is None:
                 return self._first(logins, message.decode()).encode()
-            return self._final(logins, self._challenge, message.decode()).encode()
+            return (await self._final(logins, self._challenge, message.decode())).encode()
         except ValueError:
             raise Refusal(Reason.UNAUTHENTICATED, f"not a valid {self.mechanism} message") from None
 
@@ -59,14 +59,14 @@ class Sasl:
         if match is None or match[2] not in (None, "", match[4]):
             raise ValueError("invalid client-first message")
         name = match[4].replace("=2C", ",").replace("=3D", "=")
-        self._challenge = logins.challenge(name, self.mechanism, self._peer)
+        self._challenge = logins.challenge(name, self.mechanism)
         self._header, self._nonce = match[1], match[5] + secrets.token_urlsafe(24)
         verifier = self._challenge.verifier
         response = f"r={self._nonce},s={base64.b64encode(verifier.salt).decode()},i={verifier.iterations}"
         self._transcript = f"{match[3]},{response}"
         return response
 
-    def _final(self, logins: Logins, challenge: Challenge, message: str) -> str:
+    async def _final(self, logins: Logins, challenge: Challenge, message: str) -> str:
         match = _CLIENT_FINAL.fullmatch(message)
         # librdkafka before 2.6.1 prepends its own nonce a second time.
         if (
@@ -76,5 +76,5 @@ class Sasl:
         ):
             raise ValueError("invalid client-final message")
         transcript = f"{self._transcript},{match[1]}".encode()
-        self.user = logins.check_proof(challenge, transcript, base64.b64decode(match[4]), self._peer)
+        self.user = await logins.check_proof(challenge, transcript, base64.b64decode(match[4]), self._peer)
         return f"v={base64.b64encode(scram.server_signature(challenge.verifier, transcript)).decode()}"

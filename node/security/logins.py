@@ -1,6 +1,8 @@
 """Checks passwords and tokens against the SCRAM verifiers in the replicated state.
 
 - Passwords are hashed in a single thread, so logins use at most one core and never block the event loop.
+- The attempts of one address are checked in turn, and each meets the rate limit when its turn comes. So a
+  burst of right passwords succeeds, and a burst of guesses stops at the limit.
 - An unknown user gets the same delay, rate limits and error as a wrong password.
 - gRPC sends the password with every call, so a successful login is cached per connection. A cache per user
   would let an attacker test guesses against it without the rate limit.
@@ -16,8 +18,10 @@ import math
 import os
 import time
 from collections import OrderedDict
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, NamedTuple
+from functools import partial
+from typing import Final, NamedTuple, TypeAlias
 from urllib.parse import unquote
 
 from quorumlog.node.logs.audit import audit
@@ -30,7 +34,8 @@ from quorumlog.proto.login import scram
 from quorumlog.proto.login.authorization import credentials_in
 from quorumlog.proto.reason import Reason
 
-WAITING_MAX: Final = 256  # checks that wait for the thread
+WAITING_PER_SOURCE_MAX: Final = 256  # pending attempts of one address: a few seconds of hashing
+WAITING_MAX: Final = 3 * WAITING_PER_SOURCE_MAX  # of all addresses, so that one cannot lock the others out
 CONNECTIONS_MAX: Final = 8192  # the number of connections with a cached login
 
 _WRONG: Final = "wrong user, password or token"
@@ -106,14 +111,18 @@ def _source(peer: str) -> str:
     return str(address.ipv4_mapped or address.packed[:8].hex())
 
 
+_Check: TypeAlias = asyncio.Task[Principal | Refusal]
+
+
 class _Login(NamedTuple):
     fingerprint: bytes  # a hash of the authorization header
-    check: asyncio.Task[Principal | None]
+    check: _Check
 
 
 class Challenge(NamedTuple):
     """The state of a SCRAM login in progress. An unknown user gets dummy credentials that always fail."""
 
+    name: str
     user: entry_pb2.User | None
     verifier: entry_pb2.ScramVerifier
 
@@ -128,7 +137,7 @@ class Logins:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="login")
         self._key = os.urandom(32)
         self._by_peer: OrderedDict[str, _Login] = OrderedDict()
-        self._waiting: set[asyncio.Task[Principal | None]] = set()
+        self._waiting: dict[_Check, str] = {}  # with their source addresses, oldest first
 
     async def authenticate(self, authorization: str, peer: str) -> Principal:
         """Authenticate a user by password or token. Raises Refusal (UNAUTHENTICATED, BUSY, NOT_CAUGHT_UP)."""
@@ -139,28 +148,30 @@ class Logins:
         self._by_peer[peer] = login
         if len(self._by_peer) > CONNECTIONS_MAX:
             self._by_peer.popitem(last=False)
-        return _valid(await asyncio.shield(login.check))  # other calls may wait for it, too
+        outcome = await asyncio.shield(login.check)  # other calls may wait for it, too
+        if isinstance(outcome, Refusal) and self._by_peer.get(peer) is login:
+            del self._by_peer[peer]
+        return _valid(outcome)
 
-    def challenge(self, name: str, mechanism: str, peer: str) -> Challenge:
-        """Begin a SCRAM exchange. Raises Refusal (BUSY, NOT_CAUGHT_UP)."""
+    def challenge(self, name: str, mechanism: str) -> Challenge:
+        """Begin a SCRAM exchange. Only its proof counts as an attempt. Raises Refusal (NOT_CAUGHT_UP)."""
         user = self._grants.user(name)
-        if not self._attempts.begin(peer, name[:249], self._clock()):
-            raise Refusal(Reason.BUSY, _TOO_MANY)
         for verifier in user.verifiers if user is not None else ():
             if verifier.mechanism == mechanism:
-                return Challenge(user, verifier)
+                return Challenge(name, user, verifier)
         # The same salt at every node and attempt, as a real user has.
         salt = hmac.digest(self._grants.users_secret(), f"{mechanism} {name}".encode(), "sha256")
         decoy = entry_pb2.ScramVerifier(
             mechanism=mechanism, salt=salt[: scram.SALT_BYTES_MIN], iterations=scram.ITERATIONS_MAX
         )
-        return Challenge(None, decoy)
+        return Challenge(name, None, decoy)
 
-    def check_proof(self, challenge: Challenge, transcript: bytes, proof: bytes, peer: str) -> Principal:
-        """End a SCRAM exchange, and return the user. Raises Refusal (UNAUTHENTICATED)."""
-        return _valid(
-            self._outcome(challenge.user, scram.proves(challenge.verifier, transcript, proof), peer)
-        )
+    async def check_proof(
+        self, challenge: Challenge, transcript: bytes, proof: bytes, peer: str
+    ) -> Principal:
+        """End a SCRAM exchange, and return the user. Raises Refusal (UNAUTHENTICATED, BUSY)."""
+        verify = partial(scram.proves, challenge.verifier, transcript, proof)
+        return _valid(await asyncio.shield(self._enqueue(challenge.name, challenge.user, verify, peer)))
 
     def close(self) -> None:
         """Cancel the pending password checks, and stop the hashing thread."""
@@ -172,13 +183,13 @@ class Logins:
         if not login.check.done():
             return True
         principal = login.check.result()
-        if principal is None:
+        if isinstance(principal, Refusal):
             return False
         user = self._grants.user(principal.identity.name)
         return user is not None and user.version == principal.identity.user_version
 
-    def _begin(self, authorization: str, peer: str) -> asyncio.Task[Principal | None]:
-        """Start checking a password. Rate-limited attempts raise BUSY, and are kept out of the audit log."""
+    def _begin(self, authorization: str, peer: str) -> _Check:
+        """Start checking a password."""
         credentials = credentials_in(authorization)
         if credentials is None:
             if self._attempts.begin(peer, "", self._clock()):
@@ -186,32 +197,46 @@ class Logins:
             raise Refusal(Reason.UNAUTHENTICATED, _MISSING)
         name, password = credentials
         user = self._grants.user(name)
-        if len(self._waiting) >= WAITING_MAX or not self._attempts.begin(peer, name, self._clock()):
+        verifier = _DECOY if user is None else min(user.verifiers, key=lambda each: each.mechanism)
+        return self._enqueue(name, user, partial(scram.matches, verifier, password), peer)
+
+    def _enqueue(
+        self, name: str, user: entry_pb2.User | None, verify: Callable[[], bool], peer: str
+    ) -> _Check:
+        """Queue an attempt behind the others from its address. Raises Refusal (BUSY) if too many wait."""
+        source = _source(peer)
+        ahead = [check for check, each in self._waiting.items() if each == source]
+        if len(ahead) >= WAITING_PER_SOURCE_MAX or len(self._waiting) >= WAITING_MAX:
             raise Refusal(Reason.BUSY, _TOO_MANY)
-        check = asyncio.create_task(self._check(user, password, peer))
-        self._waiting.add(check)
-        check.add_done_callback(self._waiting.discard)
+        check = asyncio.create_task(self._check(name, user, verify, peer, ahead[-1] if ahead else None))
+        self._waiting[check] = source
+        check.add_done_callback(self._waiting.pop)
         return check
 
-    async def _check(self, user: entry_pb2.User | None, password: bytes, peer: str) -> Principal | None:
-        verifier = _DECOY if user is None else min(user.verifiers, key=lambda each: each.mechanism)
-        loop = asyncio.get_running_loop()
-        return self._outcome(
-            user, await loop.run_in_executor(self._thread, scram.matches, verifier, password), peer
-        )
-
-    def _outcome(self, user: entry_pb2.User | None, is_right: bool, peer: str) -> Principal | None:
-        if not is_right or user is None:
+    async def _check(
+        self,
+        name: str,
+        user: entry_pb2.User | None,
+        verify: Callable[[], bool],
+        peer: str,
+        after: _Check | None,
+    ) -> Principal | Refusal:
+        """Verify one attempt. A refusal is returned, not raised, because its caller may have disconnected."""
+        if after is not None:
+            await asyncio.wait([after])
+        if not self._attempts.begin(peer, name[:249], self._clock()):
+            return Refusal(Reason.BUSY, _TOO_MANY)  # not audited, or anyone could flood the audit log
+        if not await asyncio.get_running_loop().run_in_executor(self._thread, verify) or user is None:
             # An unknown name is not logged: it may be a password in the wrong field.
             audit("login_failed", is_denied=True, caller=user.name if user else "", peer=peer, why=_WRONG)
-            return None
+            return Refusal(Reason.UNAUTHENTICATED, _WRONG)
         self._attempts.succeeded(peer, user.name)
         return Principal(Identity(user.name, user_version=user.version), user.expires_ms / 1000 or math.inf)
 
 
-def _valid(principal: Principal | None) -> Principal:
-    if principal is None:
-        raise Refusal(Reason.UNAUTHENTICATED, _WRONG)
-    if time.time() >= principal.expires_s:
-        raise Refusal(Reason.UNAUTHENTICATED, f"the token of {principal.identity} has expired")
-    return principal
+def _valid(outcome: Principal | Refusal) -> Principal:
+    if isinstance(outcome, Refusal):
+        raise outcome
+    if time.time() >= outcome.expires_s:
+        raise Refusal(Reason.UNAUTHENTICATED, f"the token of {outcome.identity} has expired")
+    return outcome

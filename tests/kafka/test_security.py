@@ -15,6 +15,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from quorumlog.client import Client
+from quorumlog.node.security.logins import OF_USER
 from quorumlog.proto.batch import Record
 from quorumlog.proto.kafka.records import prefix
 from tests.kafka.wire import Closed, Wire
@@ -42,6 +43,17 @@ class Secured:
     def as_user(self, user, mechanism="SCRAM-SHA-256", password=PASSWORD):
         login = {"sasl.mechanism": mechanism, "sasl.username": user, "sasl.password": password}
         return self.anonymous() | login | {"security.protocol": "SASL_SSL"}
+
+    def python_options(self, user, mechanism):
+        """For kafka-python and aiokafka."""
+        return {
+            "bootstrap_servers": self.address,
+            "security_protocol": "SASL_SSL",
+            "ssl_context": ssl.create_default_context(cafile=self.ca),
+            "sasl_mechanism": mechanism,
+            "sasl_plain_username": user,
+            "sasl_plain_password": PASSWORD,
+        }
 
     def anonymous(self):
         return {"bootstrap.servers": self.address, "security.protocol": "SSL", "ssl.ca.location": self.ca}
@@ -103,14 +115,7 @@ def consuming(config, group):
 def test_each_client_signs_in_with_each_mechanism(secured, mechanism):
     value = mechanism.encode()
     assert send(Producer(secured.as_user("alice", mechanism)), "orders", value) is None
-    options = {
-        "bootstrap_servers": secured.address,
-        "security_protocol": "SASL_SSL",
-        "ssl_context": ssl.create_default_context(cafile=secured.ca),
-        "sasl_mechanism": mechanism,
-        "sasl_plain_username": "alice",
-        "sasl_plain_password": PASSWORD,
-    }
+    options = secured.python_options("alice", mechanism)
     producer = kafka.KafkaProducer(**options)
     offset = producer.send("orders", value).get(WAIT_S).offset
     producer.close()
@@ -130,6 +135,15 @@ def test_a_wrong_password_and_an_unknown_user_get_the_same_refusal(secured, mech
         error = first_error(config)
         assert error.code() == KafkaError._AUTHENTICATION
         assert "wrong user, password or token" in error.str()
+
+
+@pytest.mark.parametrize("mechanism", MECHANISMS[:2])
+async def test_clients_that_start_together_all_sign_in(secured, mechanism):
+    options = secured.python_options("alice", mechanism)
+    clients = [aiokafka.AIOKafkaClient(**options) for _ in range(2 * OF_USER.burst)]
+    outcomes = await asyncio.gather(*(each.bootstrap() for each in clients), return_exceptions=True)
+    await asyncio.gather(*(each.close() for each in clients))
+    assert set(outcomes) == {None}
 
 
 def test_a_token_is_a_password(secured):

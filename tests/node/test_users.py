@@ -309,6 +309,38 @@ async def test_checks_that_wait_are_bounded(logins: Logins, monkeypatch: pytest.
     assert [each.partition(":")[0] for each in found] == ["alice", "alice", "BUSY"]
 
 
+async def test_one_address_cannot_fill_the_queue(logins: Logins, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(logins_module, "WAITING_PER_SOURCE_MAX", 2)
+    peers = [*(f"ipv4:10.0.0.1:{port}" for port in range(3)), "ipv4:10.0.0.2:1"]
+    found = await asyncio.gather(*(outcome(logins, "alice", PASSWORD, peer) for peer in peers))
+    assert [each.partition(":")[0] for each in found] == ["alice", "alice", "BUSY", "alice"]
+    assert not logins._waiting
+
+
+async def test_a_burst_of_right_passwords_succeeds_with_one_attempt_left(logins: Logins) -> None:
+    for guess in range(OF_USER.burst - 1):
+        await outcome(logins, "alice", str(guess))
+    peers = [f"ipv4:10.0.0.1:{port}" for port in range(OF_ADDRESS.burst + 5)]
+    found = await asyncio.gather(*(outcome(logins, "alice", PASSWORD, peer) for peer in peers))
+    assert set(found) == {"alice"}
+    found = await asyncio.gather(outcome(logins, "alice", "wrong"), outcome(logins, "alice", PASSWORD))
+    assert [each.partition(":")[0] for each in found] == ["UNAUTHENTICATED", "BUSY"]
+    assert PEER not in logins._by_peer, "refusals must not evict cached logins"
+
+
+async def test_challenges_collected_in_advance_give_no_more_guesses(
+    logins: Logins, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    checked: list[bytes] = []
+    monkeypatch.setattr(scram, "proves", lambda verifier, transcript, proof: checked.append(proof))
+    challenges = [logins.challenge("alice", scram.SHA_256) for _ in range(OF_USER.burst + 5)]
+    proofs = (logins.check_proof(each, b"", b"guess", PEER) for each in challenges)
+    refusals = await asyncio.gather(*proofs, return_exceptions=True)
+    assert [each.refused.reason for each in refusals] == ["UNAUTHENTICATED"] * OF_USER.burst + ["BUSY"] * 5
+    assert len(checked) == OF_USER.burst
+    assert (await outcome(logins, "alice", PASSWORD)).startswith("BUSY"), "one limit for all mechanisms"
+
+
 async def test_a_node_that_has_just_started_signs_no_one_in(
     node: LocalNode, ops: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
