@@ -14,7 +14,7 @@ from quorumlog.node.kafka.brokers import Brokers, ClusterView
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.kafka.time_index import TimeIndex
-from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic, unknown_partition
+from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
@@ -28,40 +28,6 @@ from quorumlog.proto.reason import Reason
 _Response = TypeVar("_Response", bound=Message)
 
 NOT_REQUESTED: Final = -(2**31)  # the value of authorized operations that were not requested
-
-_FORMER_TOPIC: Final = -1
-
-
-class Positions:
-    """Tracks a connection's fetch positions, to detect one that belongs to a deleted topic.
-
-    Kafka clients keep positions by topic name, and can carry them over to a recreated topic.
-    """
-
-    __slots__ = ("_last",)
-
-    def __init__(self) -> None:
-        # By topic name and partition: the topic id, and the offsets that the last response spans.
-        self._last: dict[tuple[str, int], tuple[int, int, int]] = {}
-
-    def is_stale(self, place: TopicPartition, offset: int) -> bool:
-        """Return whether the client's fetch offset is from before the topic was deleted and recreated."""
-        last = self._last.get((place.topic.name, place.number))
-        if last is None or offset == place.partition.start_offset:
-            return False
-        return last[0] != place.topic.topic_id and last[1] <= offset <= last[2]
-
-    def record(self, place: TopicPartition, offset: int, next_offset: int) -> None:
-        """Remember the offset range that this connection last fetched from a partition."""
-        topic_id = _FORMER_TOPIC if self.is_stale(place, offset) else place.topic.topic_id
-        self._last[place.topic.name, place.number] = topic_id, offset, next_offset
-        if len(self._last) > MAX_PARTITIONS:
-            # Possible only with deleted topics; the next fetch restores the live ones.
-            self._last.clear()
-
-    def forget(self, place: TopicPartition) -> None:
-        """Forget a partition's fetch position, so that the next fetch is accepted at any offset."""
-        self._last.pop((place.topic.name, place.number), None)
 
 
 @dataclass(slots=True)
@@ -85,8 +51,6 @@ class Client(Protocol):
     host: str
     listener: int  # the index in `kafka.listen`
     sasl: Sasl
-    positions: Positions
-    evicted: tuple[str, float]  # the group that last rejected it as a member, and when
 
     def charge(self, owner: str, kind: str, size: int) -> int:
         """Charge a quota, and return for how many milliseconds the connection is throttled."""

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import ssl
 import struct
 from collections import deque
@@ -23,7 +22,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorumlog.node.kafka.apis import API_VERSIONS, APIS, PRODUCE, PRODUCE_LOWEST_SERVED, Api, versions_of
-from quorumlog.node.kafka.call import IdleRequest, KafkaCall, Positions
+from quorumlog.node.kafka.call import IdleRequest, KafkaCall
 from quorumlog.node.kafka.codec.errors import ErrorCode
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import Fields, message_class
@@ -81,8 +80,6 @@ class KafkaConnection(asyncio.Protocol):
     def __init__(self, listener: KafkaListener, endpoint: int) -> None:
         self.peer = self.host = ""
         self.listener = endpoint
-        self.positions = Positions()
-        self.evicted = "", -math.inf
         self.is_unauthenticated = False
         self.task: asyncio.Future[None] | None = None  # no other request starts while it runs
         self._listener = listener

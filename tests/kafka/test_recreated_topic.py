@@ -5,14 +5,13 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kafka import KafkaConsumer
 from kio.schema.errors import ErrorCode
 
-from tests.kafka.clients import GROUP
-from tests.kafka.test_clients import committed, library  # noqa: F401
+from tests.kafka.clients import GROUP, Confluent, Kcat
+from tests.kafka.test_clients import committed
 from tests.kafka.test_groups import Member, commit
 from tests.kafka.test_restore import send
-from tests.kafka.wire import Wire, batch
+from tests.kafka.wire import Wire, values_of
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
@@ -48,12 +47,13 @@ def join(wire, member_id="", assignment=ASSIGNMENT):
     return member
 
 
-def test_a_running_member_reads_all_of_the_new_topic(quorumlog_kafka, library):  # noqa: F811
+@pytest.mark.parametrize("kind", [Confluent, Kcat])  # aiokafka and kafka-python can keep their old positions
+def test_a_running_member_reads_all_of_the_new_topic(quorumlog_kafka, kind):
     read, stop, client = [], threading.Event(), quorumlog_kafka.client()
     client.create_topic("t")
     send(client, b"old", 5)
     with ThreadPoolExecutor() as pool:
-        consumer = pool.submit(library.consume, quorumlog_kafka.bootstrap_servers, "t", read, stop)
+        consumer = pool.submit(kind().consume, quorumlog_kafka.bootstrap_servers, "t", read, stop)
         try:
             eventually(lambda: len(read) == 5 or consumer.done(), "the old records are read", 30)
             recreate(client)
@@ -113,96 +113,26 @@ def test_a_rebalance_while_the_topic_is_absent(quorumlog_kafka, assignment, outc
         assert wire.call("Heartbeat", 3, group_id=GROUP, **member).error_code == outcome
 
 
-def test_an_evicted_member_cannot_commit_as_an_outsider(quorumlog_kafka):
+def test_an_evicted_member_may_commit_to_its_empty_group_without_a_generation(quorumlog_kafka):
+    """aiokafka does this after its session has expired. If refused, it would reprocess forever."""
     client = quorumlog_kafka.client()
     client.create_topic("t")
-    with wire_to(quorumlog_kafka) as wire, wire_to(quorumlog_kafka) as operator:
-        member = join(wire)
-        recreate(client)
-        assert wire.call("Heartbeat", 3, group_id=GROUP, **member).error_code == ErrorCode.unknown_member_id
-        eventually(lambda: commit(operator, "t", 0) == ErrorCode.none, "the group has no members")
-        assert commit(wire, "t", 5) == ErrorCode.unknown_member_id
-        assert commit(wire, "t", 5, group_id="another") == ErrorCode.none
-        assert committed(client) == {0: 0}
-
-        wire.call("LeaveGroup", 2, group_id=GROUP, member_id=join(wire)["member_id"])
-        assert commit(wire, "t", 1) == ErrorCode.none
-
-
-def test_a_kafka_python_member_that_is_evicted_while_it_rejoins_reads_all_of_the_new_topic(quorumlog_kafka):
-    client, read = quorumlog_kafka.client(), []
-    client.create_topic("t")
-    send(client, b"old", 5)
-    consumer = KafkaConsumer(
-        "t",
-        bootstrap_servers=quorumlog_kafka.bootstrap_servers,
-        group_id=GROUP,
-        auto_offset_reset="earliest",
-        allow_auto_create_topics=False,
-    )
-
-    def has_read(values):
-        read.extend(each.value for records in consumer.poll(100).values() for each in records)
-        return set(values) <= set(read)
-
-    with consumer:
-        eventually(lambda: has_read([]) and len(read) == 5, "the old records are read", 30)
-        client.delete_topic("t")
-        client.create_topic("t", partitions=2)
-        new = [b"new-%d" % number for number in range(8)]
-        with wire_to(quorumlog_kafka) as wire:
-            wire.produce("t", batch(*new))
-        consumer.topics()  # it sees the second partition, and starts a rebalance
-        eventually(lambda: has_read(new), "no new record is skipped", 30)
-
-
-@pytest.fixture
-def reader(quorumlog_kafka):
-    """A connection that has read 5 records of a topic, which has since been recreated with 8."""
-    client = quorumlog_kafka.client()
-    client.create_topic("t")
-    send(client, b"old", 5)
     with wire_to(quorumlog_kafka) as wire:
-        assert wire.fetch("t").records
+        member = join(wire)
+        assert commit(wire, "t", 5) == ErrorCode.unknown_member_id
+        wire.call("LeaveGroup", 2, group_id=GROUP, member_id=member["member_id"])
+        assert wire.call("Heartbeat", 3, group_id=GROUP, **member).error_code == ErrorCode.unknown_member_id
+        assert commit(wire, "t", 5) == ErrorCode.none
+    assert committed(client) == {0: 5}
+
+
+def test_a_fetch_does_not_depend_on_earlier_fetches_or_on_group_members(quorumlog_kafka):
+    client = quorumlog_kafka.client()
+    client.create_topic("t")
+    send(client, b"old", 5)
+    with wire_to(quorumlog_kafka) as reader, wire_to(quorumlog_kafka) as member:
+        assert reader.fetch("t").records
         recreate(client)
-        send(client, b"new", 8)
-        yield wire
-
-
-@pytest.mark.parametrize("offset", [5, 3], ids=["after_the_last_response", "within_it"])
-def test_a_member_that_fetches_at_its_old_position_is_refused_once(reader, offset):
-    assert commit(reader, "t", offset, group_id="another") == ErrorCode.none
-    join(reader)
-    assert reader.fetch("t", offset).error_code == ErrorCode.offset_out_of_range
-    assert reader.fetch("t", offset).records
-
-
-def test_a_member_that_has_read_on_before_it_rejoins_is_refused_too(reader):
-    assert reader.fetch("t", 5).records
-    join(reader)
-    assert reader.fetch("t", 8).error_code == ErrorCode.offset_out_of_range
-
-
-@pytest.mark.parametrize("offset", [0, 6])
-def test_a_member_may_fetch_elsewhere(reader, offset):
-    join(reader)
-    assert reader.fetch("t", offset).records
-
-
-def test_a_member_may_resume_at_a_committed_offset_that_equals_its_old_position(reader):
-    assert commit(reader, "t", 5, **join(reader)) == ErrorCode.none
-    assert reader.fetch("t", 5).records
-    assert reader.fetch("t", 8).error_code == ErrorCode.none
-
-
-def test_a_member_may_start_at_an_end_that_equals_its_old_position(reader):
-    assert reader.fetch("t", 5).records
-    join(reader)
-    assert reader.fetch("t", reader.list_offset("t", -1).offset).error_code == ErrorCode.none
-
-
-def test_a_consumer_outside_the_group_may_seek_to_its_old_position(quorumlog_kafka, reader):
-    with wire_to(quorumlog_kafka) as member:
-        member.client_id = "another"
+        new = send(client, b"new", 8)
         join(member)
-        assert reader.fetch("t", 5).records
+        assert values_of(reader.fetch("t", 5)) == new[5:]

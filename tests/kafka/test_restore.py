@@ -10,7 +10,7 @@ import pytest
 from quorumlog.testing.kafka import KafkaCluster
 from tests.command.test_main import run
 from tests.kafka.clients import Aiokafka, Confluent
-from tests.kafka.test_clients import committed, described
+from tests.kafka.test_clients import committed
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
@@ -28,12 +28,8 @@ def send(client, prefix, count):
     return values
 
 
-@pytest.mark.parametrize(
-    ("library", "has_expired"),
-    [(Confluent(), False), (Aiokafka(), False), (Aiokafka(), True)],
-    ids=["confluent", "aiokafka", "aiokafka-expired"],
-)
-def test_a_group_member_resumes_at_the_restored_offset(tmp_path, library, has_expired):
+@pytest.mark.parametrize("library", [Confluent(), Aiokafka()], ids=["confluent", "aiokafka"])
+def test_a_group_member_resumes_at_the_restored_offset(tmp_path, library):
     read, stop, data = [], threading.Event(), tmp_path / "cluster" / "n1"
     with KafkaCluster(tmp_path / "cluster", 1) as cluster, ThreadPoolExecutor() as pool:
         client = cluster.client()
@@ -51,9 +47,6 @@ def test_a_group_member_resumes_at_the_restored_offset(tmp_path, library, has_ex
             cli("restore", tmp_path / "backups", "--to", tmp_path / "hidden" / "n1", "--node-id", "n1")
             with KafkaCluster(tmp_path / "hidden", 1) as hidden:  # from the consumer, by its other ports
                 new = send(hidden.client(), b"new", 8)  # the consumer's position is valid again
-                if has_expired:
-                    observer = hidden.client()
-                    eventually(lambda: not described(observer).members, "its session expires", 30)
             shutil.move(tmp_path / "hidden" / "n1", data)
             cluster.start("n1")
 

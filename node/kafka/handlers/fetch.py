@@ -14,7 +14,6 @@ from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError,
 from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition
-from quorumlog.node.kafka.handlers.membership import CLIENT_ID_LENGTH
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.raft_group.leadership import depends_on_state
 from quorumlog.node.raft_group.reader import MAX_BYTES, Selection, TopicPartition
@@ -68,7 +67,6 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
         doubtful = await _resolve(call, wanted)
         for each in () if is_confirmed else doubtful:
             each.error = NotConfirmed("no leader is known")
-    await _refuse_stale(call, wanted)
     replica = _preferred_replica(call, rack := request.get("rack_id", ""))
     wait_s = min(request["max_wait"] / 1000, MAX_WAIT_S)
     if replica < 0:
@@ -150,42 +148,6 @@ async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
             if depends_on_state(error) or isinstance(error, KafkaError):
                 doubtful.append(each)
     return doubtful
-
-
-async def _refuse_stale(call: KafkaCall, wanted: list[_Wanted]) -> None:
-    """Fail a fetch once with OFFSET_OUT_OF_RANGE if its offset is from before the topic was recreated.
-
-    This applies only to members of consumer groups. Any other client may have chosen the offset on purpose,
-    and an offset reset could make it skip records.
-    """
-    positions, groups, budget = call.client.positions, call.context.raft_group.machine.groups, YieldBudget()
-    for each in wanted:
-        await budget.spend(_PARTITION_US)
-        if each.error is not None or (place := each.place) is None:
-            continue
-        if positions.is_stale(place, each.offset):
-            if committed := _committed_as_owner(call, place):
-                positions.forget(place)
-                if each.offset not in committed:
-                    each.error = KafkaError(ErrorCode.offset_out_of_range)
-            await budget.spend(len(groups))
-        positions.record(place, each.offset, each.offset)
-
-
-def _committed_as_owner(call: KafkaCall, place: TopicPartition) -> list[int | None]:
-    """Return this partition's committed offset in each Kafka group in which the caller owns the partition.
-
-    A Fetch has no member id, so the caller is matched by client id and host.
-    """
-    caller = call.client_id[:CLIENT_ID_LENGTH], call.client.host
-    return [
-        ownership.offset(place.number)
-        for group in call.context.raft_group.machine.groups.active()
-        if group.is_classic
-        and (ownership := group.topics.get(place.topic.topic_id)) is not None
-        and (owner := group.members.get(ownership.owners[place.number])) is not None
-        and (owner.client_id, owner.host) == caller
-    ]
 
 
 def _name(call: KafkaCall, topic: Fields) -> str:
@@ -275,7 +237,6 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
                 )
                 size += sum(map(len, records))
                 selected.count()
-                call.client.positions.record(selected.place, each.offset, selected.next_offset)
         await budget.spend(_ROW_US * len(selected.located))
     call.charge(READING, size)
 
@@ -320,7 +281,6 @@ async def list_offsets(call: KafkaCall, request: Fields) -> Fields:
     async def locate(name: str, query: Fields) -> Fields | None:
         await barrier()
         place, timestamp = call.place(name, query["partition_index"]), query["timestamp"]
-        call.client.positions.forget(place)  # the client is choosing a new position
         if timestamp == _LATEST:
             return {"offset": place.partition.next_offset}
         if timestamp in (_EARLIEST, _EARLIEST_LOCAL):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import uuid
 from functools import lru_cache
 from typing import Any, Final
@@ -29,7 +28,6 @@ from quorumlog.proto.methods import Method
 SESSION_MS: Final = range(1_000, 1_800_001)  # Kafka's maximum
 _GROUP, _TRANSACTION = 0, 1  # types of coordinators
 CLIENT_ID_LENGTH: Final = 100  # longer client ids are truncated
-_EVICTED_S: Final = 30.0
 
 
 async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
@@ -76,22 +74,9 @@ async def kafka_group(call: KafkaCall, name: str) -> Group:
     return group
 
 
-def current_member(
-    call: KafkaCall, rebalancer: Rebalancer, request: Fields, generation: int
-) -> ClassicMember:
+def current_member(rebalancer: Rebalancer, request: Fields, generation: int) -> ClassicMember:
     """Return the member that a request names. Raises GroupError unless it is in this generation."""
-    try:
-        return rebalancer.current(*_member_of(request), generation)
-    except GroupError:
-        if generation >= 0:
-            call.client.evicted = request["group_id"], call.began_s
-        raise
-
-
-def was_evicted(call: KafkaCall, name: str) -> bool:
-    """Return whether the group recently rejected the caller as a member, and it has not rejoined since."""
-    group, at_s = call.client.evicted
-    return group == name and call.began_s < at_s + _EVICTED_S
+    return rebalancer.current(*_member_of(request), generation)
 
 
 async def join_group(call: KafkaCall, request: Fields) -> Fields:
@@ -129,8 +114,6 @@ async def _join(call: KafkaCall, request: Fields) -> Fields:
         raise
     manager.changed(name, rebalancer)
     joined: JoinResult = await waiter.outcome()
-    if was_evicted(call, name):
-        call.client.evicted = "", -math.inf
     # Before version 9, only naming another leader stops a rejoining static leader from assigning.
     hides_lead = joined.keeps_assignment and joined.members and call.version < 9
     members = [] if hides_lead else joined.members
@@ -181,7 +164,7 @@ async def _sync(call: KafkaCall, request: Fields) -> Fields:
     name = request["group_id"]
     manager = await coordinating(call, name)
     rebalancer = manager.rebalancer(name)
-    member = current_member(call, rebalancer, request, request["generation_id"])
+    member = current_member(rebalancer, request, request["generation_id"])
     protocol = {"protocol_type": rebalancer.protocol_type, "protocol_name": rebalancer.protocol}
     if any(request.get(key) not in (None, value) for key, value in protocol.items()):
         raise KafkaError(ErrorCode.inconsistent_group_protocol)
@@ -202,7 +185,7 @@ async def heartbeat(call: KafkaCall, request: Fields) -> Fields | list[bytes]:
     async def beat() -> None:
         manager = await coordinating(call, request["group_id"])
         rebalancer = manager.rebalancer(request["group_id"])
-        member = current_member(call, rebalancer, request, request["generation_id"])
+        member = current_member(rebalancer, request, request["generation_id"])
         rebalancer.heartbeat(member, manager.now_s())
 
     return await outcome(beat(), GROUPS) or [_alive(call.response_class, call.throttled_ms)]

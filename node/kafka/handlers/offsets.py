@@ -13,7 +13,6 @@ from quorumlog.node.kafka.handlers.membership import (
     coordinating,
     current_member,
     kafka_group,
-    was_evicted,
 )
 from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import Group
@@ -85,10 +84,9 @@ async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
     name, generation = request["group_id"], request["generation_id_or_member_epoch"]
     manager = await coordinating(call, name)
     rebalancer, group = manager.rebalancer(name), call.context.raft_group.machine.groups.named(name)
-    # Before it rejoins, an evicted aiokafka member commits its old positions without a generation.
-    if generation < 0 and not rebalancer.members and not was_evicted(call, name):
+    if generation < 0 and not rebalancer.members:
         return 0, 0
-    member = current_member(call, rebalancer, request, generation)
+    member = current_member(rebalancer, request, generation)
     rebalancer.check_commit(member, manager.now_s())
     # The member may be in a newer generation that has no assignment yet. Its replicated one still applies.
     for each in group.members.values() if group is not None else ():
