@@ -36,6 +36,11 @@ class Api(NamedTuple):
     handler: Handler | None  # None: Produce, which the connection pipelines
     lists: bool = False  # the response may be large, so a thread encodes it
 
+    @property
+    def is_throttled(self) -> bool:
+        """Whether it counts against the request quota. Membership is exempt: a muted member would expire."""
+        return self.method is not None and self.method is not Method.JOIN_GROUP
+
 
 async def api_versions(call: KafkaCall, request: Fields) -> Fields:
     """Handle ApiVersions."""
@@ -58,7 +63,7 @@ _TABLE: Final = (
     Api(3, "Metadata", 0, 13, Method.DESCRIBE_TOPIC, metadata.metadata),
     Api(8, "OffsetCommit", 2, 9, Method.DESCRIBE_GROUP, offsets.offset_commit),
     Api(9, "OffsetFetch", 1, 9, Method.DESCRIBE_GROUP, offsets.offset_fetch, lists=True),
-    Api(10, "FindCoordinator", 0, 6, Method.STATUS, membership.find_coordinator),
+    Api(10, "FindCoordinator", 0, 6, Method.DESCRIBE_GROUP, membership.find_coordinator),
     Api(11, "JoinGroup", 0, 9, Method.JOIN_GROUP, membership.join_group),
     Api(12, "Heartbeat", 0, 4, Method.JOIN_GROUP, membership.heartbeat),
     Api(13, "LeaveGroup", 0, 5, Method.DESCRIBE_GROUP, membership.leave_group),
@@ -67,7 +72,7 @@ _TABLE: Final = (
     Api(16, "ListGroups", 0, 5, Method.LIST_GROUPS, groups.list_groups, lists=True),
     Api(17, "SaslHandshake", 0, 1, None, authentication.sasl_handshake),
     API_VERSIONS,
-    Api(19, "CreateTopics", 2, 7, Method.CREATE_TOPIC, topics.create_topics, lists=True),
+    Api(19, "CreateTopics", 0, 7, Method.CREATE_TOPIC, topics.create_topics, lists=True),
     Api(20, "DeleteTopics", 1, 6, Method.DELETE_TOPIC, topics.delete_topics),
     Api(21, "DeleteRecords", 0, 2, Method.TRIM_TOPIC, topics.delete_records),
     Api(22, "InitProducerId", 0, 5, Method.OPEN_PRODUCER, produce.init_producer_id),

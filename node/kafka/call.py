@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 
 from quorumlog.node.config.node_config import Config, KafkaConfig
 from quorumlog.node.kafka.brokers import Brokers, ClusterView
+from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.kafka.time_index import TimeIndex
@@ -23,11 +24,16 @@ from quorumlog.node.service.call import Caller
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import MIB
 from quorumlog.proto.reason import Reason
 
 _Response = TypeVar("_Response", bound=Message)
 
 NOT_REQUESTED: Final = -(2**31)  # the value of authorized operations that were not requested
+
+RESPONSE_BYTES_MAX: Final = 20 * MIB
+_LARGE_RESPONSE_BYTES: Final = 16 * 1024
+_ENTRY_BYTES: Final = 64  # an allowance for the fixed fields of a response's entry
 
 
 @dataclass(slots=True)
@@ -42,6 +48,8 @@ class ListenerContext:
     brokers: Brokers
     time_index: TimeIndex
     altering: asyncio.Lock = field(default_factory=asyncio.Lock)  # serializes changes of topic configs
+    # A response takes about ten times its size until it is encoded, so large ones are built one at a time.
+    building: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class Client(Protocol):
@@ -86,6 +94,8 @@ class KafkaCall:
     throttled_ms: int = 0
     idle: IdleRequest | None = None  # set by the handler
     may_forward: bool = True
+    response_bytes: int = 0  # as announced by `grow_response`
+    is_building: bool = False  # it holds `context.building`, which the connection releases
 
     @property
     def view(self) -> ClusterView:
@@ -109,8 +119,11 @@ class KafkaCall:
 
     def visible_topics(self) -> list[Topic]:
         """Return the topics that the caller may see, sorted by name."""
-        topics = self.context.raft_group.machine.topics.by_name()
-        return [each for each in topics if self.caller.sees(each.name) and queue_id_of(each) is None]
+        return list(filter(self.sees, self.context.raft_group.machine.topics.by_name()))
+
+    def sees(self, topic: Topic) -> bool:
+        """Return whether the caller may see the topic."""
+        return self.caller.sees(topic.name) and queue_id_of(topic) is None
 
     async def native(self, method: Method, request: Message, response: type[_Response]) -> _Response:
         """Serve a Kafka request by calling a gRPC handler, which authorizes it and may forward it."""
@@ -123,6 +136,18 @@ class KafkaCall:
         """Charge a quota, and set the response's throttle time."""
         if self.context.raft_group.machine.quotas:
             self.throttled_ms = max(self.throttled_ms, self.client.charge(self.owner, kind, size))
+
+    async def grow_response(self, entries: int, size: int = 0) -> None:
+        """Announce entries that the response takes from the cluster's state, with `size` bytes of text.
+
+        This waits while another large response is built. Raises KafkaError above RESPONSE_BYTES_MAX.
+        """
+        self.response_bytes += entries * _ENTRY_BYTES + size
+        if self.response_bytes > RESPONSE_BYTES_MAX:
+            raise KafkaError(ErrorCode.invalid_request, "the response is too large; request fewer items")
+        if self.response_bytes > _LARGE_RESPONSE_BYTES and not self.is_building:
+            await self.context.building.acquire()
+            self.is_building = True
 
     def time_left_s(self, default_s: float) -> float:
         return default_s

@@ -22,7 +22,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorumlog.node.kafka.apis import API_VERSIONS, APIS, PRODUCE, PRODUCE_LOWEST_SERVED, Api, versions_of
-from quorumlog.node.kafka.call import IdleRequest, KafkaCall
+from quorumlog.node.kafka.call import RESPONSE_BYTES_MAX, IdleRequest, KafkaCall
 from quorumlog.node.kafka.codec.errors import ErrorCode
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import Fields, message_class
@@ -33,9 +33,8 @@ from quorumlog.node.logs.request import begin_request
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseSlot
-from quorumlog.node.service.throttle import ASKING
+from quorumlog.node.service.throttle import ASKING, WRITING
 from quorumlog.node.sockets import enable_keepalive, peer_name
-from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB
 from quorumlog.raft.base.errors import RaftError
 
@@ -49,6 +48,7 @@ FRAME_BYTES_MAX: Final = 20 * MIB
 SMALL_BYTES: Final = 64 * 1024
 _IN_THREAD_BYTES: Final = 8 * 1024  # a larger request is parsed in a thread, which also encodes its response
 _INLINE_ELEMENTS: Final = 4_096  # a Produce request with more is parsed in a thread
+_ELEMENT_BYTES: Final = 256  # the memory of an array element once it is parsed
 _PIECE_BYTES: Final = 4 * 1024  # a response whose pieces are larger on average is sent without joining them
 _PIPELINED_MAX: Final = 128
 _SIGN_IN_S: Final = 10.0
@@ -64,6 +64,7 @@ class _Request:
     correlation: int
     size: int
     began_s: float
+    held: int  # an estimate of its memory in bytes
     has_tags: bool = False  # in its response's header
     response: list[bytes] | None = None  # empty: no response is sent
 
@@ -93,6 +94,7 @@ class KafkaConnection(asyncio.Protocol):
         # The authentication timeout, or the next throttle check.
         self._timer: asyncio.TimerHandle | None = None
         self._debts: set[tuple[str, str]] = set()  # owner and kind of the quotas that mute it
+        self._checked_quotas: set[str] = set()
         self._slots: list[ResponseSlot] = []  # of responses that are still buffered
         self._reserved: ResponseSlot | None = None
         self._is_full = self._is_paused = self._is_advancing = self._is_holding = False
@@ -209,8 +211,12 @@ class KafkaConnection(asyncio.Protocol):
         if (pauses := waits and len(self._buffer) > SMALL_BYTES) != self._is_paused:
             self._is_paused = pauses
             (self.transport.pause_reading if pauses else self.transport.resume_reading)()
+        self._record_held()
+
+    def _record_held(self) -> None:
+        """Report the memory of this connection's requests to the listener, which may close connections."""
         held = len(self._buffer) + (
-            self._requests[-1].size if self.task is not None and self._requests else 0
+            self._requests[-1].held if self.task is not None and self._requests else 0
         )
         if held > SMALL_BYTES or self._is_holding:
             self._is_holding = held > SMALL_BYTES
@@ -235,13 +241,13 @@ class KafkaConnection(asyncio.Protocol):
                 return True
             if len(self._requests) >= (_PIPELINED_MAX if api is PRODUCE else 1):
                 return True
-            if not self._listener.admit_call(self):
+            if self._inherits_debt(api) or not self._listener.admit_call(self):
                 return True
             self._admitted += 1
             with memoryview(buffer) as view:
                 frame = bytes(view[_SIZE.size : end])
             del buffer[:end]
-            self._requests.append(request := _Request(api, version, correlation, size, perf_counter()))
+            self._requests.append(request := _Request(api, version, correlation, size, perf_counter(), size))
             try:
                 self._begin(request, Cursor(frame, _HEADER.size))
             except BadRequest as error:
@@ -300,11 +306,11 @@ class KafkaConnection(asyncio.Protocol):
             if self.is_unauthenticated:
                 raise BadRequest("authentication is required: use a client certificate or SASL")
             caller = self._listener.caller(api.method, self.sasl.user or self._certificate, self.peer)
-        owner = caller.identity.name if caller.identity is not None else self.peer
+        owner = self._owner(caller)
         response_class = message_class(api.name, version, "Response")
         now_s = asyncio.get_running_loop().time()
         call = KafkaCall(self._context, self, caller, owner, version, response_class, self._client_id, now_s)
-        if api.method is not None and api.method is not Method.JOIN_GROUP:  # a muted member would expire
+        if api.is_throttled:
             call.charge(ASKING, 1)
         return call
 
@@ -331,26 +337,42 @@ class KafkaConnection(asyncio.Protocol):
             self.close(f"{self._requests[-1] if self._requests else 'a request'}: {error}")
         self.advance()
 
-    async def _parsed(self, kind: Any, cursor: Cursor) -> Fields:
+    async def _parsed(self, request: _Request, kind: Any, cursor: Cursor) -> Fields:
         if len(cursor.data) <= _IN_THREAD_BYTES:
-            return reader_of(kind)(cursor)
-        executor = self._context.raft_group.executor
-        return await asyncio.get_running_loop().run_in_executor(executor, reader_of(kind), cursor)
+            fields = reader_of(kind)(cursor)
+        else:
+            executor = self._context.raft_group.executor
+            fields = await asyncio.get_running_loop().run_in_executor(executor, reader_of(kind), cursor)
+        request.held = 2 * request.size + cursor.elements * _ELEMENT_BYTES
+        self._record_held()
+        return fields
 
     async def _handle(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
         assert request.api.handler is not None, "every Kafka API except Produce must have a handler"
         begin_request()
         start = cursor.at
-        response = await request.api.handler(call, await self._parsed(kind, cursor))
+        try:
+            response = await request.api.handler(call, await self._parsed(request, kind, cursor))
+            if isinstance(response, dict):
+                encoding = partial(
+                    encode, call.response_class, response | {"throttle_time": call.throttled_ms}
+                )
+                if request.api.lists or request.size > _IN_THREAD_BYTES:
+                    executor = self._context.raft_group.executor
+                    response = [await asyncio.get_running_loop().run_in_executor(executor, encoding)]
+                else:
+                    response = [encoding()]
+            if self._reserved is None and (size := sum(map(len, response))) > SMALL_BYTES:
+                if size > RESPONSE_BYTES_MAX:
+                    raise BadRequest(
+                        f"the response would have {size} bytes; the limit is {RESPONSE_BYTES_MAX}"
+                    )
+                await self.reserve(size)
+        finally:
+            if call.is_building:
+                self._context.building.release()
         if call.idle is not None and request.size <= _IN_THREAD_BYTES:
             self._idle = (kind, cursor.data[start:]), call.idle
-        if isinstance(response, dict):
-            encoding = partial(encode, call.response_class, response | {"throttle_time": call.throttled_ms})
-            if request.api.lists or request.size > _IN_THREAD_BYTES:
-                executor = self._context.raft_group.executor
-                response = [await asyncio.get_running_loop().run_in_executor(executor, encoding)]
-            else:
-                response = [encoding()]
         self._finish(request, response)
         if self.sasl.has_failed:
             self.close("SASL authentication failed", logging.DEBUG)  # the audit log has it, within limits
@@ -360,7 +382,7 @@ class KafkaConnection(asyncio.Protocol):
             self._listener.mark_authenticated(self)
 
     async def _produce_slowly(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
-        await self._produce_handler(request, call, await self._parsed(kind, cursor)).begin()
+        await self._produce_handler(request, call, await self._parsed(request, kind, cursor)).begin()
 
     def _produce_handler(self, request: _Request, call: KafkaCall, fields: Fields) -> ProduceHandler:
         self._skips_acks = fields["acks"] == 0
@@ -407,6 +429,21 @@ class KafkaConnection(asyncio.Protocol):
         self._slots, self._reserved = [], None
 
     # Quotas.
+
+    def _inherits_debt(self, api: Api) -> bool:
+        """Mute a new connection if its owner is over a quota, so that reconnecting gains nothing."""
+        quotas = self._context.raft_group.machine.quotas
+        if not quotas or self.is_unauthenticated or api.method is None or not api.is_throttled:
+            return False
+        if kinds := ({ASKING, WRITING} if api is PRODUCE else {ASKING}) - self._checked_quotas:
+            self._checked_quotas |= kinds
+            caller = self._listener.caller(api.method, self.sasl.user or self._certificate, self.peer)
+            for kind in kinds:
+                self.charge(self._owner(caller), kind, 0)
+        return bool(self._debts)
+
+    def _owner(self, caller: Caller) -> str:
+        return caller.identity.name if caller.identity is not None else self.peer
 
     def _mute(self, debt_s: float) -> None:
         self._cancel_timer()

@@ -82,6 +82,10 @@ class Throttle:
             return 0.0
         return max(0.0, self._paid_s.get((_client(owner), kind), 0.0) - asyncio.get_running_loop().time())
 
+    def burst(self, owner: str, kind: str) -> int:
+        """Return how much an idle client may use at once without being throttled; 0 if it has no quota."""
+        return int(self._limit(owner, kind)[0] * _BURST_S)
+
     def count_held(self, owner: str, kind: str, held_s: float) -> None:
         """Record in the metrics that a client was throttled for `held_s` seconds."""
         if pattern := self._limit(owner, kind)[1]:

@@ -6,10 +6,16 @@ import dataclasses
 from collections.abc import Iterator
 from functools import cache
 from importlib import import_module
-from types import NoneType
-from typing import Any, NamedTuple, TypeAlias, get_args, get_origin
+from types import GenericAlias, NoneType
+from typing import Any, Final, NamedTuple, TypeAlias, get_args, get_origin
 
 Fields: TypeAlias = dict[str, Any]  # a message, or a struct in one
+
+# Versions that Kafka 4 and kio have dropped, with the fields of the next version that they lack.
+_ABSENT_FIELDS: Final = {
+    ("CreateTopics", 0): {"validate_only", "error_message"},
+    ("CreateTopics", 1): {"throttle_time"},
+}
 
 
 class Field(NamedTuple):
@@ -27,6 +33,8 @@ class Field(NamedTuple):
 @cache
 def message_class(api: str, version: int, side: str) -> Any:
     """Return a message class. `api` is a name such as "JoinGroup"; `side` is "Request" or "Response"."""
+    if absent := _ABSENT_FIELDS.get((api, version)):
+        return _without(message_class(api, version + 1, side), absent)
     package = "".join(f"_{letter.lower()}" if letter.isupper() else letter for letter in api).lstrip("_")
     return getattr(import_module(f"kio.schema.{package}.v{version}.{side.lower()}"), api + side)
 
@@ -47,6 +55,17 @@ def fields_of(kind: Any) -> dict[str, Field]:
             default=each.default,
         )
     return fields
+
+
+def _without(kind: Any, absent: set[str]) -> Any:
+    """Return a copy of a message class that lacks the named fields, also in its arrays of structs."""
+    fields = []
+    for each in dataclasses.fields(kind):
+        if each.name not in absent:
+            inner = fields_of(kind)[each.name].struct
+            annotation = each.type if inner is None else GenericAlias(tuple, (_without(inner, absent), ...))
+            fields.append((each.name, annotation, dataclasses.field(metadata=each.metadata)))
+    return dataclasses.make_dataclass(kind.__name__, fields, namespace={"__flexible__": False})
 
 
 def _parts(annotation: object) -> Iterator[object]:

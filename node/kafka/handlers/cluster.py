@@ -9,7 +9,7 @@ from typing import Final
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import CLUSTER, ErrorCode
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.kafka.handlers.items import outcome
+from quorumlog.node.kafka.handlers.items import admission, outcome
 from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
 
@@ -18,13 +18,13 @@ _METADATA_TOPIC: Final = "__cluster_metadata"  # Kafka's name for the Raft log
 
 async def describe_log_dirs(call: KafkaCall, request: Fields) -> Fields:
     """Describe this node's one data directory, with the size of each partition."""
-    return {
-        "results": [await outcome(_directory(call, request), CLUSTER, log_dir=str(call.context.config.data))]
-    }
+    if refused := await admission(call):
+        return refused
+    path = str(call.context.config.data)
+    return {"results": [await outcome(_directory(call, request), CLUSTER, log_dir=path)]}
 
 
 async def _directory(call: KafkaCall, request: Fields) -> Fields:
-    call.caller.admit()
     asked = (
         None
         if request["topics"] is None
@@ -41,6 +41,7 @@ async def _directory(call: KafkaCall, request: Fields) -> Fields:
             each: await call.context.raft_group.lookups.size(TopicPartition(topic, each)) for each in numbers
         }
         if sizes:
+            await call.grow_response(len(sizes), len(topic.name))
             partitions = [{"partition_index": each, "partition_size": size} for each, size in sizes.items()]
             topics.append({"name": topic.name, "partitions": partitions})
             await yield_now()
@@ -82,12 +83,12 @@ async def _quorum(call: KafkaCall) -> Fields:
 
 async def list_partition_reassignments(call: KafkaCall, request: Fields) -> Fields:
     """Return no reassignments, because every voter stores every partition."""
-    return {"topics": []}
+    return await admission(call) or {"topics": []}
 
 
 async def describe_acls(call: KafkaCall, request: Fields) -> Fields:
     """Return SECURITY_DISABLED, which makes admin tools hide their ACL pages."""
-    return {
+    return await admission(call) or {
         "error_code": ErrorCode.security_disabled,
         "error_message": "Kafka ACLs are not supported; manage access with `quorumlog grant`",
     }

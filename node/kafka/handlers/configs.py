@@ -8,7 +8,7 @@ from typing import Final
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import ADMIN, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.kafka.handlers.items import ReadBarrier, outcome
+from quorumlog.node.kafka.handlers.items import ReadBarrier, admission, outcome
 from quorumlog.node.kafka.handlers.membership import SESSION_MS
 from quorumlog.node.kafka.topic_configs import (
     BATCH_BYTES,
@@ -17,6 +17,7 @@ from quorumlog.node.kafka.topic_configs import (
     INT,
     LIST,
     LONG,
+    POLICY,
     STRING,
     changes_for,
     config_named,
@@ -30,19 +31,32 @@ from quorumlog.proto.methods import Method
 _TOPIC, _BROKER = 2, 4  # resource types
 _SET_FOR_TOPIC, _STATIC, _DEFAULT = 1, 4, 5  # sources
 _SET, _DELETE, _APPEND, _SUBTRACT = range(4)
-_ENTRIES_MAX: Final = 200_000  # per response; each is a dictionary until it is encoded
 _DEFAULT_ENTRIES: Final[dict[str, Fields]] = {  # shared by all responses
     name: {"name": name, "value": config.default, "config_source": _DEFAULT, "config_type": config.kind}
     for name, config in CONFIGS.items()
 }
 
 
-def config_entries(configs: Mapping[str, str]) -> list[Fields]:
-    """Return every topic config with its value and source. `configs` are those that the topic overrides."""
-    return [
-        entry | {"value": configs[name], "config_source": _SET_FOR_TOPIC} if name in configs else entry
+def config_entries(call: KafkaCall, configs: Mapping[str, str]) -> list[Fields]:
+    """Return every topic config with the value in effect and its source. The topic overrides `configs`."""
+    entries = {
+        name: entry | {"value": configs[name], "config_source": _SET_FOR_TOPIC} if name in configs else entry
         for name, entry in _DEFAULT_ENTRIES.items()
-    ]
+    }
+    if "compact" not in entries[POLICY]["value"]:
+        for name, limit in _log_retention(call).items():
+            if limit >= 0 and not 0 <= int(entries[name]["value"]) <= limit:
+                entries[name] = entries[name] | {"value": str(limit), "config_source": _STATIC}
+    return list(entries.values())
+
+
+def _log_retention(call: KafkaCall) -> dict[str, int]:
+    """Return the limits of the whole log, which cap those of every uncompacted topic. -1 means none."""
+    limits = call.context.config.retention.agreed(call.context.raft_group.machine.log_limits)
+    return {
+        "retention.bytes": limits.size_bytes or -1,
+        "retention.ms": round(1000 * (limits.age_s or 0)) or -1,
+    }
 
 
 def given_configs(given: list[Fields]) -> dict[str, str]:
@@ -70,8 +84,7 @@ def _broker_entries(call: KafkaCall) -> list[Fields]:
         "inter.broker.protocol.version": (STRING, "3.9"),
         "log.cleanup.policy": (LIST, "delete"),
         "log.message.timestamp.type": (STRING, "CreateTime"),
-        "log.retention.bytes": (LONG, -1),
-        "log.retention.ms": (LONG, -1),
+        **{f"log.{name}": (LONG, limit) for name, limit in _log_retention(call).items()},
         "message.max.bytes": (INT, BATCH_BYTES),
         "min.insync.replicas": (INT, replicas // 2 + 1),
         "node.id": (INT, call.context.brokers.number),
@@ -89,29 +102,28 @@ def _names(resource: Fields) -> Fields:
 
 async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
     """Describe the configs of topics, or of this broker."""
-    barrier, remaining = ReadBarrier(call), _ENTRIES_MAX
+    barrier = ReadBarrier(call)
 
     async def describe(resource: Fields) -> Fields:
-        nonlocal remaining
         kind, name, keys = (
             resource["resource_type"],
             resource["resource_name"],
             resource["configuration_keys"],
         )
-        if remaining <= 0:
-            raise KafkaError(ErrorCode.invalid_request, "the request names too many resources")
+        await yield_now()
         if kind == _TOPIC:
             await barrier()
-            entries = config_entries(configs_of(call.topic(name).settings))
+            entries = config_entries(call, configs_of(call.topic(name).settings))
         elif kind == _BROKER and name in ("", str(call.context.brokers.number)):
+            if refused := await admission(call):
+                return refused
             entries = _broker_entries(call) if name else []  # the name "" means dynamic cluster-wide defaults
         else:
             raise KafkaError(ErrorCode.invalid_request, "only topics and this broker have configs")
         entries = [each for each in entries if not keys or each["name"] in keys]
+        await call.grow_response(len(entries), 2 * sum(len(each["value"]) for each in entries))
         if request["include_synonyms"]:
             entries = [each | {"synonyms": [each | {"source": each["config_source"]}]} for each in entries]
-        remaining -= len(entries)
-        await yield_now()
         return {"configs": entries}
 
     return {
@@ -171,6 +183,8 @@ async def _alter(
 
 async def list_config_resources(call: KafkaCall, request: Fields) -> Fields:
     """List the topics and brokers. Version 0 asks only for client metrics, so its response is empty."""
+    if refused := await admission(call):
+        return refused
     kinds = request.get("resource_types", [0]) or [_TOPIC, _BROKER]
     await call.context.brokers.confirm()
     names = {
@@ -178,4 +192,5 @@ async def list_config_resources(call: KafkaCall, request: Fields) -> Fields:
         _BROKER: [str(broker.node_id) for broker in call.view.brokers],
     }
     found = [(kind, name) for kind in dict.fromkeys(kinds) for name in names.get(kind, ())]
+    await call.grow_response(len(found), sum(len(name) for _, name in found))
     return {"config_resources": [{"resource_type": kind, "resource_name": name} for kind, name in found]}

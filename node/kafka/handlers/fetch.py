@@ -169,8 +169,9 @@ def _preferred_replica(call: KafkaCall, rack: str) -> int:
 async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s: float) -> int:
     """Wait for records and select the batches to send. Return the response's size limit."""
     keys = {each.place.key for each in wanted if each.place is not None}
+    burst = call.context.services.throttle.burst(call.owner, READING) or MAX_BYTES
     while True:
-        bytes_left = max(0, min(request["max_bytes"], MAX_BYTES, call.share()))
+        bytes_left = max(0, min(request["max_bytes"], MAX_BYTES, burst, call.share()))
         is_ready = await _select(call, wanted, bytes_left, request["min_bytes"])
         if is_ready or not keys or (left_s := _left_s(call, wait_s)) <= 0:
             return bytes_left
@@ -213,6 +214,9 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
     chosen = [(each, each.selected) for each in wanted if each.selected is not None]
     if not chosen:
         return
+    if call.context.services.throttle.debt_s(call.owner, READING):
+        call.charge(READING, 0)  # as in Kafka, a throttled response has no records
+        return
     raft_group, budget, size = call.context.raft_group, YieldBudget(), 0
     await call.reserve(sum(selected.size for _, selected in chosen))
     for each, selected in chosen:
@@ -228,7 +232,9 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
         except BatchError:
             each.error = KafkaError(ErrorCode.corrupt_message)
         except Exception as error:  # noqa: BLE001 - as above
-            each.error = error
+            each.error = KafkaError(
+                failure(error, PARTITIONS)["error_code"]
+            )  # a traceback would hold batches
         else:
             if not size or size + sum(map(len, records)) <= bytes_left:
                 each.records, each.bounds = (

@@ -23,16 +23,23 @@ from quorumlog.proto.methods import Method
 
 _NATIVE: Final = "quorumlog"
 _CLASSIC: Final = "classic"
+_MEMBER_BYTES: Final = 1_024  # an allowance for a member's ids and host
 
 
 async def describe_groups(call: KafkaCall, request: Fields) -> Fields:
     """Describe groups with their members."""
-    barrier = ReadBarrier(call)
+    barrier, names = ReadBarrier(call), dict.fromkeys(request["groups"])
 
     async def describe(name: str) -> Fields:
         manager = await coordinating(call, name)
         await barrier()
         group, rebalancer = call.context.raft_group.machine.groups.named(name), manager.rebalancer(name)
+        members = rebalancer.members.values()
+        count = len(members) or (len(group.members) if group is not None else 0)
+        opaque = sum(
+            len(each.protocols.get(rebalancer.protocol, b"")) + len(each.assignment) for each in members
+        )
+        await call.grow_response(count, count * _MEMBER_BYTES + opaque)
         with_operations = request.get("include_authorized_operations")
         entry = {
             "authorized_operations": group_operations(call.caller, name) if with_operations else NOT_REQUESTED
@@ -43,7 +50,7 @@ async def describe_groups(call: KafkaCall, request: Fields) -> Fields:
             entry |= {"error_code": ErrorCode.group_id_not_found}
         return entry | {"group_state": "Dead"}
 
-    return {"groups": [await outcome(describe(name), GROUPS, group_id=name) for name in request["groups"]]}
+    return {"groups": [await outcome(describe(name), GROUPS, group_id=name) for name in names]}
 
 
 def _is_native(group: Group, rebalancer: Rebalancer) -> bool:
@@ -99,6 +106,7 @@ async def list_groups(call: KafkaCall, request: Fields) -> Fields:
     )
     if not manager.is_ready or (types and _CLASSIC not in types):
         return {}
+    await call.grow_response(len(call.context.raft_group.machine.groups))
     groups = [
         {"group_id": group.name, "group_type": _CLASSIC} | _summary(group, manager.rebalancer(group.name))
         async for group in sliced(call.context.raft_group.machine.groups, each_us=10)

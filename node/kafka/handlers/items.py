@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from quorumlog.node.kafka.call import KafkaCall
-from quorumlog.node.kafka.codec.errors import Area, failure
+from quorumlog.node.kafka.codec.errors import CLUSTER, Area, failure
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.raft.base.errors import NotConfirmed
@@ -19,6 +19,15 @@ async def outcome(work: Awaitable[Fields | None], area: Area, /, **names: object
         return {**names, **(await work or {})}
     except Exception as error:  # noqa: BLE001 - the table knows each, or logs it
         return {**names, **failure(error, area)}
+
+
+async def admission(call: KafkaCall) -> Fields:
+    """Return CLUSTER_AUTHORIZATION_FAILED if the caller has no grant for this request type; else nothing."""
+
+    async def admit() -> None:
+        call.caller.admit()
+
+    return await outcome(admit(), CLUSTER)
 
 
 async def by_partition(

@@ -18,6 +18,7 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
 from quorumlog.node.raft_group.proposals import PROPOSAL_S
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.yield_budget import sliced
 from quorumlog.node.service.group.classic.manager import ClassicManager
 from quorumlog.node.service.group.classic.rebalance import ClassicMember, GroupError, JoinResult, Rebalancer
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
@@ -34,15 +35,21 @@ async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
     """Return the leader, which coordinates every group."""
     await call.context.brokers.confirm()
     kind, found = request.get("key_type", _GROUP), call.view.leader._asdict()
-    if kind != _GROUP:
-        code = (
-            ErrorCode.transactional_id_authorization_failed
-            if kind == _TRANSACTION
-            else ErrorCode.invalid_request
-        )
-        message = NO_TRANSACTIONS if kind == _TRANSACTION else f"unsupported coordinator type {kind}"
-        found = {"node_id": -1, "port": -1, "error_code": code, "error_message": message}
-    return found | {"coordinators": [found | {"key": key} for key in request.get("coordinator_keys", ())]}
+
+    async def find(key: str) -> Fields:
+        if kind == _TRANSACTION:
+            raise KafkaError(ErrorCode.transactional_id_authorization_failed, NO_TRANSACTIONS)
+        if kind != _GROUP:
+            raise KafkaError(ErrorCode.invalid_request, f"unsupported coordinator type {kind}")
+        call.caller.require_group(key)
+        return found
+
+    keys = request["coordinator_keys"] if call.version >= 4 else [request["key"]]
+    entries = [
+        await outcome(find(key), GROUPS, key=key, node_id=-1, port=-1)
+        async for key in sliced(dict.fromkeys(keys), each_us=20)
+    ]
+    return {"coordinators": entries} if call.version >= 4 else entries[0]
 
 
 async def coordinating(call: KafkaCall, name: str) -> ClassicManager:

@@ -24,6 +24,7 @@ from quorumlog.raft.base.errors import RaftError
 
 _TOPIC_US: Final = 40
 _PARTITIONS_PER_PAGE: Final = 2_000
+_CACHED_PARTITIONS: Final = 32  # larger topics are encoded each time, which bounds the cache's memory
 _BROKERS: Final = 1  # an endpoint type; the other is controllers
 _INDEX: Final = struct.Struct(">hi")  # a partition begins with its error code and its number
 _NO_ID: Final = bytes(16)
@@ -54,16 +55,19 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
         found += call.visible_topics()
     else:
         creates = call.context.kafka.auto_create_topics and request.get("allow_auto_topic_creation", True)
-        for name, topic_id in dict.fromkeys((each["name"], each.get("topic_id", _NO_ID)) for each in asked):
+        keys = ((each["name"], each.get("topic_id", _NO_ID)) for each in asked)
+        for name, topic_id in dict.fromkeys((name if key == _NO_ID else None, key) for name, key in keys):
             found.append(await _find(call, name, topic_id, is_confirmed=is_confirmed, creates=creates))
             await budget.spend(_TOPIC_US)
+    await call.grow_response(sum(len(each.partitions) for each in found if isinstance(each, Topic)))
     view, kind, encoded = call.view, fields_of(call.response_class)["topics"].struct, []
     for each in found:
         if isinstance(each, Topic):
             with_operations = request.get("include_topic_authorized_operations")
             operations = topic_operations(call.caller, each.name) if with_operations else NOT_REQUESTED
             topic_id, count = topic_id_of(each), len(each.partitions)
-            encoded.append(_encoded(kind, each.name, topic_id, count, is_audit_topic(each), operations, view))
+            encoder = _cached if count <= _CACHED_PARTITIONS else _encoded
+            encoded.append(encoder(kind, each.name, topic_id, count, is_audit_topic(each), operations, view))
         else:
             encoded.append(encode(kind, each))
         await budget.spend(_TOPIC_US)
@@ -102,7 +106,6 @@ async def _named(call: KafkaCall, name: str, creates: bool) -> Topic:
     return call.topic(name)
 
 
-@lru_cache(maxsize=MAX_PARTITIONS // 4)
 def _encoded(
     kind: Any, name: str, topic_id: bytes, count: int, is_internal: bool, operations: int, view: ClusterView
 ) -> bytes:
@@ -116,6 +119,9 @@ def _encoded(
         "topic_authorized_operations": operations,
     }
     return encode_around(kind, topic, "partitions", count, partitions)
+
+
+_cached = lru_cache(maxsize=MAX_PARTITIONS // 4)(_encoded)
 
 
 def _partition(number: int, view: ClusterView) -> Fields:
@@ -172,6 +178,7 @@ async def describe_topic_partitions(call: KafkaCall, request: Fields) -> Fields:
             continue
         numbers = range(first, len(topic.partitions))[:remaining]
         remaining -= len(numbers)
+        await call.grow_response(len(numbers))
         topics.append(
             {
                 "name": name,

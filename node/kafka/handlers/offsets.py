@@ -16,10 +16,12 @@ from quorumlog.node.kafka.handlers.membership import (
 )
 from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
 from quorumlog.node.machine.group.offsets import MAX_METADATA_BYTES, METADATA_IS_FULL
 from quorumlog.node.raft_group.leadership import depends_on_state
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_all, propose_one
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.proto import entry_pb2, service_pb2
@@ -128,7 +130,7 @@ async def offset_fetch(call: KafkaCall, request: Fields) -> Fields:
     barrier = ReadBarrier(call)
     groups = [
         await outcome(_committed(call, each, barrier), GROUPS, group_id=each["group_id"])
-        for each in request.get("groups", [request])
+        for each in {each["group_id"]: each for each in request.get("groups", [request])}.values()
     ]
     if "groups" in request:
         return {"groups": groups}
@@ -146,10 +148,12 @@ async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier) -> 
     ownerships = group.topics if group is not None else {}
     asked = request["topics"]
     if asked is None:
+        await call.grow_response(sum(map(len, ownerships.values())), len(ownerships) * MAX_NAME_BYTES)
         asked = [
             {"name": topic.name, "partition_indexes": numbers}
-            for topic in call.visible_topics()
-            if (kept := ownerships.get(topic.topic_id)) is not None
+            for topic_id, kept in ownerships.items()
+            if (topic := machine.topics.with_id(topic_id)) is not None
+            and call.sees(topic)
             and (numbers := [number for number, stored in enumerate(kept.offsets) if stored])
         ]
     topics = []
@@ -165,6 +169,8 @@ async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier) -> 
                 if group is not None and not group.is_classic:  # see Groups.wake
                     offset = max(offset, topic.partitions[number].start_offset)
                 entry |= {"committed_offset": offset, "metadata": ownership.metadata.get(number, "")}
+                await call.grow_response(0, len(entry["metadata"].encode()))
+        await yield_now()
     return {"topics": topics}
 
 

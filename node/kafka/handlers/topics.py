@@ -21,7 +21,8 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 
 _DEFAULT: Final = -1  # partitions or replication factor
-_CREATIONS_MAX: Final = 10_000  # per request; the response lists all configs of each topic
+_CREATIONS_MAX: Final = 10_000  # per request
+_WITH_CONFIGS_MAX: Final = 1_000  # the response to a request with more topics omits their configs
 _END: Final = -1  # an offset in DeleteRecords
 
 pb = service_pb2
@@ -30,6 +31,7 @@ pb = service_pb2
 async def create_topics(call: KafkaCall, request: Fields) -> Fields:
     """Create topics. Every voter stores every partition, regardless of the requested replicas."""
     repeated, barrier = _repeated(request["topics"]), ReadBarrier(call)
+    lists_configs = len(request["topics"]) <= _WITH_CONFIGS_MAX
 
     async def create(topic: Fields) -> Fields:
         await yield_now()
@@ -46,9 +48,9 @@ async def create_topics(call: KafkaCall, request: Fields) -> Fields:
         entry = {
             "num_partitions": creation.partitions,
             "replication_factor": len(call.view.replicas),
-            "configs": config_entries(configs),
+            "configs": config_entries(call, configs) if lists_configs else (),
         }
-        if request["validate_only"]:
+        if request.get("validate_only"):
             await barrier()
             check_creation(creation)
             if refused := call.context.raft_group.machine.topics.check_creation(0, name, creation.partitions):
