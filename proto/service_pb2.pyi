@@ -469,14 +469,16 @@ class ListTopicsRequest(_message.Message):
     def __init__(self, min_raft_index: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., after: _Optional[_Iterable[bytes]] = ..., require_current: bool = ...) -> None: ...
 
 class TopicResponse(_message.Message):
-    __slots__ = ("topic", "raft_index", "token")
+    __slots__ = ("topic", "raft_index", "token", "warnings")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     topic: TopicDescription
     raft_index: int
     token: bytes
-    def __init__(self, topic: _Optional[_Union[TopicDescription, _Mapping]] = ..., raft_index: _Optional[int] = ..., token: _Optional[bytes] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, topic: _Optional[_Union[TopicDescription, _Mapping]] = ..., raft_index: _Optional[int] = ..., token: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ListTopicsResponse(_message.Message):
     __slots__ = ("topics", "applied_index", "token")

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.result import TopicCreated, TopicDeleted
@@ -12,18 +11,17 @@ from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, check
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Reader, TopicPartition
+from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
 from quorumlog.node.raft_group.session_tokens import RAFT_GROUP, raft_index_after, token_at
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.authorization import require_changeable, require_topic
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
+from quorumlog.node.service.redaction import offsets_to_redact
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.batch import BatchError, decode_batch
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.delays import PREFIX
-from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.identity import AUDIT_TOPIC
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -32,9 +30,6 @@ from quorumlog.storage.archive.archived_topic import ArchivedTopic
 _T = TypeVar("_T")
 _AUDITED_OFFSETS = 1_000  # a key may have a million values
 _DESCRIBE_US = 15  # for a topic, without its partitions
-
-MAX_KEY_VALUES: Final = 1_000_000  # their offsets take 4 MB of an entry, and of each snapshot meanwhile
-_READ_BYTES: Final = 1 << 20
 
 
 class TopicService:
@@ -131,12 +126,13 @@ class TopicService:
 
         async def apply(left_s: float) -> bytes:
             topic = self._reader.topic(request.name)
-            index = 0
+            index, level = 0, self._machine.feature_level
+            warnings: list[str] = []
             for each in request.records:
                 place = self._reader.place(request.name, each.partition)
                 archived = self._machine.archives.topics.get(topic.topic_id)
                 archived_at = archived.raft_index if archived is not None else 0
-                offsets = await offsets_to_redact(self._reader, place, each.offset)
+                offsets = await offsets_to_redact(self._reader, place, each.offset, level, warnings.append)
                 who = str(call.caller.identity or "")
                 newest = offsets[-_AUDITED_OFFSETS:]
                 audit("redact", caller=who, topic=topic.name, partition=each.partition, offsets=newest)
@@ -148,7 +144,7 @@ class TopicService:
                 )
                 committed, _ = await propose_one(self._raft_group, entry_pb2.Operation(redact=redact), left_s)
                 index = committed.index
-            return self._answer(self._describe(topic), index)
+            return self._answer(self._describe(topic), index, warnings)
 
         return await self._router.submit(Method.REDACT, raw, call, apply)
 
@@ -269,9 +265,13 @@ class TopicService:
         described.redacted_at = self._machine.redactions.last_index(topic.topic_id)
         return described
 
-    def _answer(self, topic: service_pb2.TopicDescription, raft_index: int) -> bytes:
+    def _answer(
+        self, topic: service_pb2.TopicDescription, raft_index: int, warnings: Sequence[str] = ()
+    ) -> bytes:
         token = token_at(self._machine, raft_index)
-        return service_pb2.TopicResponse(topic=topic, token=token, raft_index=raft_index).SerializeToString()
+        return service_pb2.TopicResponse(
+            topic=topic, token=token, raft_index=raft_index, warnings=warnings
+        ).SerializeToString()
 
 
 def describe(topic: Topic, archived: ArchivedTopic | None = None) -> service_pb2.TopicDescription:
@@ -318,56 +318,3 @@ def _empty(request: service_pb2.CreateTopicRequest, topic_id: int) -> service_pb
     """Return the description of a topic that another caller deleted right after its creation."""
     partitions = [service_pb2.PartitionDescription(partition=number) for number in range(request.partitions)]
     return service_pb2.TopicDescription(name=request.name, topic_id=topic_id, partitions=partitions)
-
-
-async def offsets_to_redact(reader: Reader, place: TopicPartition, offset: int) -> list[int]:
-    """Return the offsets to redact: this one and, in a compacted topic, all earlier ones with the same key.
-
-    Redacting only a key's newest record would make its previous value current again. Raises Refusal, Corrupt.
-    """
-    if offset < place.partition.start_offset:  # trimmed, like all records before it
-        return [offset]
-    reader.check_offset(place, offset)
-    is_compacted = place.topic.settings.is_compacted
-    batches, _ = await _fetched(reader, place, offset, 0)
-    if not is_compacted and all(batch.header.span == 1 for batch in batches):
-        return [offset]
-    key = dict(await asyncio.to_thread(_keys, place, batches)).get(offset)  # the cleaner must decode it, too
-    if key is None or not is_compacted:
-        return [offset]
-    found: list[int] = []
-    position = place.partition.start_offset
-    while position < offset:
-        batches, position = await _fetched(reader, place, position, _READ_BYTES)
-        keys = await asyncio.to_thread(_keys, place, batches)
-        found += [
-            each for each, other in keys if other == key and place.partition.start_offset <= each < offset
-        ]
-        if len(found) >= MAX_KEY_VALUES:
-            problem = (
-                f"cannot redact {MAX_KEY_VALUES:,} or more values of a key at once: redact an older one first"
-            )
-            raise Refusal(Reason.BAD_REQUEST, f"{problem}, such as offset {found[MAX_KEY_VALUES - 1]}")
-    return [*found, offset]
-
-
-async def _fetched(
-    reader: Reader, place: TopicPartition, offset: int, max_bytes: int
-) -> tuple[list[service_pb2.FetchedBatch], int]:
-    selected = await reader.select(place, offset, max_bytes)
-    response = service_pb2.FetchResponse.FromString(await reader.message(selected))
-    return list(response.batches), max(selected.next_offset, offset + 1)
-
-
-def _keys(place: TopicPartition, batches: list[service_pb2.FetchedBatch]) -> list[tuple[int, bytes | None]]:
-    found: list[tuple[int, bytes | None]] = []
-    for batch in batches:
-        try:
-            columns = decode_batch(batch.header, batch.body)
-        except (BatchError, MissingExtra) as error:
-            where = f"{place.topic.name}/{place.number}: the batch at offset {batch.base_offset}"
-            advice = f"trim the partition before offset {batch.base_offset + batch.header.span} first"
-            raise Refusal(Reason.BAD_REQUEST, f"{where} cannot be decoded ({error}): {advice}") from error
-        offsets = [batch.base_offset + delta for delta in columns.offset_deltas]
-        found += zip(offsets, columns.keys or [None] * len(columns), strict=True)
-    return found

@@ -136,12 +136,13 @@ def _restore_topic(job: Mapping[str, Any], target: Target) -> object:
     backup = find_backup(target, job["id"])
     name, new_name = job["topic"], job["name"] or job["topic"]
 
-    async def restore_topic() -> int:
+    async def restore_topic() -> dict[str, int]:
         async with _client(job) as client:
-            restorer = TopicRestorer(client, Progress(), _keyring(job))
-            return await restorer.restore(backup, target, name, new_name, resumes=job["resume"])
+            restorer = TopicRestorer(client, Progress(), _keyring(job), _warn)
+            count = await restorer.restore(backup, target, name, new_name, resumes=job["resume"])
+            return {"records": count, "skipped_records": restorer.skipped_records}
 
-    return {"id": backup.id, "topic": new_name, "records": asyncio.run(restore_topic())}
+    return {"id": backup.id, "topic": new_name, **asyncio.run(restore_topic())}
 
 
 def _keyring(job: Mapping[str, Any]) -> Keyring:

@@ -2,7 +2,7 @@
 
 Records keep their partition, order, key, value, headers and timestamp; their offsets begin at 0. Each
 partition is written in order, so its end offset tells where to resume an interrupted restore.
-The backup is read one file at a time, into memory.
+The backup is read one file at a time, into memory. Malformed batches are skipped and reported.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import TopicExists
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.batch import decode_batch
+from quorumlog.proto.batch import BadBatch, decode_batch
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.keyring import NO_KEYS, Keyring
@@ -35,9 +35,16 @@ class TopicRestorer:
     """Produces the records of one topic of a backup to a new topic."""
 
     def __init__(
-        self, client: AsyncClient, report: Callable[[int, str], None], keyring: Keyring = NO_KEYS
+        self,
+        client: AsyncClient,
+        report: Callable[[int, str], None],
+        keyring: Keyring = NO_KEYS,
+        warn: Callable[[str], None] = lambda problem: None,
     ) -> None:
         """Prepare to restore through `client`. `report` receives the bytes restored so far and the topic."""
+        self.skipped_records = 0  # in malformed batches, each of which is reported to `warn`
+        self._warn = warn
+        self._warned_before = Counter[int]()  # an offset by partition: a resumed restore reads twice
         self._client = client
         self._report = report
         self._keyring = keyring
@@ -133,7 +140,11 @@ class TopicRestorer:
                 row, body = self._keyring.decrypt(stored, batch_file.read(stored.position, stored.body_size))
                 self._done += len(body)
                 self._report(self._done, topic.name)
-                columns = decode_batch(row.header(), body)
+                try:
+                    columns = decode_batch(row.header(), body)
+                except BadBatch as error:
+                    self._skip(topic, number, row, error)
+                    continue
                 first = topic.partitions[number].start_offset - row.base_offset  # some may be deleted
                 records = [
                     ProducerRecord(each.value, each.key, each.headers, number, each.timestamp_ms)
@@ -141,6 +152,14 @@ class TopicRestorer:
                     if delta >= first
                 ]
                 yield number, records
+
+    def _skip(self, topic: entry_pb2.TopicState, number: int, row: BatchRow, error: BadBatch) -> None:
+        first = max(row.base_offset, topic.partitions[number].start_offset)
+        if first >= self._warned_before[number]:
+            self._warned_before[number] = row.next_offset
+            self.skipped_records += min(row.count, row.next_offset - first)
+            offsets = f"offsets {first} to {row.next_offset - 1}"
+            self._warn(f"{topic.name}/{number}: skipped the malformed batch at {offsets}: {error}")
 
 
 def _checked(target: Target, file: BackupFile) -> bytes:

@@ -1602,6 +1602,7 @@ class Client(Surface):
         A node stops serving the record once it has applied the redaction, and removes the bytes from disk
         soon after. In a compacted topic, older records with the same key are erased too, and earlier
         compactions can no longer be undone. Backups and other topics may still contain the record.
+        If the record is in a malformed batch, the whole batch is erased, and a warning is logged.
         """
         return self._thread.run(self._client.redact(name, partition, offset))
 

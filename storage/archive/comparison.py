@@ -15,7 +15,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from quorumlog.proto.batch import ENCODING_MERGED, BatchColumns, decode_checked_batch
-from quorumlog.storage.archive.filtering import within
+from quorumlog.storage.archive.filtering import decode_unless_malformed, within
 from quorumlog.storage.archive.merging import must_split, split
 from quorumlog.storage.archive.request import RewriteRequest, RewriteResult
 from quorumlog.storage.archive.source import Batch, TopicSource
@@ -127,7 +127,11 @@ class Comparison:
         is_compacted = self._request.compacts(row)
         if not is_compacted and ((is_same and not redacted) or (found is None and len(redacted) == row.span)):
             return
-        columns = decode_checked_batch(row.header(), body)
+        if (columns := decode_unless_malformed(row, body)) is None:
+            if found is None if redacted else is_same:
+                return
+            verb = "erase" if redacted else "preserve"
+            raise RewriteMismatch(f"the rewrite did not {verb} the malformed batch at {row.base_offset}")
         there = range(row.count) if is_same else _positions(row, columns, found)
         if any(row.base_offset + columns.offset_deltas[position] in redacted for position in there):
             raise RewriteMismatch(f"the rewrite kept a redacted record in the batch at {row.base_offset}")

@@ -5,9 +5,17 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 
-from quorumlog.proto.batch import decode_checked_batch, with_records
+from quorumlog.proto.batch import BadBatch, BatchColumns, decode_checked_batch, with_records
 from quorumlog.storage.format import ROW_WITH_OFFSETS
 from quorumlog.storage.offset_index import BatchRow
+
+
+def decode_unless_malformed(row: BatchRow, body: bytes) -> BatchColumns | None:
+    """Decode a verified, decrypted batch; return None if it is malformed. Raises MissingExtra."""
+    try:
+        return decode_checked_batch(row.header(), body)
+    except BadBatch:
+        return None
 
 
 def filter_batch(row: BatchRow, body: bytes, kept: Sequence[int]) -> tuple[BatchRow, bytes]:
@@ -34,12 +42,15 @@ def within(row: BatchRow, offsets: Sequence[int]) -> Sequence[int]:
 def without(
     row: BatchRow, body: bytes, offsets: Sequence[int], kept: Sequence[int] | None = None
 ) -> list[int]:
-    """Return the positions in a batch (those in `kept`, or all) of the records not listed in `offsets`."""
+    """Return the positions in a batch (those in `kept`, or all) of the records not listed in `offsets`.
+
+    A malformed batch cannot be divided, so it loses all its records if one is listed.
+    """
     hidden = set(within(row, offsets))
     positions = list(range(row.count)) if kept is None else list(kept)
     if not hidden:
         return positions
-    if len(hidden) == row.span:  # so even a batch that cannot be decoded can be redacted
+    if len(hidden) == row.span or (columns := decode_unless_malformed(row, body)) is None:
         return []
-    deltas = decode_checked_batch(row.header(), body).offset_deltas
+    deltas = columns.offset_deltas
     return [position for position in positions if row.base_offset + deltas[position] not in hidden]

@@ -50,24 +50,23 @@ class NewestRecords:
         self._stays = bytearray()  # a bit for each record
         self._first_numbers: list[int] = []  # of each partition's records
 
-    def add(
-        self, partition: int, columns: BatchColumns, *, tombstones_go: bool, keeps_last: bool = False
-    ) -> None:
+    def add_retained(self, partition: int, count: int) -> None:
+        """Like `add`, for a batch without known keys. All its records are retained."""
+        for each in range(self._number(partition, count), self.count):
+            self._stays[each >> 3] |= 1 << (each & 7)
+
+    def add(self, partition: int, columns: BatchColumns, *, tombstones_go: bool, exempt: int = 0) -> None:
         """Record a batch's keys for compaction. The caller must add batches in partition and offset order.
 
-        `tombstones_go` lets compaction delete the batch's tombstones. `keeps_last` exempts the batch's last
-        record from that, for Kafka clients that wait to read the last offset of a partition.
+        `tombstones_go` lets compaction delete the batch's tombstones. Its last `exempt` records never count
+        as tombstones, so they neither expire nor make another compaction due.
         """
-        while len(self._first_numbers) <= partition:
-            self._first_numbers.append(self.count)
-        number, self.count = self.count, self.count + len(columns)
-        self._stays.extend(bytes((self.count >> 3) + 1 - len(self._stays)))
         if columns.keys is None:
-            for each in range(number, self.count):
-                self._stays[each >> 3] |= 1 << (each & 7)
+            self.add_retained(partition, len(columns))
             return
+        number = self._number(partition, len(columns))
         prefix = blake2b(self._secret + partition.to_bytes(4, "little"), digest_size=16)
-        last_kept = self.count - 1 if keeps_last else -1
+        first_exempt = self.count - exempt
         for key, value in zip(columns.keys, columns.values, strict=True):
             if key is None:
                 self._stays[number >> 3] |= 1 << (number & 7)
@@ -75,13 +74,21 @@ class NewestRecords:
                 sum_ = prefix.copy()
                 sum_.update(key)
                 digest = sum_.digest()
-                is_value = value is not None or number == last_kept
+                is_value = value is not None or number >= first_exempt
                 flags = 0 if is_value else _TOMBSTONE | _GOES if tombstones_go else _TOMBSTONE
                 self._buckets[digest[0] | (digest[1] & 3) << 8] += _NOTE.pack(digest, number | flags)
             number += 1
         self._noted += _NOTE.size * len(columns)
         if self._noted > self._memory_bytes:
             self._spill()
+
+    def _number(self, partition: int, count: int) -> int:
+        """Assign numbers to a partition's next `count` records, and return the first."""
+        while len(self._first_numbers) <= partition:
+            self._first_numbers.append(self.count)
+        first, self.count = self.count, self.count + count
+        self._stays.extend(bytes((self.count >> 3) + 1 - len(self._stays)))
+        return first
 
     def _spill(self) -> None:
         if self._spilled is None:

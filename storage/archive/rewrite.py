@@ -4,6 +4,9 @@ Compaction reads the records twice: once to find the newest record of each key, 
 batch that retains all its records is copied unchanged. One that loses some is rebuilt: it covers the same
 offset range and lists the remaining offsets. Consecutive small batches are merged if the request asks for it.
 Finally, the new files are verified against the original records.
+
+A malformed batch is copied unchanged unless it is redacted. Some Kafka clients can read records from it, so
+the partition's later tombstones do not expire: a deleted key could reappear.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from dataclasses import replace
 from quorumlog.proto.batch import ENCODING_KAFKA, BatchError, decode_checked_batch
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.storage.archive.comparison import Comparison
-from quorumlog.storage.archive.filtering import filter_batch, without
+from quorumlog.storage.archive.filtering import decode_unless_malformed, filter_batch, without
 from quorumlog.storage.archive.merging import Merger, must_split, oldest, split
 from quorumlog.storage.archive.newest import NewestRecords
 from quorumlog.storage.archive.request import Outcome, RewriteFailed, RewriteRequest, RewriteResult
@@ -117,15 +120,21 @@ class TopicRewriter:
 
     def _find_newest(self) -> Iterator[int]:
         newest = self._newest
+        malformed_in = -1  # the partition of the last malformed batch
         for partition, row, body in self._batches():
-            if self._request.compacts(row):
-                columns = decode_checked_batch(row.header(), body)
-                tombstones_go = row.raft_index < self._request.tombstones_before
-                # Kafka readers such as schema registries wait for the record at end - 1.
-                _, end = self._request.extents[partition]
-                keeps_last = row.encoding == ENCODING_KAFKA and row.next_offset == end
-                newest.add(partition, columns, tombstones_go=tombstones_go, keeps_last=keeps_last)
             yield len(body)
+            if not self._request.compacts(row):
+                continue
+            if (columns := decode_unless_malformed(row, body)) is None:
+                malformed_in = partition
+                newest.add_retained(partition, row.count)
+                continue
+            tombstones_go = row.raft_index < self._request.tombstones_before
+            # Kafka readers such as schema registries wait for the record at end - 1.
+            _, end = self._request.extents[partition]
+            keeps_last = row.encoding == ENCODING_KAFKA and row.next_offset == end
+            exempt = row.count if partition == malformed_in else int(keeps_last)
+            newest.add(partition, columns, tombstones_go=tombstones_go, exempt=exempt)
         newest.finish()
 
     def _write(self) -> Iterator[int]:
@@ -150,8 +159,9 @@ class TopicRewriter:
                 kept = without(row, body, self._redacted[partition], kept)
             first = self._request.extents[partition][0]
             if kept and row.base_offset < first:
-                with suppress(BatchError, MissingExtra):  # trimmed records must not block a move
-                    kept = without(row, body, range(row.base_offset, first), kept)
+                with suppress(MissingExtra):  # trimmed records must not block a move
+                    if decode_unless_malformed(row, body) is not None:
+                        kept = without(row, body, range(row.base_offset, first), kept)
             row, body = filter_batch(row, body, kept)
             if row.count:
                 self._records[partition] += row.count

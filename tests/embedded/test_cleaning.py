@@ -7,9 +7,10 @@ from contextlib import suppress
 import pytest
 
 import quorumlog
-from quorumlog.client import InvalidRequest, ProducerRecord
+from quorumlog.client import ProducerRecord
 from quorumlog.client.table import follower
 from quorumlog.node.cleaner import cleaner, planner
+from quorumlog.node.cleaner.rewrite_process import run_rewrites
 from quorumlog.node.machine import feature_level
 from quorumlog.node.machine.archive import redactions
 from quorumlog.node.raft_group.proposals import proposal_of
@@ -17,6 +18,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.checksum import crc32c
 from quorumlog.raft.maintenance import archive_keeper, retention
+from quorumlog.storage.archive.request import RewriteFailed
 from quorumlog.storage.errors import Corrupt
 from tests.embedded.test_redactions import cleaner_of, group_of, passes, redact, send, values
 from tests.model.kafka import send_as_kafka
@@ -200,15 +202,18 @@ async def test_redactions_finish_while_more_arrive(log, tmp_path):
     assert not is_on_disk(tmp_path, b"SECRET-0000")
 
 
-async def test_an_undecodable_batch_blocks_only_its_own_compaction(log, tmp_path, monkeypatch):
+async def test_a_failing_compaction_blocks_only_its_own_topic(log, tmp_path, monkeypatch):
+    async def fail_compactions(segments, requests, bytes_per_s):
+        outcomes = zip(requests, await run_rewrites(segments, requests, bytes_per_s), strict=True)
+        return [RewriteFailed("no codec") if request.newest_only else each for request, each in outcomes]
+
     monkeypatch.setattr(cleaner, "BLOCKED_S", 0.0)
-    topic = await log.create_topic("orders", cleanup="compact", max_compaction_lag="1s")
-    await append_undecodable(log, topic, 2)
-    with pytest.raises(InvalidRequest, match=r"cannot be decoded .* trim the partition before offset 2"):
-        await log.redact("orders", 0, 1)
+    monkeypatch.setattr("quorumlog.node.cleaner.rewrite_process.run_rewrites", fail_compactions)
+    await log.create_topic("orders", cleanup="compact", max_compaction_lag="1s")
+    await send(log, b"1", b"2", key=b"balance")
     await purge(log)
     assert not is_on_disk(tmp_path, b"OTHER-SECRET")
-    await until(lambda: "CLEANER_BLOCKED topic orders: a batch cannot be decoded" in alarms(log))
+    await until(lambda: "CLEANER_BLOCKED topic orders: no codec" in alarms(log))
     await log.trim_topic("orders", 2)
     await until(lambda: not alarms(log))
 

@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 
 from quorumlog.proto.batch import Record, decode_batch, encode_batch
 from quorumlog.proto.batch_pb2 import CODEC_ZSTD
+from quorumlog.proto.checksum import crc32c
 from quorumlog.storage.archive import comparison, filtering, writer
 from quorumlog.storage.archive import source as archive_source
 from quorumlog.storage.archive.archive import Archive, archive_file
@@ -41,6 +42,7 @@ from quorumlog.storage.segment_directory import SegmentDirectory
 from tests.support.simulated_disk import SimulatedDisk
 
 TOPIC: Final = 3
+MALFORMED: Final = (Record(b""),) * 2  # Shelf.write stores this batch with an invalid body
 Batches = Sequence[Sequence[Record]]
 
 
@@ -61,6 +63,9 @@ class Shelf:
             offset = 0
             for records in batches:
                 header, body = encode_batch(records, CODEC_ZSTD)
+                if records is MALFORMED:
+                    body = b"\xff" * len(body)
+                    header.body_crc32c = crc32c(body)
                 writer.add(number, BatchRow.of(header, 10 + offset, offset, 1_000 + offset, 0), body)
                 offset += len(records)
         writer.finish()
@@ -156,6 +161,28 @@ def test_old_tombstones_go_and_leave_a_trace(batches: Batches, before: int) -> N
     assert shelf.read(0) == left
     gone = newest(offsets(batches)).keys() - left.keys()
     assert rewritten.deletes_gone == (max(gone, default=-1) + 1,)
+
+
+@pytest.mark.parametrize(
+    ("start", "redacted", "left"), [(0, (), [1, 4]), (2, (), [1, 4]), (0, ((0, 2),), [4])]
+)
+def test_a_malformed_batch_retains_only_the_later_tombstones_of_its_partition(
+    start: int, redacted: tuple[tuple[int, int], ...], left: list[int]
+) -> None:
+    shelf, deleted = Shelf(), [[Record(b"v", b"b")], [Record(None, b"b")]]
+    request = shelf.write([[[Record(None, b"a")], MALFORMED, *deleted], deleted])
+    request = replace(request, newest_only=True, tombstones_before=99, merges=True, redacted=redacted)
+    rewritten = shelf.rewrite(replace(request, extents=((start, 5), (0, 2))), 1 << 20)
+    assert [row.base_offset for _, row in shelf.archive.rows(TOPIC, 0, start, 10**6, 100)] == left
+    assert not shelf.read(1)
+    assert rewritten.tombstones == 0, "or the planner would compact again and again"
+
+
+def test_the_comparison_notices_a_lost_malformed_batch() -> None:
+    shelf = Shelf()
+    request = replace(shelf.write([[MALFORMED]]), newest_only=True)
+    with patch.object(*_kept(lambda _: [])), pytest.raises(RewriteMismatch, match="did not preserve"):
+        shelf.rewrite(request)
 
 
 def test_records_before_the_start_go() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from typing import Any
 
@@ -25,6 +26,8 @@ from quorumlog.client.consumer.starts import (
 )
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
+
+log = logging.getLogger("quorumlog.client")
 
 
 class AsyncTopicAdmin(Surface):
@@ -95,6 +98,8 @@ class AsyncTopicAdmin(Surface):
     async def _change_topic(self, name: str, request: Message, deadline: Deadline | None = None) -> Topic:
         answer = await self._connection.write(request, deadline)
         self._connection.topics.forget(name)
+        for warning in answer.warnings:
+            log.warning("%s", warning)
         return topic_description(answer.topic)
 
     async def alter_topic(
@@ -179,6 +184,7 @@ class AsyncTopicAdmin(Surface):
         A node stops serving the record once it has applied the redaction, and removes the bytes from disk
         soon after. In a compacted topic, older records with the same key are erased too, and earlier
         compactions can no longer be undone. Backups and other topics may still contain the record.
+        If the record is in a malformed batch, the whole batch is erased, and a warning is logged.
         """
         number = arguments.partition_number(partition)
         where = arguments.whole_number("offset", offset, 0, arguments.OFFSET_MAX)

@@ -331,7 +331,9 @@ class UnreadableBatch(InvalidBatch):
     ) -> None:
         last = next_offset - 1
         records = f"record {offset}" if offset == last else f"records {offset} to {last}"
-        super().__init__(f"{place}: {records} cannot be decoded: {cause}")
+        topic, _, partition = place.rpartition("/")
+        advice = f"if the batch is malformed, erase it with `quorumlog redact {topic} {partition} {offset}`"
+        super().__init__(f"{place}: {records} cannot be decoded: {cause}; {advice}")
         self.place = place  # topic/partition
         self.offset = offset
         self.next_offset = next_offset

@@ -387,7 +387,14 @@ class QueueJobs:
 
         Returns None if that batch has not been fetched, or if the buffer of ready jobs is full.
         """
-        found = self._reader.read(given, offset) if self._ready_bytes < _READY_BYTES else None
+        try:
+            found = self._reader.read(given, offset) if self._ready_bytes < _READY_BYTES else None
+        except errors.UnreadableBatch as error:  # the jobs of later batches must not fail with it
+            log.warning("cannot read jobs: %s", error)
+            end = min(error.next_offset, given.first + given.count)
+            for each in range(offset, end):
+                self._give_up(place, each, Failed(given.attempt, None, str(error)[:200]))
+            return end
         if found is None:
             return None
         records, following = found

@@ -262,7 +262,9 @@ def _restore_topic(options: Options) -> int:
         return 1
     if not print_structured(found, options.output):
         print_result(f"{found['topic']}: {pluralize(found['records'], 'record')} from backup {found['id']}")
-    return 0
+    if skipped := found["skipped_records"]:
+        print_stderr(f"could not restore {pluralize(skipped, 'record')} in malformed batches")
+    return 1 if skipped else 0
 
 
 def _cluster_of(options: Options) -> dict[str, Any]:

@@ -1,0 +1,100 @@
+"""Finds the offsets that the redaction of one record must cover.
+
+In a compacted topic these include the key's earlier records, or its previous value would become current
+again. A malformed batch (its checksum is valid, but its records cannot be decoded) is redacted whole.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from quorumlog.node.raft_group.reader import Batches, Reader, TopicPartition
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.proto.extras import MissingExtra
+from quorumlog.proto.reason import Reason
+from quorumlog.storage.archive.filtering import decode_unless_malformed
+from quorumlog.storage.offset_index import BatchRow
+
+MAX_KEY_VALUES: Final = 1_000_000  # their offsets take 4 MB of an entry, and of each snapshot meanwhile
+_READ_BYTES: Final = 1 << 20
+_WHOLE_BATCH_LEVEL: Final = 3  # older nodes decode a batch even if all its offsets are redacted
+
+
+async def offsets_to_redact(
+    reader: Reader, place: TopicPartition, offset: int, level: int, warn: Callable[[str], None]
+) -> list[int]:
+    """Return the offsets to redact, ascending, and `warn` of malformed batches. Raises Refusal, Corrupt."""
+    start = place.partition.start_offset  # the batch there may contain a trimmed offset
+    reader.check_offset(place, max(offset, start))
+    selected = await reader.select(place, max(offset, start), 0)
+    is_by_key = place.topic.settings.is_compacted and offset >= start
+    if not any(row.base_offset <= offset and (is_by_key or row.span > 1) for _, row in selected.located):
+        return [offset]
+    # Read it unconverted: a valid Kafka batch may have no native form.
+    keys, malformed = await asyncio.to_thread(_keys, place, await reader.batches(selected))
+    if malformed and malformed[0].base_offset <= offset:
+        return _whole_batch(place, malformed[0], level, warn)
+    if is_by_key and (key := keys.get(offset)) is not None:
+        return [*await _earlier_records(reader, place, offset, key, warn), offset]
+    return [offset]
+
+
+def _whole_batch(place: TopicPartition, row: BatchRow, level: int, warn: Callable[[str], None]) -> list[int]:
+    where = f"{place.topic.name}/{place.number}"
+    batch = f"malformed batch at offsets {row.base_offset} to {row.next_offset - 1}"
+    if level < _WHOLE_BATCH_LEVEL:
+        problem = f"that needs feature level {_WHOLE_BATCH_LEVEL}"
+    elif row.span > MAX_KEY_VALUES:
+        problem = f"it has more than {MAX_KEY_VALUES:,} records"
+    else:
+        warn(f"{where}: redacted the whole {batch}")
+        return list(range(row.base_offset, row.next_offset))
+    advice = f"trim the partition before offset {row.next_offset} instead"
+    raise Refusal(Reason.BAD_REQUEST, f"{where}: cannot redact the {batch}, because {problem}: {advice}")
+
+
+async def _earlier_records(
+    reader: Reader, place: TopicPartition, offset: int, key: bytes, warn: Callable[[str], None]
+) -> list[int]:
+    """Return the offsets of a key's records before `offset`."""
+    found: list[int] = []
+    unsearched = offset  # the first malformed batch, if it is earlier
+    position = place.partition.start_offset
+    while position < offset:
+        selected = await reader.select(place, position, _READ_BYTES)
+        keys, malformed = await asyncio.to_thread(_keys, place, await reader.batches(selected))
+        position, start = max(selected.next_offset, position + 1), place.partition.start_offset
+        found += [each for each, other in keys.items() if other == key and start <= each < offset]
+        if malformed:
+            unsearched = min(unsearched, malformed[0].base_offset)
+        if len(found) >= MAX_KEY_VALUES:
+            problem = (
+                f"cannot redact {MAX_KEY_VALUES:,} or more values of a key at once: redact an older one first"
+            )
+            raise Refusal(Reason.BAD_REQUEST, f"{problem}, such as offset {found[MAX_KEY_VALUES - 1]}")
+    if unsearched < offset:
+        warn(
+            f"{place.topic.name}/{place.number}: older values of the key may remain in malformed batches; "
+            f"to erase the first, run `quorumlog redact {place.topic.name} {place.number} {unsearched}`"
+        )
+    return found
+
+
+def _keys(place: TopicPartition, batches: Batches) -> tuple[dict[int, bytes | None], list[BatchRow]]:
+    """Return the records' keys by offset, and the malformed batches."""
+    keys: dict[int, bytes | None] = {}
+    malformed: list[BatchRow] = []
+    for row, body in batches:
+        try:
+            columns = decode_unless_malformed(row, body)
+        except MissingExtra as error:  # readers and the cleaner must decode it, too
+            where = f"{place.topic.name}/{place.number}: the batch at offset {row.base_offset}"
+            raise Refusal(Reason.BAD_REQUEST, f"{where} cannot be decoded on the leader: {error}") from error
+        if columns is None:
+            malformed.append(row)
+        elif columns.keys is not None:
+            offsets = [row.base_offset + delta for delta in columns.offset_deltas]
+            keys.update(zip(offsets, columns.keys, strict=True))
+    return keys, malformed
