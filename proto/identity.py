@@ -22,7 +22,8 @@ PRODUCE: Final = "produce"
 CONSUME: Final = "consume"
 ADMIN: Final = "admin"
 REDACT: Final = "redact"
-ROLES: Final = (PRODUCE, CONSUME, ADMIN, REDACT)
+DESCRIBE: Final = "describe"
+ROLES: Final = (PRODUCE, CONSUME, ADMIN, REDACT, DESCRIBE)
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")  # of clusters, nodes and clients
 _URI = re.compile(rf"{SCHEME}://([^/]*)/([a-z]+)/(.*)", re.DOTALL)

@@ -43,8 +43,9 @@ class Streaming(Enum):
 
 _UNARY, _STREAM, _BIDI = Streaming.NONE, Streaming.SERVER, Streaming.BOTH
 _OPEN, _ROLE, _TOPIC, _CLUSTER = Scope.OPEN, Scope.ROLE, Scope.TOPIC, Scope.CLUSTER
-_PRODUCE, _CONSUME = {identity.PRODUCE}, {identity.CONSUME}
+_PRODUCE, _CONSUME, _DESCRIBE = {identity.PRODUCE}, {identity.CONSUME}, {identity.DESCRIBE}
 _ADMIN, _REDACT, _ANY = {identity.ADMIN}, {identity.REDACT}, set(identity.ROLES)
+_GROUP_VIEWERS = _CONSUME | _ADMIN | _DESCRIBE
 
 _READ_ONLY: Final = "read-only"  # works on a backup that is opened as an embedded log
 _THROTTLED: Final = "throttled"  # counts against the quota `requests_per_s`
@@ -61,7 +62,7 @@ class Method(StrEnum):
     PRODUCE_STREAM = "Log/ProduceStream", 1, _BIDI, _TOPIC, _PRODUCE
     FETCH = "Log/Fetch", 2, _UNARY, _TOPIC, _CONSUME, _READ_ONLY, _THROTTLED
     CONSUME = "Log/Consume", 3, _STREAM, _TOPIC, _CONSUME, _READ_ONLY
-    LIST_OFFSETS = "Log/ListOffsets", 4, _UNARY, _TOPIC, _CONSUME, _READ_ONLY, _THROTTLED
+    LIST_OFFSETS = "Log/ListOffsets", 4, _UNARY, _TOPIC, _CONSUME | _DESCRIBE, _READ_ONLY, _THROTTLED
     TRANSACT = "Log/Transact", 5, _UNARY, _TOPIC, _PRODUCE, _THROTTLED
     OPEN_PRODUCER = "Log/OpenProducer", 6, _UNARY, _ROLE, _PRODUCE, _THROTTLED
 
@@ -80,10 +81,10 @@ class Method(StrEnum):
     SEEK_GROUP = "Groups/SeekGroup", 14, _UNARY, _TOPIC, _CONSUME | _ADMIN, _THROTTLED, _AUDITED
     CONFIGURE_GROUP = "Groups/ConfigureGroup", 15, _UNARY, _ROLE, _ADMIN, _THROTTLED, _AUDITED
     DELETE_GROUP = "Groups/DeleteGroup", 16, _UNARY, _ROLE, _ADMIN, _THROTTLED, _AUDITED
-    DESCRIBE_GROUP = "Groups/DescribeGroup", 17, _UNARY, _ROLE, _CONSUME | _ADMIN, _READ_ONLY, _THROTTLED
+    DESCRIBE_GROUP = "Groups/DescribeGroup", 17, _UNARY, _ROLE, _GROUP_VIEWERS, _READ_ONLY, _THROTTLED
     OPEN_DELAYS = "Groups/OpenDelays", 18, _UNARY, _ROLE, _PRODUCE | _ADMIN, _THROTTLED
     INSPECT_QUEUE = "Groups/InspectQueue", 19, _UNARY, _ROLE, _CONSUME | _ADMIN, _READ_ONLY, _THROTTLED
-    LIST_GROUPS = "Groups/ListGroups", 20, _UNARY, _ROLE, _CONSUME | _ADMIN, _READ_ONLY, _THROTTLED
+    LIST_GROUPS = "Groups/ListGroups", 20, _UNARY, _ROLE, _GROUP_VIEWERS, _READ_ONLY, _THROTTLED
 
     STATUS = "Cluster/Status", 21, _UNARY, _ROLE, _ANY, _READ_ONLY, _NODES
     LIST_QUOTAS = "Cluster/ListQuotas", 22, _UNARY, _CLUSTER, _ADMIN, _READ_ONLY

@@ -12,11 +12,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
+from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import AccessChanged, Refused, table_full
 from quorumlog.node.machine.topics import has_controls
 from quorumlog.proto import entry_pb2
-from quorumlog.proto.identity import ROLES, is_name
+from quorumlog.proto.identity import DESCRIBE, ROLES, is_name
 from quorumlog.proto.login.scram import why_invalid
 from quorumlog.proto.reason import Reason
 
@@ -25,12 +26,14 @@ MAX_ROLES: Final = 1_000
 MAX_USERS: Final = 10_000
 MAX_BYTES: Final = 1_024  # per grant, role or user, so that all of them fit into one message
 MAX_NAME_BYTES: Final = 249
+DESCRIBE_LEVEL: Final = 4  # below it, `describe` is not built in, and a custom role can take that name
 
 
 class Access(Part):
     """Stores the cluster's grants, custom roles and users. Grants and roles are copy-on-write tuples."""
 
-    def __init__(self, _parts: Parts) -> None:
+    def __init__(self, parts: Parts) -> None:
+        self._level = parts[FeatureLevel]
         self.grants: tuple[entry_pb2.Grant, ...] = ()  # ascending by id
         self.roles: tuple[entry_pb2.NamedRole, ...] = ()  # ascending by name
         self.users: dict[str, entry_pb2.User] = {}  # by name; a user is replaced, never changed
@@ -58,14 +61,30 @@ class Access(Part):
     ) -> None:
         self.grants, self.roles, self.users = grants, roles, users
 
+    def _is_built_in(self, role: str) -> bool:
+        return role in ROLES and (role != DESCRIBE or self._level.level >= DESCRIBE_LEVEL)
+
+    def _unknown_role(self, role: str, custom: Iterable[str] = ()) -> Refused:
+        if role == DESCRIBE:
+            return Refused(
+                Reason.UNSUPPORTED,
+                f"role {role} requires feature level {DESCRIBE_LEVEL}, but the log is at level "
+                f"{self._level.level}: when every node runs this version, run `quorumlog cluster upgrade`",
+            )
+        return _refused(f"role: expected {', '.join((*ROLES, *custom))}, got {role[:64]!r}")
+
     def _check_grant(self, grant: entry_pb2.Grant, _context: Context) -> Refused | None:
         if len(self.grants) >= MAX_GRANTS:
             return table_full("grants", f"the cluster has reached its limit of {MAX_GRANTS} grants")
         named = {role.name for role in self.roles}
         for role in grant.rights.roles:
-            if role not in ROLES and role not in named:
-                there = ", ".join((*ROLES, *sorted(named)[:10]))
-                return _refused(f"role: expected {there}, got {role[:64]!r}")
+            if not self._is_built_in(role) and role not in named:
+                return self._unknown_role(role, sorted(named)[:10])
+            if self._is_built_in(role) and role in named:  # the custom role may allow more than is meant
+                return _refused(
+                    f"a custom role has the name of the built-in role {role}; replace its grants, "
+                    f"then run `quorumlog role delete {role}`"
+                )
             if role in named and _has_patterns(grant.rights):
                 return _refused(
                     f"role {role} defines its own topics, groups and producers; do "
@@ -102,13 +121,13 @@ class Access(Part):
                 if users
                 else None
             )
-        if role.name in ROLES:
+        if self._is_built_in(role.name):
             return _refused(f"role {role.name} is built in and cannot be changed")
         if len(self.roles) >= MAX_ROLES and not is_there:
             return table_full("roles", f"the cluster has reached its limit of {MAX_ROLES} roles")
         for each in role.rights.roles:
-            if each not in ROLES:
-                return _refused(f"role: expected {', '.join(ROLES)}, got {each[:64]!r}")
+            if not self._is_built_in(each):
+                return self._unknown_role(each)
         return _check_name("role", role.name) or _check_rights(role.rights)
 
     def _set_role(self, role: entry_pb2.NamedRole, _finding: None, _context: Context) -> AccessChanged:

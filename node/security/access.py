@@ -21,7 +21,7 @@ from quorumlog.node.config.grants import Grant
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.grants import Grants
-from quorumlog.proto.identity import ADMIN, CONSUME, Identity
+from quorumlog.proto.identity import CONSUME, Identity
 from quorumlog.proto.methods import Method, Permission, Scope
 from quorumlog.proto.reason import Reason
 
@@ -52,8 +52,8 @@ PERMISSIONS: Final[dict[str, Permission]] = {
     "GET /topics/{topic}/records": Permission(Scope.TOPIC, frozenset({CONSUME})),
     "GET /topics/{topic}/records/{partition}/{offset}": Permission(Scope.TOPIC, frozenset({CONSUME})),
     "GET /topics/{topic}/tail": Permission(Scope.TOPIC, frozenset({CONSUME})),
-    "GET /groups": Permission(Scope.PUBLIC, frozenset({CONSUME, ADMIN})),
-    "GET /group": Permission(Scope.ROLE, frozenset({CONSUME, ADMIN})),
+    "GET /groups": Permission(Scope.PUBLIC, Method.LIST_GROUPS.permission.roles),
+    "GET /group": Method.DESCRIBE_GROUP.permission,
 }
 
 

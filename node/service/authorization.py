@@ -21,7 +21,7 @@ from quorumlog.node.service.batch_contents import BatchContents, EncodedBatch
 from quorumlog.node.service.call import Caller
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import PREFIX, TOPIC_HEADER
-from quorumlog.proto.identity import AUDIT_TOPIC, AUDITOR
+from quorumlog.proto.identity import AUDIT_TOPIC, AUDITOR, DESCRIBE
 from quorumlog.proto.reason import Reason
 
 _REQUEST_LENGTH_MAX = 1024
@@ -113,7 +113,7 @@ def trusted_subscription(
     def is_trusted(name: str) -> bool:
         topic = machine.topics.named(name)
         is_known = topic is not None and topic.topic_id in group.topics
-        return is_known or any(grant.roles and grant.covers(name) for grant in grants)
+        return is_known or any(grant.roles - {DESCRIBE} and grant.covers(name) for grant in grants)
 
     for glob in [each for each in globs if not is_trusted(each)]:
         topics = filter(None, map(machine.topics.with_id, matching(glob)))
@@ -121,8 +121,8 @@ def trusted_subscription(
         globs.remove(glob)
     for name in filterfalse(is_trusted, names):
         problem = (
-            f"the queue's creator {group.creator} has no grant for topic {name}, but could read "
-            "that topic's failed jobs in the queue's dead-letter topic"
+            f"the queue's creator {group.creator} has no grant for topic {name} (describe does not count), "
+            "but could read that topic's failed jobs in the queue's dead-letter topic"
         )
         raise Refusal(Reason.PERMISSION_DENIED, f"queue {group.name}: {problem}: use another queue")
     return list(dict.fromkeys(names)), globs

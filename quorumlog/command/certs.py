@@ -16,7 +16,7 @@ from quorumlog.command.terminal.output import print_info, print_structured
 if TYPE_CHECKING:
     from quorumlog.local.authority import Authority, CertificateFiles
 
-_ROLES = ("produce", "consume", "admin", "redact")  # those of proto/identity.py
+_ROLES = ("produce", "consume", "admin", "redact", "describe")  # those of proto/identity.py
 _DAYS_MAX = 100_000.0
 
 

@@ -11,8 +11,15 @@ from dataclasses import dataclass
 import aiokafka
 import kafka
 import pytest
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka import (
+    Consumer,
+    ConsumerGroupTopicPartitions,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicPartition,
+)
+from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, OffsetSpec
 
 from quorumlog.client import Client
 from quorumlog.node.security.logins import OF_USER
@@ -53,6 +60,13 @@ class Secured:
             "sasl_mechanism": mechanism,
             "sasl_plain_username": user,
             "sasl_plain_password": PASSWORD,
+        }
+
+    def certified(self, name):
+        tls = self.authority.client(name)
+        return self.anonymous() | {
+            "ssl.certificate.location": str(tls.cert),
+            "ssl.key.location": str(tls.key),
         }
 
     def anonymous(self):
@@ -153,10 +167,8 @@ def test_a_token_is_a_password(secured):
 
 
 def test_a_certificate_identifies_a_client_and_none_is_nobody(secured):
-    tls = secured.authority.client("billing")
     secured.admin.grant("billing", ["produce"], topics=["orders"])
-    certified = {"ssl.certificate.location": str(tls.cert), "ssl.key.location": str(tls.key)}
-    producer = Producer(secured.anonymous() | certified)
+    producer = Producer(secured.certified("billing"))
     assert [send(producer, "orders"), send(producer, "secret")] == [
         None,
         KafkaError.TOPIC_AUTHORIZATION_FAILED,
@@ -183,6 +195,33 @@ def test_grants_cover_topics_groups_and_admin_calls(secured):
         consumer.subscribe(["orders"])
         assert consumer.poll(WAIT_S).error() is None
         assert [each.identity for each in secured.admin.describe_group("alice-1").members] == ["alice"]
+
+
+def test_a_lag_monitor_needs_only_describe(secured):
+    secured.user("monitor", ["describe"], topics=["orders"], groups=["watched"])
+    assert send(Producer(secured.as_user("alice")), "orders") is None
+    for name in ("watched", "unwatched"):
+        with consuming(secured.certified("observer"), name) as consumer:
+            consumer.commit(
+                offsets=[TopicPartition(each, 0, 0) for each in ("orders", "secret")], asynchronous=False
+            )
+    monitor, place = AdminClient(secured.as_user("monitor")), TopicPartition("orders", 0)
+
+    def result(futures):
+        (future,) = futures.values()
+        return future.result(WAIT_S)
+
+    assert set(monitor.list_topics(timeout=WAIT_S).topics) == {"orders"}
+    assert [each.group_id for each in monitor.list_consumer_groups().result(WAIT_S).valid] == ["watched"]
+    assert result(monitor.describe_consumer_groups(["watched"])).members == []
+    assert "retention.ms" in result(monitor.describe_configs([ConfigResource("topic", "orders")]))
+    committed = result(monitor.list_consumer_group_offsets([ConsumerGroupTopicPartitions("watched")]))
+    assert [(each.topic, each.offset) for each in committed.topic_partitions] == [("orders", 0)]
+    end = result(monitor.list_offsets({place: OffsetSpec.latest()})).offset
+    assert end == secured.admin.end_offsets("orders")[0]
+    with consuming(secured.as_user("monitor"), "watched") as consumer:
+        consumer.assign([place])
+        assert consumer.poll(WAIT_S).error().code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
 
 
 def test_a_group_reveals_no_topic_without_a_grant(secured):

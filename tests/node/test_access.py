@@ -29,7 +29,9 @@ from tests.support.certificates import TestAuthority
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, until
 
 # The roles that may call each method. The tests fail for a method that is not here or has no permission.
-EVERYBODY = frozenset(("producer", "consumer", "admin", "narrow-admin", "redactor", "stranger", "node"))
+EVERYBODY = frozenset(
+    ("producer", "consumer", "admin", "narrow-admin", "redactor", "monitor", "stranger", "node")
+)
 ROLES = EVERYBODY - {"stranger", "node"}
 MATRIX = {
     "/quorumlog.v1.Log/Produce": {"producer"},
@@ -38,7 +40,7 @@ MATRIX = {
     "/quorumlog.v1.Log/OpenProducer": {"producer"},
     "/quorumlog.v1.Log/Fetch": {"consumer"},
     "/quorumlog.v1.Log/Consume": {"consumer"},
-    "/quorumlog.v1.Log/ListOffsets": {"consumer"},
+    "/quorumlog.v1.Log/ListOffsets": {"consumer", "monitor"},
     # The narrow one may for some topics: the service asks.
     "/quorumlog.v1.Topics/CreateTopic": {"admin", "narrow-admin"},
     "/quorumlog.v1.Topics/ConfigureTopic": {"admin", "narrow-admin"},
@@ -54,8 +56,8 @@ MATRIX = {
     "/quorumlog.v1.Groups/SeekGroup": {"consumer", "admin", "narrow-admin"},
     "/quorumlog.v1.Groups/ConfigureGroup": {"admin", "narrow-admin"},
     "/quorumlog.v1.Groups/DeleteGroup": {"admin", "narrow-admin"},
-    "/quorumlog.v1.Groups/DescribeGroup": {"consumer", "admin", "narrow-admin"},
-    "/quorumlog.v1.Groups/ListGroups": {"consumer", "admin", "narrow-admin"},
+    "/quorumlog.v1.Groups/DescribeGroup": {"consumer", "monitor", "admin", "narrow-admin"},
+    "/quorumlog.v1.Groups/ListGroups": {"consumer", "monitor", "admin", "narrow-admin"},
     "/quorumlog.v1.Groups/InspectQueue": {"consumer", "admin", "narrow-admin"},
     "/quorumlog.v1.Groups/OpenDelays": {"producer", "admin", "narrow-admin"},
     "/quorumlog.v1.Cluster/Status": ROLES | {"node"},
@@ -102,6 +104,9 @@ topics = ["own-*"]
 [[grant]]
 clients = ["redactor"]
 roles = ["redact"]
+[[grant]]
+clients = ["monitor"]
+roles = ["describe"]
 """
 
 

@@ -129,7 +129,9 @@ async def test_a_role_changes_for_all_whose_grants_name_it(
 ) -> None:
     await ops.create_topic("orders")
     await ops.grant("ops", ["admin"])
-    with pytest.raises(InvalidRequest, match="role: expected produce, consume, admin, redact, got 'shop'"):
+    with pytest.raises(
+        InvalidRequest, match="role: expected produce, consume, admin, redact, describe, got 'shop'"
+    ):
         await ops.grant("shop-*", ["shop"])
     await ops.set_role("shop", ["produce"], topics=["orders"])
     with pytest.raises(InvalidRequest, match="defines its own topics, groups and producers"):

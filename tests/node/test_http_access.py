@@ -22,11 +22,12 @@ grant = [
     {clients = ["producer"], roles = ["produce"], topics = ["orders"], groups = ["billing"]},
     {clients = ["consumer"], roles = ["consume"], topics = ["orders"], groups = ["billing"]},
     {clients = ["admin"], roles = ["admin"], topics = ["orders"], groups = ["billing"]},
+    {clients = ["monitor"], roles = ["describe"], topics = ["orders"], groups = ["billing"]},
     {clients = ["redactor"], roles = ["redact"], topics = ["orders"], groups = ["billing"]},
 ]
 """
 READERS = {"root", "consumer"}
-GROUP_VIEWERS = READERS | {"admin"}
+GROUP_VIEWERS = READERS | {"admin", "monitor"}
 ROLES = GROUP_VIEWERS | {"producer", "redactor"}
 EVERYBODY = ROLES | {"stranger", "node", "anonymous"}
 MATRIX = {

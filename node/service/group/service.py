@@ -161,6 +161,7 @@ class GroupService:
                     each.waiting_since_ms = await self._appended_ms(topic, each)
                 await budget.spend(_DESCRIBE_US)
         _hide_topics(response, call.caller)
+        _hide_job_errors(response, call.caller)
         return response.SerializeToString()
 
     @handles(Method.LIST_GROUPS)
@@ -343,6 +344,19 @@ def _describe_offset(described: service_pb2.GroupPartition, ownership: Ownership
     if settled := ownership.settled.get(partition):
         described.done, described.failed = settled.done_count, len(settled.failed)
         described.stuck = sum(failure.attempts >= max_attempts for failure in settled.failed.values())
+
+
+def _hide_job_errors(group: service_pb2.DescribeGroupResponse, caller: Caller) -> None:
+    """Remove the errors of failed jobs, which can quote records, unless the caller may inspect the queue."""
+    if group.kind != entry_pb2.GROUP_QUEUE:
+        return
+    caller = caller.calling(Method.INSPECT_QUEUE)
+    for event in group.events:
+        # An event has no topic name once its topic is deleted, so the text must identify it.
+        if event.reason.startswith("offset ") and not (
+            caller.sees_group(group.name) and sees_topic(caller, event.topic)
+        ):
+            event.reason = event.reason.partition(":")[0]
 
 
 def _hide_topics(group: service_pb2.DescribeGroupResponse, caller: Caller) -> None:

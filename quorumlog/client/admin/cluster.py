@@ -124,7 +124,7 @@ class AsyncClusterAdmin(Surface):
         Once the first grant exists, everything that is not granted is denied.
 
         `clients`: a pattern for user names and the names in client certificates.
-        `roles`: "produce", "consume", "admin", "redact", or custom roles, which bring their own patterns.
+        `roles`: "produce", "consume", "admin", "redact", "describe", or custom roles with their own patterns.
         `topics`, `groups`, `producers`: name patterns. A grant without `topics` covers the whole cluster.
         """
         rights = wire_rights(roles, topics, groups, producers)

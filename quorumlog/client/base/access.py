@@ -14,7 +14,8 @@ from quorumlog.proto import entry_pb2, service_pb2
 class Rights:
     """A set of roles and the resources they apply to. In a pattern, * matches any characters."""
 
-    roles: tuple[str, ...]  #: "produce", "consume", "admin" or "redact"; in a grant, also custom roles.
+    #: "produce", "consume", "admin", "redact" or "describe"; in a grant, also custom roles.
+    roles: tuple[str, ...]
     topics: tuple[str, ...] = ()  #: Empty means all topics and the whole cluster.
     groups: tuple[str, ...] = ()  #: Empty means all groups if `topics` is empty, and otherwise none.
     producers: tuple[str, ...] = ()  #: Names of producers; empty has the same meaning as in `groups`.

@@ -8,8 +8,7 @@ from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.parser import Group, OneOf, Options, command
 from quorumlog.command.terminal.output import print_result, print_structured
-
-_ROLES = ("produce", "consume", "admin", "redact")
+from quorumlog.proto.identity import ROLES
 
 
 @command(
@@ -23,7 +22,7 @@ _ROLES = ("produce", "consume", "admin", "redact")
     ),
 )
 @click.argument("client", metavar="CLIENT")
-@click.argument("role", type=OneOf(_ROLES), metavar="ROLE")
+@click.argument("role", type=OneOf(ROLES), metavar="ROLE")
 @click.option("--topic", default="", metavar="NAME", help="check access to this topic (default: the cluster)")
 @click.option("--group", default="", metavar="NAME", help="check access to this consumer group")
 @click.option("--producer", default="", metavar="NAME", help="check access to this named producer")

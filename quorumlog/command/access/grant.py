@@ -98,6 +98,7 @@ async def list_grants(options: Options) -> int:
     OUTPUT,
     example=(
         "quorumlog grant add ops admin,redact",
+        "quorumlog grant add lag-monitor describe",
         "quorumlog grant add 'shop-*' produce,consume --topics 'orders*' --groups shop",
     ),
 )
@@ -110,7 +111,7 @@ async def add(options: Options) -> int:
     """Grant roles to clients.
 
     CLIENTS is a pattern that matches user names and the names in certificates. ROLES are produce, consume,
-    admin, redact, or custom roles from `quorumlog role create`.
+    admin, redact, describe, or custom roles from `quorumlog role create`.
 
     Once a grant exists, everything that is not granted is denied. The first grant must therefore make you an
     administrator.
@@ -144,7 +145,7 @@ async def list_roles(options: Options) -> int:
     if print_structured(roles, options.output):
         return 0
     if not roles:
-        print_info("no custom roles; the built-in roles are produce, consume, admin and redact")
+        print_info(f"no custom roles; the built-in roles are {', '.join(identity.ROLES)}")
         return 0
     rows = [[name, *columns(rights)] for name, rights in roles.items()]
     print_table(["NAME", "ROLES", "TOPICS", "GROUPS", "PRODUCERS"], rows)
