@@ -17,6 +17,8 @@ from quorumlog.node.config.node_config import Config
 logger = logging.getLogger(__name__)
 # Descriptors reserved for log files, peers, the HTTP port and the interpreter, each of which is bounded.
 _OTHER_DESCRIPTORS: Final = 1024
+# systemd's timeout runs from the last notification, so this interval shortens the stall that a node survives.
+_KEEP_ALIVE_S: Final = 1.0
 
 
 class ServiceManager:
@@ -46,7 +48,7 @@ class ServiceManager:
         """Send watchdog notifications for as long as the event loop runs."""
         while self._address and self._watchdog_s:
             self.notify("WATCHDOG=1")
-            await asyncio.sleep(self._watchdog_s / 2)
+            await asyncio.sleep(min(_KEEP_ALIVE_S, self._watchdog_s / 2))
 
 
 def fit_descriptor_limit(config: Config) -> Config:

@@ -9,14 +9,18 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.waiting import UNIT_S
 
 
-def test_systemd_hears_of_a_node_s_life(tmp_path: Path) -> None:
+@pytest.mark.parametrize("watchdog_s", [0.2, 3600])
+def test_systemd_hears_of_a_node_s_life(tmp_path: Path, watchdog_s: float) -> None:
+    """Notifications are frequent even with a long timeout, so a stall of almost that length is tolerated."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
         systemd.settimeout(60 * UNIT_S)
-        more = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "200000"}
+        more = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": str(int(watchdog_s * 1e6))}
         arguments = ["--node-id=n1", f"--data={tmp_path / 'n1'}", "--client-listen=127.0.0.1:0"]
         node = subprocess.Popen(
             [sys.executable, "-m", "quorumlog.node", *arguments, "--peer-listen=127.0.0.1:0"],

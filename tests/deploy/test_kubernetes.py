@@ -32,6 +32,7 @@ EVERYTHING = {
         "peers": "dns:orders-{0..4}.orders-headless:9651",
     },
     "storage": {"class": "fast"},
+    "livenessProbe": {"failureThreshold": 10},
     "shareHosts": True,
     "kafka": {"enabled": True},
     "tls": {"enabled": True, "issuer": "ours"},
@@ -126,6 +127,18 @@ def test_numbers_the_login_port_and_a_full_disk(helm: str, tmp_path: Path) -> No
         assert {"name": "login", "port": 9654, "targetPort": "login"} in specs["Service", name]["ports"]
     assert {"port": "login"} in specs["NetworkPolicy", "orders"]["ingress"][0]["ports"]
     assert container["readinessProbe"]["httpGet"]["path"] == "/readyz?exclude=disk_space"
+
+
+@pytest.mark.parametrize("variant", ["base", "tls"])
+def test_a_frozen_node_is_killed_within_15_seconds(variant: str) -> None:
+    (pods,) = (each for each in written(KUBERNETES / variant) if each["kind"] == "StatefulSet")
+    (container,) = pods["spec"]["template"]["spec"]["containers"]
+    probe = container["livenessProbe"]
+    period_s, timeout_s = probe["periodSeconds"], probe["timeoutSeconds"]
+    tolerated_s = (probe["failureThreshold"] - 1) * max(period_s, timeout_s) + timeout_s
+    # preStop uses up the grace period, and the kubelet then waits 2 s between SIGTERM and SIGKILL.
+    assert period_s + tolerated_s + probe["terminationGracePeriodSeconds"] + 2 <= 15
+    assert tolerated_s >= 9, "an election on a slow disk blocks the event loop for seconds"
 
 
 def test_kafka_clients_reach_each_pod_by_its_name(helm: str, tmp_path: Path) -> None:

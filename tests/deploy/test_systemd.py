@@ -50,5 +50,11 @@ def test_a_node_that_needs_a_person_is_not_started_again() -> None:
     assert codes == sorted([EXIT_USAGE, EXIT_DIRECTORY_GONE, EXIT_SYNC_FAILED, EXIT_DAMAGED])
 
 
+def test_a_frozen_node_is_killed_within_15_seconds() -> None:
+    settings = dict(line.partition("=")[::2] for line in UNIT.read_text().splitlines())
+    assert int(settings["WatchdogSec"]) + int(settings["TimeoutAbortSec"]) <= 15
+    assert int(settings["WatchdogSec"]) >= 10, "an election on a slow disk blocks the event loop for seconds"
+
+
 def test_the_unit_leaves_proc_stat_for_the_process_metrics() -> None:
     assert not any(line.startswith("ProcSubset=") for line in UNIT.read_text().splitlines())

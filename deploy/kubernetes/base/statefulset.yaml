@@ -99,9 +99,11 @@ spec:
             httpGet:
               path: /livez
               port: http
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
+            periodSeconds: 3
+            timeoutSeconds: 3
+            failureThreshold: 3
+            # A frozen node does not react to preStop or SIGTERM, and Kafka clients wait until it is killed.
+            terminationGracePeriodSeconds: 1
           readinessProbe:
             httpGet:
               # A node with a full disk still serves reads, and the requests that free space.

@@ -26,6 +26,10 @@ resources:
   limits:
     memory: 1Gi
 
+# A node is restarted when so many probes in a row fail, 3 s apart. Raise it if an fsync can take over a second.
+livenessProbe:
+  failureThreshold: 3
+
 # Put two pods on one host if there is no other. Then both fail with that host.
 shareHosts: false
 

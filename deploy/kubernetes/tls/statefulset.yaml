@@ -113,9 +113,11 @@ spec:
               path: /livez
               port: http
               scheme: HTTPS
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
+            periodSeconds: 3
+            timeoutSeconds: 3
+            failureThreshold: 3
+            # A frozen node does not react to preStop or SIGTERM, and Kafka clients wait until it is killed.
+            terminationGracePeriodSeconds: 1
           readinessProbe:
             httpGet:
               # A node with a full disk still serves reads, and the requests that free space.
