@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-UNAUTHENTICATED_MAX: Final = 128  # connections per listener with neither a certificate nor a login yet
+UNAUTHENTICATED_MAX: Final = 256  # connections per listener with neither a certificate nor a login yet
 _WARN_S: Final = 60.0
 # TCP keepalive timeout, which detects a client whose machine has disappeared.
 _SILENT_S: Final = 30
@@ -118,7 +118,7 @@ class TcpListener(Generic[_C]):
 
     async def _listen(self, address: Address, connect: Callable[[], asyncio.Protocol]) -> str:
         """Bind a port and return its address. Raises OSError."""
-        self._acceptors.append(acceptor := Acceptor(connect, self._tls))
+        self._acceptors.append(acceptor := Acceptor(connect, self._tls, UNAUTHENTICATED_MAX))
         try:
             return await acceptor.start(address.host, address.port)
         except OSError as error:

@@ -1,6 +1,6 @@
 """Accepts connections, and limits the resources that unauthenticated ones can hold.
 
-At most HANDSHAKES_MAX TLS handshakes run at once, each for up to HANDSHAKE_TIMEOUT_S; a further connection
+At most `handshakes_max` TLS handshakes run at once, each for up to HANDSHAKE_TIMEOUT_S; a further connection
 aborts the oldest. A real peer needs only milliseconds, so idle connections cannot lock it out.
 
 A handshake is aborted by shutting down its socket, not by cancelling its task: if the task were cancelled
@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 
 HANDSHAKES_MAX: Final = 64
 HANDSHAKE_TIMEOUT_S: Final = 3.0
-BACKLOG: Final = 128  # that the kernel holds while the loop is busy
+BACKLOG: Final = 256  # that the kernel holds while the loop is busy
 HEADROOM: Final = 32  # descriptors that no accepted connection gets: for files, and for dialling peers
 # Descriptors or memory have run out. Some handshakes end in a moment; trying at once would only burn the
 # processor.
@@ -33,11 +33,15 @@ class Acceptor:
     """Listens at one address, performs TLS handshakes, and creates an asyncio protocol per connection."""
 
     def __init__(
-        self, make: Callable[[], asyncio.BaseProtocol], tls: Callable[[], ssl.SSLContext] | None
+        self,
+        make: Callable[[], asyncio.BaseProtocol],
+        tls: Callable[[], ssl.SSLContext] | None,
+        handshakes_max: int = HANDSHAKES_MAX,
     ) -> None:
         """Set up the listener. `tls()` supplies each connection's context, so certificates can be renewed."""
         self._make = make
         self._tls = tls
+        self._handshakes_max = handshakes_max
         self._sockets: list[socket.socket] = []
         self._loop = asyncio.get_running_loop()
         self._is_stopped = False
@@ -89,7 +93,7 @@ class Acceptor:
         self._begin(accepted)
 
     def _begin(self, accepted: socket.socket) -> None:
-        if len(self._handshakes) >= HANDSHAKES_MAX:
+        if len(self._handshakes) >= self._handshakes_max:
             _shut_down(self._handshakes.pop(next(iter(self._handshakes))))
         task = self._loop.create_task(self._hand_over(accepted))
         self._handshakes[task] = accepted

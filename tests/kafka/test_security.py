@@ -22,7 +22,6 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, OffsetSpec
 
 from quorumlog.client import Client
-from quorumlog.node.security.logins import OF_USER
 from quorumlog.proto.batch import Record
 from quorumlog.proto.kafka.records import prefix
 from tests.kafka.wire import Closed, Wire
@@ -154,7 +153,7 @@ def test_a_wrong_password_and_an_unknown_user_get_the_same_refusal(secured, mech
 @pytest.mark.parametrize("mechanism", MECHANISMS[:2])
 async def test_clients_that_start_together_all_sign_in(secured, mechanism):
     options = secured.python_options("alice", mechanism)
-    clients = [aiokafka.AIOKafkaClient(**options) for _ in range(2 * OF_USER.burst)]
+    clients = [aiokafka.AIOKafkaClient(**options) for _ in range(150)]
     outcomes = await asyncio.gather(*(each.bootstrap() for each in clients), return_exceptions=True)
     await asyncio.gather(*(each.close() for each in clients))
     assert set(outcomes) == {None}
