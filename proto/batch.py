@@ -240,7 +240,30 @@ def encode_columns(
     The caller must have checked the record sizes.
     """
     body = columns_body(values, keys, timestamps_ms, headers)
-    return seal(body, len(values), timestamps_ms[0], timestamps_ms[-1], codec, max_batch_bytes)
+    return seal(body, len(values), timestamps_ms[0], last_timestamp(timestamps_ms), codec, max_batch_bytes)
+
+
+def last_timestamp(timestamps_ms: Sequence[int]) -> int:
+    """Return a header's `last_timestamp_ms`. With the first timestamp it bounds all, for lookups by time."""
+    largest_ms = max(timestamps_ms)
+    return largest_ms if largest_ms > timestamps_ms[0] else timestamps_ms[-1]
+
+
+def with_timestamp(header: batch_pb2.BatchHeader, body: bytes, timestamp_ms: int) -> bytes:
+    """Give all records of a batch one timestamp: update `header`, and return the body. Raises BadBatch."""
+    if header.encoding == ENCODING_KAFKA:
+        body = kafka.with_append_time(body, timestamp_ms)
+        header.first_timestamp_ms = kafka.head_of(body).base_timestamp_ms
+    else:
+        columns = ParsedBatch(header, body).body
+        if columns.timestamp_deltas:
+            columns.ClearField("timestamp_deltas")
+            header.codec, body = _pack(
+                header.codec, columns.SerializeToString(), header.count * MIN_RECORD_BYTES
+            )
+        header.first_timestamp_ms = timestamp_ms
+    header.last_timestamp_ms, header.body_size, header.body_crc32c = timestamp_ms, len(body), crc32c(body)
+    return body
 
 
 def columns_body(
@@ -560,7 +583,7 @@ def _headers(headers: Sequence[batch_pb2.RecordHeaders], count: int) -> dict[int
             raise BadBatch(
                 f"headers of record {each.position}: {len(each.names)} names but {len(each.values)} values"
             )
-    return {each.position: tuple(zip(each.names, each.values, strict=True)) for each in headers}
+    return {each.position: tuple(zip(each.names, each.values, strict=True)) for each in headers if each.names}
 
 
 def _check_positions(positions: Sequence[int], count: int, name: str) -> None:

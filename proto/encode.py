@@ -21,6 +21,7 @@ _CORRELATION_TAG = b"\x18"  # field 3 of a ProduceRequest, varint
 _HEADER_TAG = b"\x1a"  # field 3 of a TopicBatch, length-delimited
 _BODY_TAG = b"\x22"  # field 4, length-delimited
 TRACES_TAG: Final = b"\x7a"  # field 15, length-delimited; first in a ProduceRequest that has traces
+_HAS_LARGEST_TIMESTAMP: Final = TopicBatch(has_largest_timestamp=True).SerializeToString()
 
 _VARINT_BITS = 64
 _SMALL: Final = {value: bytes((value,)) for value in range(0x80)}
@@ -31,11 +32,13 @@ Pieces: TypeAlias = tuple[bytes, ...]
 def topic_batch(
     topic: str, partition: int, header: BatchHeader, body: bytes, expected_end: int | None = None
 ) -> Pieces:
-    """Encode one batch of a ProduceRequest as a list of byte strings."""
+    """Encode one batch of a ProduceRequest as a list of byte strings. batch.py must have made the header."""
     packed = header.SerializeToString()  # as an argument of TopicBatch it would be copied first
     head = b"".join((_addressed(topic, partition), _HEADER_TAG, varint(len(packed)), packed))
     if expected_end is not None:
         head += TopicBatch(expected_end=expected_end).SerializeToString()
+    if header.count > 2:
+        head += _HAS_LARGEST_TIMESTAMP
     return _batch(head, body)
 
 

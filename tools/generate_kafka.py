@@ -12,7 +12,7 @@ import textwrap
 from pathlib import Path
 
 from quorumlog.node.kafka.apis import APIS, Api
-from quorumlog.node.kafka.topic_configs import CONFIGS
+from quorumlog.node.kafka.topic_configs import CONFIGS, TIMESTAMP_TYPE
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "kafka.md"
 _SECTION = re.compile(r"(<!-- begin ([\w ]+):.*?-->\n).*?(<!-- end \2 -->)", re.DOTALL)
@@ -33,7 +33,9 @@ def page() -> str:
         for name, each in CONFIGS.items()
         if each.setting
     ]
-    inert = ", ".join(f"`{name}`" for name in sorted(CONFIGS) if not CONFIGS[name].setting)
+    inert = ", ".join(
+        f"`{name}`" for name in sorted(CONFIGS) if not CONFIGS[name].setting and name != TIMESTAMP_TYPE
+    )
     sections = {
         "keys": "\n".join(["| Key | Name | Versions | Permission |", "|---|---|---|---|", *keys]),
         "configs": "\n".join(["| Config | Default | Topic setting |", "|---|---|---|", *configs]),

@@ -14,6 +14,7 @@ from quorumlog.node.kafka.handlers import (
     authentication,
     cluster,
     configs,
+    epochs,
     fetch,
     groups,
     membership,
@@ -56,17 +57,20 @@ PRODUCE: Final = Api(0, "Produce", 0, 11, Method.PRODUCE, None)
 PRODUCE_LOWEST_SERVED: Final = 3  # older ones have message formats 0 and 1
 API_VERSIONS: Final = Api(18, "ApiVersions", 0, 4, None, api_versions)
 
+# Needs consume or admin, as SEEK_GROUP does, but without an audit event for every commit.
+_MEMBER_OR_ADMIN: Final = Method.INSPECT_QUEUE
+
 _TABLE: Final = (
     PRODUCE,
     Api(1, "Fetch", 4, 17, Method.FETCH, fetch.fetch),
     Api(2, "ListOffsets", 1, 11, Method.LIST_OFFSETS, fetch.list_offsets),
     Api(3, "Metadata", 0, 13, Method.DESCRIBE_TOPIC, metadata.metadata),
-    Api(8, "OffsetCommit", 2, 9, Method.DESCRIBE_GROUP, offsets.offset_commit),
+    Api(8, "OffsetCommit", 2, 9, _MEMBER_OR_ADMIN, offsets.offset_commit),
     Api(9, "OffsetFetch", 1, 9, Method.DESCRIBE_GROUP, offsets.offset_fetch, lists=True),
     Api(10, "FindCoordinator", 0, 6, Method.DESCRIBE_GROUP, membership.find_coordinator),
     Api(11, "JoinGroup", 0, 9, Method.JOIN_GROUP, membership.join_group),
     Api(12, "Heartbeat", 0, 4, Method.JOIN_GROUP, membership.heartbeat),
-    Api(13, "LeaveGroup", 0, 5, Method.DESCRIBE_GROUP, membership.leave_group),
+    Api(13, "LeaveGroup", 0, 5, _MEMBER_OR_ADMIN, membership.leave_group),
     Api(14, "SyncGroup", 0, 5, Method.JOIN_GROUP, membership.sync_group),
     Api(15, "DescribeGroups", 0, 6, Method.DESCRIBE_GROUP, groups.describe_groups, lists=True),
     Api(16, "ListGroups", 0, 5, Method.LIST_GROUPS, groups.list_groups, lists=True),
@@ -76,6 +80,7 @@ _TABLE: Final = (
     Api(20, "DeleteTopics", 1, 6, Method.DELETE_TOPIC, topics.delete_topics),
     Api(21, "DeleteRecords", 0, 2, Method.TRIM_TOPIC, topics.delete_records),
     Api(22, "InitProducerId", 0, 5, Method.OPEN_PRODUCER, produce.init_producer_id),
+    Api(23, "OffsetForLeaderEpoch", 2, 4, Method.LIST_OFFSETS, epochs.offset_for_leader_epoch),
     Api(29, "DescribeAcls", 1, 3, Method.STATUS, cluster.describe_acls),
     Api(32, "DescribeConfigs", 1, 4, Method.DESCRIBE_TOPIC, configs.describe_configs, lists=True),
     Api(33, "AlterConfigs", 0, 2, Method.CONFIGURE_TOPIC, configs.alter_configs),

@@ -12,10 +12,13 @@ from typing import Final, NamedTuple
 
 from quorumlog.node.config.node_config import KafkaConfig
 from quorumlog.node.config.parse import BadValue, parse_address
+from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
+from quorumlog.node.machine.feature_level import EPOCHS_LEVEL
 from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.proto import service_pb2
+from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.status import Role
@@ -58,6 +61,8 @@ class Brokers:
         self._consensus = raft_group.consensus
         self._rack = config.rack
         self._last_leader = self._consensus.node_id
+        self._leader_term = 0  # the term in which `_last_leader` leads
+        self._epoch_start: asyncio.Task[None] | None = None
         # When the leader was lost; inf while one is known.
         self._leaderless_s = asyncio.get_running_loop().time()
         self._elected_s = -math.inf
@@ -66,6 +71,7 @@ class Brokers:
         self._poll: asyncio.Task[None] | None = None
         self._polled_s = -math.inf
         self._consensus.on_role.append(self._on_role)
+        self._consensus.on_leader_ready.append(self._on_leader_ready)
 
     @property
     def is_isolated(self) -> bool:
@@ -82,6 +88,25 @@ class Brokers:
     def cluster_id(self) -> str:
         """The cluster's id in Kafka's notation."""
         return base64.urlsafe_b64encode(self._raft_group.machine.birth_id).decode().rstrip("=")
+
+    @property
+    def epoch(self) -> int:
+        """The leader epoch of every partition."""
+        machine = self._raft_group.machine
+        if machine.feature_level < EPOCHS_LEVEL:
+            return self._leader_term
+        return max(0, machine.leader_epochs.of_term(self._leader_term, machine.applied_index))
+
+    def epoch_error(self, given: int) -> KafkaError | None:
+        """Return the error for a request whose `current_leader_epoch` is not this node's, or None.
+
+        No leader has epoch 0, so it counts as absent. Below feature level 4, a restore lowers the epoch.
+        """
+        if given <= 0 or given == self.epoch or self._raft_group.machine.feature_level < EPOCHS_LEVEL:
+            return None
+        return KafkaError(
+            ErrorCode.fenced_leader_epoch if given < self.epoch else ErrorCode.unknown_leader_epoch
+        )
 
     async def confirm(self) -> bool:
         """Wait until this node has applied all acknowledged writes. Return False if no leader confirms that.
@@ -125,7 +150,7 @@ class Brokers:
         return ClusterView(
             tuple(brokers.values()),
             leader,
-            consensus.term,
+            self.epoch,
             tuple(replicas),
             tuple(sorted({*in_sync, leader.node_id})),
         )
@@ -153,9 +178,20 @@ class Brokers:
         topic = self._raft_group.machine.topics.with_id(number)
         return topic if topic is not None and topic.created_ms == created_ms else None
 
+    def _on_leader_ready(self) -> None:
+        machine = self._raft_group.machine
+        if machine.feature_level >= EPOCHS_LEVEL and machine.leader_epochs.is_restored(machine.applied_index):
+            self._epoch_start = asyncio.get_running_loop().create_task(self._start_epoch())
+
+    async def _start_epoch(self) -> None:
+        """Write a command without effect, because the first command after a restore sets the epoch."""
+        level = entry_pb2.SetFeatureLevel(level=self._raft_group.machine.feature_level)
+        with suppress(Refusal, RaftError):  # any later command does the same
+            await propose_one(self._raft_group, entry_pb2.Operation(set_feature_level=level), PROPOSAL_S)
+
     def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
         if leader_id is not None:
-            self._last_leader, self._leaderless_s = leader_id, math.inf
+            self._last_leader, self._leader_term, self._leaderless_s = leader_id, term, math.inf
             self._elected_s = asyncio.get_running_loop().time()
         else:
             self._leaderless_s = min(self._leaderless_s, asyncio.get_running_loop().time())

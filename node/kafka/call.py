@@ -13,6 +13,7 @@ from quorumlog.node.config.node_config import Config, KafkaConfig
 from quorumlog.node.kafka.brokers import Brokers, ClusterView
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.forwarder import Forwarder
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.kafka.time_index import TimeIndex
 from quorumlog.node.machine.topics import Topic, unknown_partition
@@ -59,6 +60,7 @@ class Client(Protocol):
     host: str
     listener: int  # the index in `kafka.listen`
     sasl: Sasl
+    forwarder: Forwarder
 
     def charge(self, owner: str, kind: str, size: int) -> int:
         """Charge a quota, and return for how many milliseconds the connection is throttled."""

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
+import socket
 import ssl
 import struct
 from collections import deque
@@ -27,7 +29,9 @@ from quorumlog.node.kafka.codec.errors import ErrorCode
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import Fields, message_class
 from quorumlog.node.kafka.codec.writer import encode
+from quorumlog.node.kafka.forwarder import Forwarder
 from quorumlog.node.kafka.handlers.produce import ProduceHandler
+from quorumlog.node.kafka.produce_stream import FIELDS_BYTES, ProduceStream, read_head
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.raft_group.refusal import Refusal
@@ -43,7 +47,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-FRAME_BYTES_MAX: Final = 20 * MIB
+FRAME_BYTES_MAX: Final = 20 * MIB  # except for Produce
+_STREAMED_BYTES: Final = 2 * MIB  # a larger Produce request is handled while it arrives
 # The largest frame before authentication. Larger ones count against the listener's HELD_BYTES_MAX.
 SMALL_BYTES: Final = 64 * 1024
 _IN_THREAD_BYTES: Final = 8 * 1024  # a larger request is parsed in a thread, which also encodes its response
@@ -72,6 +77,11 @@ class _Request:
         return f"{self.api.name} (key {self.api.key}), version {self.version}"
 
 
+def _check_size(size: int, most: int) -> None:
+    if not _HEADER.size <= size <= most:
+        raise BadRequest(f"frame size: expected {_HEADER.size} to {most} bytes, got {size}")
+
+
 class KafkaConnection(asyncio.Protocol):
     """Reads one Kafka client's requests, runs their handlers, and sends the responses in request order."""
 
@@ -81,6 +91,7 @@ class KafkaConnection(asyncio.Protocol):
     def __init__(self, listener: KafkaListener, endpoint: int) -> None:
         self.peer = self.host = ""
         self.listener = endpoint
+        self.forwarder = Forwarder()
         self.is_unauthenticated = False
         self.task: asyncio.Future[None] | None = None  # no other request starts while it runs
         self._listener = listener
@@ -88,6 +99,7 @@ class KafkaConnection(asyncio.Protocol):
         self._certificate: bytes | None = None
         self._buffer = bytearray()
         self._requests: deque[_Request] = deque()  # started, and not yet responded to
+        self._stream: ProduceStream | None = None  # it owns the start of the buffer
         self._admitted = 0  # call slots that it holds at the listener
         self._client_id = ""
         self._idle: tuple[tuple[Any, bytes], IdleRequest] | None = None  # with its request's class and bytes
@@ -98,7 +110,7 @@ class KafkaConnection(asyncio.Protocol):
         self._slots: list[ResponseSlot] = []  # of responses that are still buffered
         self._reserved: ResponseSlot | None = None
         self._is_full = self._is_paused = self._is_advancing = self._is_holding = False
-        self._skips_acks = self._is_draining = False
+        self._skips_acks = self._is_draining = self._is_half_closed = False
 
     # asyncio.Protocol
 
@@ -155,10 +167,20 @@ class KafkaConnection(asyncio.Protocol):
     async def reserve(self, size: int) -> None:
         self._reserved = await self._context.budget.reserve(size)
 
-    @property
-    def is_busy(self) -> bool:
-        """Whether a request waits for its response."""
-        return bool(self._requests)
+    def close_if_idle(self) -> None:
+        """Close the connection for a shutdown, unless a request awaits its response.
+
+        A producer with acks=0 would lose the writes that are on their way. So only the sending direction is
+        closed, and its writes are served until it disconnects.
+        """
+        if not self._skips_acks:
+            if not self._requests:
+                self.transport.close()
+        elif not self._is_half_closed and not self.transport.is_closing():
+            self._is_half_closed = True
+            descriptor = self.transport.get_extra_info("socket").fileno()  # TLS transports lack write_eof()
+            with suppress(OSError), socket.socket(fileno=os.dup(descriptor)) as duplicate:
+                duplicate.shutdown(socket.SHUT_WR)
 
     def close(self, why: str, level: int = logging.INFO) -> None:
         """Close the connection after flushing the responses already written."""
@@ -203,7 +225,7 @@ class KafkaConnection(asyncio.Protocol):
             return
         finally:
             self._is_advancing = False
-        if self._is_draining and not waits and self.task is None:
+        if self._is_draining and not waits and (self._stream is not None or not self._requests):
             self._end()
         if self.transport.is_closing():
             return
@@ -224,17 +246,20 @@ class KafkaConnection(asyncio.Protocol):
 
     def _begin_all(self) -> bool:
         """Start handling the buffered requests. Return True if a complete request could not start yet."""
+        if self._stream is not None:
+            if self._requests:
+                self._requests[-1].held = self._stream.held_bytes + self._stream.elements * _ELEMENT_BYTES
+            return self._stream.is_satisfied()
         buffer = self._buffer
         while len(buffer) >= _SIZE.size and (self._is_draining or not self.transport.is_closing()):
             (size,) = _SIZE.unpack_from(buffer)
-            most = SMALL_BYTES if self.is_unauthenticated else FRAME_BYTES_MAX
-            if not _HEADER.size <= size <= most:
-                raise BadRequest(f"frame size: expected {_HEADER.size} to {most} bytes, got {size}")
-            end = _SIZE.size + size
+            _check_size(size, SMALL_BYTES if self.is_unauthenticated else 2**31 - 1)
             if len(buffer) < _SIZE.size + _HEADER.size:
                 break
             key, version, correlation = _HEADER.unpack_from(buffer, _SIZE.size)
-            api = self._api(key, version)
+            if (api := self._api(key, version)) is not PRODUCE:
+                _check_size(size, FRAME_BYTES_MAX)
+            end = _SIZE.size + (FIELDS_BYTES if api is PRODUCE and size > _STREAMED_BYTES else size)
             if len(buffer) < end:
                 break
             if self.task is not None or self._is_full or self._debts:
@@ -252,6 +277,8 @@ class KafkaConnection(asyncio.Protocol):
                 self._begin(request, Cursor(frame, _HEADER.size))
             except BadRequest as error:
                 raise BadRequest(f"{request}: {error}") from None
+            if len(frame) < size:  # the rest is streamed
+                return True
         return False
 
     def _api(self, key: int, version: int) -> Api:
@@ -288,6 +315,14 @@ class KafkaConnection(asyncio.Protocol):
                 self.task.add_done_callback(partial(self._waited, idle[1], call, kind, cursor))
             else:
                 self._start(self._handle(request, call, kind, cursor))
+            return
+        if request.size > _STREAMED_BYTES:
+            fields = read_head(cursor, kind.__flexible__)
+            self._buffer[:0], request.held = cursor.data[cursor.at :], 0
+            self._stream = ProduceStream(
+                self._buffer, request.size - cursor.at, kind.__flexible__, self.advance
+            )
+            self._start(self._stream.read(fields["topic_data"], self._produce_handler(request, call, fields)))
             return
         start, cursor.elements_max = cursor.at, _INLINE_ELEMENTS
         try:
@@ -330,7 +365,7 @@ class KafkaConnection(asyncio.Protocol):
             self._start(self._handle(self._requests[-1], call, kind, cursor))
 
     def _ended(self, task: asyncio.Future[None]) -> None:
-        self.task = None
+        self.task = self._stream = None
         if not task.cancelled() and (error := task.exception()) is not None:
             if not isinstance(error, BadRequest | Refusal | RaftError):
                 logger.error("unexpected error in a Kafka request", exc_info=error)
@@ -390,11 +425,11 @@ class KafkaConnection(asyncio.Protocol):
 
     # Responses.
 
-    def _produced(self, request: _Request, response: list[bytes] | bool) -> None:
-        if response is False:  # closing is the only way to report an error with acks=0
-            self.close("a write with acks=0 failed")
-        self._finish(request, [] if isinstance(response, bool) else response)
-        if self._buffer:  # not from within the callback of a commit
+    def _produced(self, request: _Request, response: list[bytes] | str) -> None:
+        if isinstance(response, str):  # closing is the only way to report an error with acks=0
+            self.close(f"a write with acks=0 failed: {response}")
+        self._finish(request, [] if isinstance(response, str) else response)
+        if self._buffer or self._is_draining:  # not from within the callback of a commit
             asyncio.get_running_loop().call_soon(self.advance)
 
     def _finish(self, request: _Request, response: list[bytes]) -> None:
@@ -404,7 +439,7 @@ class KafkaConnection(asyncio.Protocol):
             done = requests.popleft()
             if self._admitted:  # otherwise the connection has ended and released its slots
                 self._end_call()
-            if pieces and not self.transport.is_closing():
+            if pieces and not (self.transport.is_closing() or self._is_half_closed):
                 self._send(done, pieces)
             durations[f"Kafka{done.api.name}", "OK"].add(perf_counter() - done.began_s)
         if self._reserved is not None:

@@ -67,8 +67,8 @@ class KafkaListener(TcpListener[KafkaConnection]):
         await self._stop_listening()
         until_s = self._loop.time() + grace_s
         while self._connections and self._loop.time() < until_s:
-            for connection in [each for each in self._connections if not each.is_busy]:
-                connection.transport.close()
+            for connection in list(self._connections):
+                connection.close_if_idle()
             await asyncio.sleep(_POLL_S)
         for connection in list(self._connections):
             connection.abort()

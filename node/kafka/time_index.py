@@ -1,21 +1,26 @@
 """Finds records by their producer timestamps, which are not ordered.
 
 A search skips files by their largest timestamps, which are kept in memory, scans the index of one file, and
-decodes one batch. For a batch from a native client, the index has only the first and last record's timestamp.
+decodes one batch. Batches that cannot be decoded are skipped.
+
+A native batch that was stored below feature level 4 may have a larger timestamp than its header shows. For
+these, the append time serves as the upper bound instead, which fails only for a timestamp in the future.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
 from functools import partial
 from heapq import heappop, heappush
 from typing import Final, NamedTuple
 
+from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
-from quorumlog.proto.batch import decode_checked_batch
+from quorumlog.proto.batch import ENCODING_COLUMNS, BatchError, decode_checked_batch
 from quorumlog.storage.offset_index import NO_TIMESTAMP, BatchRow, Span
 
 _ROWS: Final = 128  # per lookup
@@ -29,7 +34,7 @@ class TimestampedOffset(NamedTuple):
 
 
 class TimeIndex:
-    """Serves ListOffsets by timestamp. All methods raise what Reader raises, and BatchError."""
+    """Serves ListOffsets by timestamp. All methods raise what Reader raises."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
@@ -38,6 +43,37 @@ class TimeIndex:
 
     async def first_at(self, place: TopicPartition, timestamp_ms: int) -> TimestampedOffset | None:
         """Return the first record with at least this timestamp."""
+        found = await self._first_indexed_at(place, timestamp_ms)
+        end = place.partition.next_offset if found is None else found.offset
+        async with aclosing(self._unindexed(place, timestamp_ms, end)) as earlier:
+            return await anext(earlier, None) or found
+
+    async def largest(self, place: TopicPartition) -> TimestampedOffset | None:
+        """Return the offset and timestamp of the partition's first record with the largest timestamp."""
+        if (found := await self._largest_indexed(place)) is None:
+            return None
+        async for each in self._unindexed(place, found.timestamp_ms, place.partition.next_offset):
+            found = min(found, each, key=lambda record: (-record.timestamp_ms, record.offset))
+        return found
+
+    async def _unindexed(
+        self, place: TopicPartition, timestamp_ms: int, end: int
+    ) -> AsyncGenerator[TimestampedOffset]:
+        """Yield the records before `end` with at least this timestamp, from batches that may hide them."""
+        epochs = self._raft_group.machine.leader_epochs
+        offset, _ = await self._raft_group.lookups.offset_at_time(place, timestamp_ms)
+        while rows := await self._next_rows(place, offset, end):
+            for row in rows:
+                if epochs.of_entry(row.raft_index) != NO_EPOCH:  # it was written at feature level 4
+                    return
+                if row.encoding == ENCODING_COLUMNS and row.span > 2:
+                    for each in await self._records(place, row):
+                        if each.timestamp_ms >= timestamp_ms and each.offset < end:
+                            yield each
+            offset = rows[-1].next_offset
+            await yield_now()
+
+    async def _first_indexed_at(self, place: TopicPartition, timestamp_ms: int) -> TimestampedOffset | None:
         offset, end = await self._reader.earliest(place), place.partition.next_offset
 
         def next_file() -> Span | None:
@@ -52,8 +88,8 @@ class TimeIndex:
             offset = file.end
         return None
 
-    async def largest(self, place: TopicPartition) -> TimestampedOffset | None:
-        """Return the offset and timestamp of the partition's first record with the largest timestamp.
+    async def _largest_indexed(self, place: TopicPartition) -> TimestampedOffset | None:
+        """Find the largest timestamp that the indexes know of.
 
         The indexes store a maximum timestamp per file and batch, but the record that had it may have been
         redacted or trimmed. So these maximums only guide a best-first search of the records.
@@ -96,16 +132,15 @@ class TimeIndex:
 
     async def _rows(self, place: TopicPartition, block: Span) -> list[BatchRow]:
         rows: list[BatchRow] = []
-        offset = block.first
-        while (offset := max(offset, place.partition.start_offset)) < block.end:
-            lookup = partial(
-                self._offset_indexes.rows, *place.key, offset, _ROWS * MAX_BYTES, _ROWS, block.end
-            )
-            if not (located := await self._reader.look_up(lookup)):
-                break
-            rows += (row for _, row in located)
-            offset = rows[-1].next_offset
+        while more := await self._next_rows(place, rows[-1].next_offset if rows else block.first, block.end):
+            rows += more
         return rows
+
+    async def _next_rows(self, place: TopicPartition, offset: int, end: int) -> list[BatchRow]:
+        if (offset := max(offset, place.partition.start_offset)) >= end:
+            return []
+        lookup = partial(self._offset_indexes.rows, *place.key, offset, _ROWS * MAX_BYTES, _ROWS, end)
+        return [row for _, row in await self._reader.look_up(lookup)]
 
     async def _records(self, place: TopicPartition, row: BatchRow) -> list[TimestampedOffset]:
         if (first := max(row.base_offset, place.partition.start_offset)) >= row.next_offset:
@@ -118,7 +153,10 @@ class TimeIndex:
 
 
 def _timestamps(row: BatchRow, body: bytes, first: int) -> list[TimestampedOffset]:
-    columns = decode_checked_batch(row.header(), body)
+    try:
+        columns = decode_checked_batch(row.header(), body)
+    except BatchError:
+        return []
     pairs = zip(columns.timestamp_deltas or [0] * row.count, columns.offset_deltas, strict=True)
     found = (TimestampedOffset(row.first_timestamp_ms + ms, row.base_offset + delta) for ms, delta in pairs)
     return [each for each in found if each.offset >= first]

@@ -12,12 +12,14 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
+from quorumlog.node.machine.feature_level import TIMESTAMPS_LEVEL
 from quorumlog.node.machine.topics import KAFKA_CONFIGS_BYTES, UNLIMITED, TopicSettings
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.kafka.validation import BATCH_BYTES
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 
-BATCH_BYTES: Final = 1_048_588  # Kafka's default for max.message.bytes
 POLICY: Final = "cleanup.policy"
+TIMESTAMP_TYPE: Final = "message.timestamp.type"
 
 # Kafka's numbers for the types of configs.
 BOOLEAN, STRING, INT, LONG, DOUBLE, LIST = 1, 2, 3, 5, 6, 7
@@ -46,7 +48,7 @@ CONFIGS: Final = {
     ),
     "delete.retention.ms": Config(LONG, str(UNLIMITED.delete_retention_ms), "delete_retention_ms"),
     "max.message.bytes": Config(INT, str(BATCH_BYTES), "kafka_batch_bytes", least=1, most=BATCH_BYTES_MAX),
-    "message.timestamp.type": Config(STRING, "CreateTime", choices=("CreateTime",)),
+    TIMESTAMP_TYPE: Config(STRING, "CreateTime", choices=("CreateTime", "LogAppendTime")),
     "compression.type": Config(
         STRING, "producer", choices=("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd")
     ),
@@ -96,10 +98,15 @@ def configs_of(settings: TopicSettings) -> dict[str, str]:
     return configs
 
 
-def changes_for(configs: Mapping[str, str], present: TopicSettings = UNLIMITED) -> entry_pb2.TopicSettings:
+def changes_for(
+    configs: Mapping[str, str], feature_level: int, present: TopicSettings = UNLIMITED
+) -> entry_pb2.TopicSettings:
     """Return the settings change that gives a topic exactly these configs. Raises KafkaError."""
     for name, text in configs.items():
         _check(name, text)
+    if configs.get(TIMESTAMP_TYPE) == "LogAppendTime" and 0 < feature_level < TIMESTAMPS_LEVEL:
+        problem = f"LogAppendTime needs feature level {TIMESTAMPS_LEVEL}; run `quorumlog cluster upgrade`"
+        raise KafkaError(ErrorCode.invalid_config, problem)
     stored = json.dumps(dict(configs), sort_keys=True, separators=(",", ":")) if configs else ""
     if len(stored) > KAFKA_CONFIGS_BYTES:
         raise KafkaError(

@@ -10,7 +10,8 @@ is raised by a dedicated entry, and only after every member supports it.
               pending ones; topics store their last compaction, and their end offsets at a restore
     level 4   the upgrade entry carries the cluster's id; incremental compaction; merging of archived batches;
               topics store their last write; the log's size limit counts indexes and snapshots; timestamps in
-              offset indexes; higher group limits and group expiry; recently used producers are not evicted
+              offset indexes; higher group limits and group expiry; recently used producers are not evicted;
+              Kafka leader epochs and LogAppendTime; the role `describe`
 
 A released level never changes. Even a new field of an existing operation needs a new level.
 """
@@ -32,6 +33,7 @@ CAPACITY_LEVEL: Final = 4  # more groups, group expiry, and no eviction of recen
 KAFKA_LEVEL: Final = 3
 CLEANER_LEVEL: Final = 4
 BIRTH_ID_LEVEL: Final = 4
+EPOCHS_LEVEL: Final = 4
 TIMESTAMPS_LEVEL: Final = 4  # offset indexes store the largest timestamps; an older scrub rejects that
 MERGE_LEVEL: Final = 4  # archive files and backups may hold merged batches
 

@@ -72,6 +72,11 @@ class TopicSettings(NamedTuple):
         """Whether only the newest record of each key is retained."""
         return self.cleanup == entry_pb2.CLEANUP_COMPACT
 
+    @property
+    def uses_append_time(self) -> bool:
+        """Whether the leader replaces the timestamps of new records with the current time."""
+        return '"message.timestamp.type":"LogAppendTime"' in self.kafka_configs
+
     def changed(self, change: entry_pb2.TopicSettings) -> TopicSettings:
         """Return these settings, overridden by the fields set in `change`."""
         return self._replace(**{field.name: value for field, value in change.ListFields()})

@@ -25,7 +25,9 @@ from quorumlog.proto.protocol import MIB
 MAGIC: Final = 2
 PREFIX: Final = struct.Struct(">qiibI")
 HEAD: Final = struct.Struct(">hiqqqhii")
+EMPTY_BYTES: Final = PREFIX.size + HEAD.size
 CODEC_BITS: Final = 0x07  # of the attributes
+LOG_APPEND_TIME: Final = 0x08  # an attribute: every record has the max timestamp, whatever its delta
 UNPACKED_BYTES_MAX: Final = 64 * MIB
 RECORDS_MAX: Final = 131_072
 HEADERS_MAX: Final = 1 << 20  # of a whole batch: two bytes on the wire take 100 in memory
@@ -82,9 +84,9 @@ def length_of(body_size: int) -> int:
     return PREFIX.size - _UNCOUNTED_BYTES + body_size
 
 
-def prefix(base_offset: int, body_size: int, crc: int) -> bytes:
-    """Build a Kafka batch's first fields: base offset, length, leader epoch (-1), magic and crc."""
-    return PREFIX.pack(base_offset, length_of(body_size), -1, MAGIC, crc)
+def prefix(base_offset: int, body_size: int, crc: int, epoch: int = -1) -> bytes:
+    """Build a Kafka batch's first fields: base offset, length, leader epoch, magic and crc."""
+    return PREFIX.pack(base_offset, length_of(body_size), epoch, MAGIC, crc)
 
 
 def decode(body: bytes, limit: int = UNPACKED_BYTES_MAX) -> Records:
@@ -97,6 +99,8 @@ def decode(body: bytes, limit: int = UNPACKED_BYTES_MAX) -> Records:
         _read_records(records, head.records)
     except IndexError:
         raise BadBody(f"record {len(records.ends)} is truncated") from None
+    if head.attributes & LOG_APPEND_TIME:
+        records.timestamp_deltas = [head.max_timestamp_ms - head.base_timestamp_ms] * head.records
     deltas = records.timestamp_deltas
     if (
         deltas
@@ -176,6 +180,15 @@ def filter_records(body: bytes, positions: Sequence[int]) -> bytes:
     kept = b"".join([records.unpacked[starts[each] : starts[each + 1]] for each in positions])
     packed = compression.compress(head.attributes & CODEC_BITS, kept)
     return HEAD.pack(*head._replace(records=len(positions))) + packed
+
+
+def with_append_time(body: bytes, time_ms: int) -> bytes:
+    """Return a body in which every record has this timestamp, of the type LogAppendTime."""
+    head = head_of(body)
+    head = head._replace(attributes=head.attributes | LOG_APPEND_TIME, max_timestamp_ms=time_ms)
+    if head.base_timestamp_ms < 0:  # the difference between the two must fit 64 bits
+        head = head._replace(base_timestamp_ms=0)
+    return HEAD.pack(*head) + body[HEAD.size :]
 
 
 def encode_record(

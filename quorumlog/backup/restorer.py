@@ -21,6 +21,7 @@ from quorumlog.backup.index import ID, Backup, BackupError
 from quorumlog.backup.target import FILES_AT_ONCE, Target, open_target, pieces_of, write_durably
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
+from quorumlog.node.machine.leader_epochs import RESTORE_INDEX_GAP
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.birth_id import origin_of
 from quorumlog.storage.files import OsFiles, locked_directory
@@ -29,7 +30,6 @@ from quorumlog.storage.log import Log
 from quorumlog.storage.segment_header import SegmentHeader
 
 # Added to the counters, to skip every value that the old cluster has issued since the backup.
-ENTRIES_LATER: Final = 1 << 32
 PRODUCERS_LATER: Final = 1 << 32
 EPOCHS_LATER: Final = 1 << 16
 
@@ -113,7 +113,7 @@ def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -
     """Convert a backup's snapshot into the restored cluster's first snapshot, identically on every node."""
     state = entry_pb2.StateSnapshot.FromString(content)
     check_topics(backup, state)
-    state.raft_index += ENTRIES_LATER
+    state.raft_index += RESTORE_INDEX_GAP
     next_base = state.raft_index + 1
     state.log_start = next_base
     state.membership = state.birth_id = b""

@@ -21,6 +21,7 @@ from quorumlog.proto.batch import (
     Parts,
     columns_body,
     decode_checked_batch,
+    last_timestamp,
     seal,
 )
 from quorumlog.proto.checksum import crc32c
@@ -121,7 +122,15 @@ def split(row: BatchRow, body: bytes, offset: int = 0) -> Iterator[Batch]:
             part.offset_deltas.extend([row.base_offset + each - base for each in deltas[first:end]])
             flags = ROW_WITH_OFFSETS
         data = part.SerializeToString()
-        origin = raft_index, base, time_ms, timestamps[first], timestamps[end - 1], 0, row.position
+        origin = (
+            raft_index,
+            base,
+            time_ms,
+            timestamps[first],
+            last_timestamp(timestamps[first:end]),
+            0,
+            row.position,
+        )
         content = len(data), crc32c(data), count, span, 0, 0, ENCODING_COLUMNS, batch_pb2.CODEC_NONE, flags
         yield BatchRow._make(origin + content), data
 

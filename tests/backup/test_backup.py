@@ -17,9 +17,9 @@ from quorumlog.backup.directory_reader import read_directory
 from quorumlog.backup.index import Backup, BackupError
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.restorer import (
-    ENTRIES_LATER,
     EPOCHS_LATER,
     PRODUCERS_LATER,
+    RESTORE_INDEX_GAP,
     fork,
     restore,
     restored_state,
@@ -97,7 +97,7 @@ async def test_a_new_cluster_goes_on_where_the_backup_was(
             added = await producer.send("orders", b"new", partition=0)
         assert added.offset == 25
         groups = await copy.describe_group("shop")
-        assert all(each.granted_at >> STAMP_BITS > ENTRIES_LATER for each in groups.partitions)
+        assert all(each.granted_at >> STAMP_BITS > RESTORE_INDEX_GAP for each in groups.partitions)
     async with quorumlog.open_async(tmp_path / "copy") as copy:  # and once more, from its own files
         assert len(await content(copy)) == len(before) + 1
 
@@ -180,7 +180,7 @@ async def test_what_the_old_cluster_gives_out_later_is_never_given_out_again(
     backup = await back_up(log, target)
     content = target.read(backup.state.name)
     before, after = StateSnapshot.FromString(content), restored_state(backup, content)
-    assert after.raft_index == before.raft_index + ENTRIES_LATER
+    assert after.raft_index == before.raft_index + RESTORE_INDEX_GAP
     assert after.next_producer_id == before.next_producer_id + PRODUCERS_LATER
     epochs = [(producer.name, producer.epoch) for producer in before.producers if producer.name]
     assert [(each.name, each.epoch - EPOCHS_LATER) for each in after.producers if each.name] == epochs

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from quorumlog.node.config.data_directory import COMPLETE, DirectoryRefused, Identity
-from quorumlog.node.kafka import batches as kafka_batches
 from quorumlog.node.kafka.apis import APIS, PRODUCE, PRODUCE_LOWEST_SERVED
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import message_class
@@ -34,6 +34,7 @@ from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.proto.entry import BadEntry, command_fragment, entry_parts, parse_entry
 from quorumlog.proto.identity import BadIdentity, identify
 from quorumlog.proto.kafka import records as kafka_records
+from quorumlog.proto.kafka import validation
 from quorumlog.proto.peer_pb2 import AppendEntries, Hello, PeerMessage
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.proto.token import BadToken, Token
@@ -352,8 +353,16 @@ def _read_kafka_request(raw: bytes) -> object:
 
 def _decode_kafka_batch(raw: bytes) -> object:
     """What the listener accepts, native readers decode, and redaction thins."""
-    header, body = kafka_batches.checked(memoryview(raw), BATCH_BYTES_MAX)
-    ParsedBatch(header, body)
+    header, body = validation.checked(memoryview(raw), BATCH_BYTES_MAX)
+    is_valid = False
+    with suppress(BatchError):
+        validation.check_records(body)
+        is_valid = True
+    try:
+        ParsedBatch(header, body)
+    except BatchError:
+        assert not is_valid, "readers must be able to decode every batch that Produce accepts"
+        raise
     return decode_batch(header, body).records(), kafka_records.filter_records(body, [0])
 
 

@@ -215,7 +215,7 @@ def test_configs_become_settings_and_are_echoed(wire, client, api, configs, sett
     "configs",
     [
         {"no.such": "1"},
-        {"message.timestamp.type": "LogAppendTime"},
+        {"message.timestamp.type": "AppendTime"},
         {"cleanup.policy": "compact,shred"},
         {"retention.ms": "soon"},
         {"retention.ms": "-2"},
@@ -328,3 +328,22 @@ def test_a_topic_keeps_the_id_that_it_got_in_the_first_moment_of_its_cluster(tmp
         first = wire.describe("early").topic_id
         eventually(lambda: wire.call("Metadata", 12, topics=[]).cluster_id, "the cluster has its id")
         assert wire.describe("early").topic_id == first
+
+
+def test_configs_report_the_retention_in_effect(tmp_path):
+    topics = {
+        "default": ({}, "60000", str(1 << 30)),
+        "forever": ({"retention.ms": "-1", "retention.bytes": str(1 << 40)}, "60000", str(1 << 30)),
+        "shorter": ({"retention.ms": "5000", "retention.bytes": "7"}, "5000", "7"),
+        "compacted": ({"cleanup.policy": "compact"}, "-1", "-1"),
+    }
+    with KafkaCluster(tmp_path, 1) as cluster, Wire(cluster.bootstrap_servers) as wire:
+        cluster.client().set_setting("log.retention_age", "1m")
+        cluster.client().set_setting("log.retention_bytes", "1GiB")
+        for name, (configs, *expected) in topics.items():
+            for entries in (
+                {each.name: each for each in wire.create(name, 1, configs).configs},
+                wire.configs(name),
+            ):
+                assert [entries["retention.ms"].value, entries["retention.bytes"].value] == expected
+        assert wire.configs("1", BROKER_RESOURCE)["log.retention.ms"].value == "60000"

@@ -300,13 +300,6 @@ def test_a_lookup_among_thousands_of_batches(wire, client):
     assert found(wire, LARGEST) == (4_199, 4_199)
 
 
-def test_a_batch_that_cannot_be_decoded_fails_only_its_lookup(wire):
-    wire.produce("t", timed(10, packed=b"no records"))
-    wire.produce("t", timed(20))
-    assert wire.list_offset("t", 5).error_code == ErrorCode.corrupt_message
-    assert found(wire, 15) == (1, 20)
-
-
 # Followers.
 
 
@@ -387,3 +380,21 @@ def test_a_stale_follower_returns_its_consumers_to_the_leader(tmp_path):
             eventually(lambda: values_of(wire.fetch(name, rack_id=follower)) == [b"v"])
             cluster.repair_disk(follower)
             eventually(lambda: wire.fetch(name, rack_id=follower).preferred_read_replica >= 0)
+
+
+def test_reconnecting_does_not_escape_the_consume_quota(quorumlog_kafka):
+    client, counts = quorumlog_kafka.client(), []
+    with Wire(quorumlog_kafka.bootstrap_servers) as wire:
+        wire.create("t")
+        for _ in range(5):
+            wire.produce("t", batch(bytes(100_000)))
+    client.set_quota("*", consume_bytes_per_s=2_000)
+    try:
+        for _ in range(3):
+            with Wire(quorumlog_kafka.bootstrap_servers) as wire:
+                response = wire.call("Fetch", 12, **fetching("t", {0: 0}))
+            assert 0 < response.throttle_time.total_seconds() < 50
+            counts.append(len(values_of(response.responses[0].partitions[0])))
+    finally:
+        client.set_quota("*")
+    assert counts == [1, 0, 0]

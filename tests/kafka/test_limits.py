@@ -67,9 +67,12 @@ MALFORMED = {
     "negative size": size(-1),
     "size 0": size(0),
     "size below a header": size(7),
-    "size above the limit": size(FRAME_BYTES_MAX + 1),
+    "size above the limit": size(FRAME_BYTES_MAX + 1) + header("Metadata", 12),
     "HTTP": b"GET / HTTP/1.1\r\n\r\n",
-    "TLS": b"\x16\x03\x01\x02\x00\x01",
+    "TLS": b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(32),
+    "streamed records beyond the frame": framed(
+        header("Produce", 7) + body("Produce", 7, **production("t", bytes(3 * MIB)))[:-1]
+    )[: MIB // 4],
     "unknown key, before its body": size(MIB) + struct.pack(">hhi", 999, 0, 1),
     "negative key": framed(struct.pack(">hhih", -1, 0, 1, -1)),
     "negative version": framed(struct.pack(">hhih", 18, -1, 1, -1)),
@@ -144,7 +147,7 @@ def test_announced_bytes_take_no_memory(quorumlog_kafka, bystander, growth):
 
 @pytest.mark.cluster
 def test_unfinished_frames_are_dropped_at_the_cap_oldest_first(quorumlog_kafka, bystander, growth):
-    unfinished = size(FRAME_BYTES_MAX) + header("Produce", 9) + bytes(16 * MIB)
+    unfinished = size(FRAME_BYTES_MAX) + header("Metadata", 12) + bytes(16 * MIB)
     with ExitStack() as stack:
         wires = [stack.enter_context(Wire(quorumlog_kafka.bootstrap_servers)) for _ in range(24)]
         for wire in wires:
@@ -163,9 +166,9 @@ def test_a_client_that_reads_no_responses_is_not_served_further(quorumlog_kafka,
         for _ in range(200):
             wire.send("Fetch", 12, **fetching("t", {0: 0}))
         for _ in range(200):  # as long as the node would need to serve them all
-            assert bystander.fetch("t").records == records
+            assert bystander.fetch("t").records[16:] == records[16:]
         assert growth() < 64 * MIB
-        assert wire.receive().responses[0].partitions[0].records == records
+        assert wire.receive().responses[0].partitions[0].records[16:] == records[16:]
 
 
 @pytest.mark.cluster

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import select
+
+import lz4.frame
 import pytest
 from kio.schema.errors import ErrorCode
 
+from quorumlog.proto.kafka.compression import compress
+from quorumlog.proto.kafka.records import encode_record
 from tests.kafka.wire import (
     LATEST,
     Record,
@@ -117,7 +122,8 @@ def test_a_batch_is_stored_as_it_comes_and_native_clients_read_it(quorumlog_kafk
     sent = batch(Record(b"v" * 500, b"k", 2_000, (("h", b"1"), ("null", None))), Record(None), codec=codec)
     wire.produce("t", GOOD)
     assert wire.produce("t", sent).base_offset == 2
-    assert wire.fetch("t", 2).records == (2).to_bytes(8, "big") + sent[8:]
+    epoch = wire.describe("t").partitions[0].leader_epoch
+    assert wire.fetch("t", 2).records == (2).to_bytes(8) + sent[8:12] + epoch.to_bytes(4) + sent[16:]
     with quorumlog_kafka.client().consumer("t", partitions=[0], start=2, end="latest") as consumer:
         read = [
             (each.offset, each.key, each.value, each.timestamp_ms, tuple(each.headers)) for each in consumer
@@ -307,3 +313,72 @@ def test_requests_count_against_their_quota(quorumlog_kafka, wire):
         assert any(wire.call("DescribeCluster", 1).throttle_time for _ in range(200))
     finally:
         client.set_quota("*")
+
+
+RECORD = encode_record(0, 0, b"k", b"v")
+MALFORMED = {
+    "truncated": RECORD[:-2],
+    "trailing bytes": RECORD + b"\0",
+    "one record too many": RECORD + encode_record(0, 1, b"k", b"v"),
+    "offset delta": encode_record(0, 50, b"k", b"v"),
+    "record length": b"\x0e" + RECORD[1:],
+    "negative record length": bytes([RECORD[0] | 1]) + RECORD[1:],
+    "negative key length": RECORD.replace(b"\x02k", b"\x03k"),
+    "negative header count": RECORD[:-1] + b"\x01",
+    "null header name": encode_record(0, 0, b"k", b"v", [("", b"")])[:-2] + b"\x01\x00",
+    "endless varint": b"\xff" * 20,
+    "timestamp": encode_record(2**63 - 1, 0, b"k", b"v"),
+    "large and truncated": encode_record(0, 0, b"k", bytes(100_000))[:-2],
+}
+
+
+@pytest.mark.parametrize("codec", range(5))
+def test_malformed_records_are_refused(wire, codec):
+    for case, records in MALFORMED.items():
+        refused = wire.produce("t", batch(b"", codec=codec, packed=compress(codec, records)))
+        assert refused.error_code == ErrorCode.invalid_record, case
+    assert wire.produce("t", batch(b"", codec=codec, packed=b"junk")).error_code == ErrorCode.invalid_record
+    assert wire.produce("t", batch(b"", codec=codec, packed=compress(codec, RECORD))).base_offset == 0
+
+
+def test_linked_lz4_blocks_are_refused(wire):
+    packed = lz4.frame.compress(encode_record(0, 0, None, bytes(200_000)), block_linked=True)
+    assert wire.produce("t", batch(b"", codec=3, packed=packed)).error_code == ErrorCode.invalid_record
+
+
+@pytest.mark.parametrize("version", [3, 9])
+@pytest.mark.parametrize(("partitions", "size"), [(6, 900_000), (1_000, 1), (1_000, 500)])
+def test_a_wide_request_is_served_between_pipelined_ones(wire, version, partitions, size):
+    names, records = [wire.create(f"t{each}", partitions).name for each in range(5)], batch(bytes(size))
+    data = [{"index": each, "records": records} for each in range(partitions)]
+    wire.send("Produce", version, **production("t0", batch(b"before")))
+    wire.send(
+        "Produce", version, acks=-1, topic_data=[{"name": each, "partition_data": data} for each in names]
+    )
+    wire.send("Produce", version, **production("t0", batch(b"after")))
+    responses = [wire.receive() for _ in range(3)]
+    offsets = [
+        each.base_offset for one in responses for topic in one.responses for each in topic.partition_responses
+    ]
+    assert offsets == [0, 1, *[0] * (5 * partitions - 1), 2]
+    assert values_of(wire.fetch("t4", partition=partitions - 1)) == [bytes(size)]
+
+
+def test_a_large_request_with_acks_0_outlives_its_connection(quorumlog_kafka, wire):
+    data = [{"index": 0, "records": batch(bytes(900_000))}] * 8
+    with Wire(quorumlog_kafka.bootstrap_servers) as producer:
+        producer.send("Produce", 9, acks=0, topic_data=[{"name": "t", "partition_data": data}])
+    eventually(lambda: end_of(wire) == 8)
+
+
+def test_a_new_connection_waits_for_the_debt_of_its_owner(quorumlog_kafka, wire):
+    client = quorumlog_kafka.client()
+    client.set_quota("*", produce_bytes_per_s=1_000)
+    with Wire(quorumlog_kafka.bootstrap_servers) as second:
+        try:
+            wire.produce("t", batch(bytes(100_000)))
+            second.send("Produce", 9, **production("t", GOOD))
+            assert not select.select([second.socket], [], [], 0.5)[0]
+        finally:
+            client.set_quota("*")
+        assert second.receive().responses[0].partition_responses[0].base_offset == 1

@@ -51,7 +51,8 @@ ERRORS_OF_VERSIONS = {
 
 def versions(name):
     api = NAMED[name]
-    return range(PRODUCE_LOWEST_SERVED if name == "Produce" else api.lowest, api.highest + 1)
+    # kio has no classes for CreateTopics 0 and 1.
+    return range({"Produce": PRODUCE_LOWEST_SERVED, "CreateTopics": 2}.get(name, api.lowest), api.highest + 1)
 
 
 def values_for(api, topic):
@@ -207,3 +208,12 @@ def test_the_values_of_a_metadata_response(quorumlog_kafka, version):
     ids = {(each.leader_id, *each.replica_nodes, *each.isr_nodes) for each in topic.partitions}
     assert ids == {(broker.node_id,) * 3}
     assert (invalid.name, invalid.error_code) == ("not valid", ErrorCode.invalid_topic_exception)
+
+
+@pytest.mark.parametrize(("version", "validate_only", "message"), [(0, b"", b""), (1, b"\0", b"\xff\xff")])
+def test_the_first_versions_of_create_topics(quorumlog_kafka, version, validate_only, message):
+    request = struct.pack(">hhih ih1sihii i", 19, version, 7, -1, 1, 1, b"t", 3, 1, 0, 0, 5_000)
+    with Wire(quorumlog_kafka.bootstrap_servers) as wire:
+        wire.socket.sendall(framed(request + validate_only))
+        assert wire.receive_frame() == struct.pack(">iih1sh", 7, 1, 1, b"t", 0) + message
+        assert len(wire.describe("t").partitions) == 3

@@ -247,6 +247,8 @@ class Batch(NamedTuple):
     codec: int
     producer_id: int
     records: list[Record]
+    epoch: int = -1
+    timestamp_type: int = 0
 
 
 def batch(*records, codec=0, producer=(-1, -1, -1), packed=None, **head):
@@ -299,7 +301,7 @@ def batches_of(partition):
         records = [
             Record(each.value, each.key, each.timestamp, tuple(each.headers), each.offset) for each in read
         ]
-        found.append(Batch(*head, read.producer_id, records))
+        found.append(Batch(*head, read.producer_id, records, read.leader_epoch, read.timestamp_type))
     return found
 
 

@@ -1,10 +1,10 @@
 """Appends Kafka batches to an embedded log, which has no listener, as the listener would."""
 
-from quorumlog.node.kafka.batches import checked
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.kafka import records
+from quorumlog.proto.kafka.validation import checked
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 
 

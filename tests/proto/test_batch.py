@@ -24,6 +24,7 @@ from quorumlog.proto.batch import (
     decode_batch,
     encode_batch,
     encode_values,
+    seal,
     with_records,
 )
 from quorumlog.proto.checksum import crc32c
@@ -51,10 +52,10 @@ def test_records_come_back(sent: list[Record], codec: batch_pb2.Codec) -> None:
     columns = decode_batch(header, memoryview(body))
     assert columns.records() == sent
     assert list(columns.offset_deltas) == list(range(len(sent)))
-    assert (header.first_timestamp_ms, header.last_timestamp_ms) == (
-        sent[0].timestamp_ms,
-        sent[-1].timestamp_ms,
-    )
+    largest_ms = max(each.timestamp_ms for each in sent)
+    assert header.first_timestamp_ms == sent[0].timestamp_ms
+    assert header.last_timestamp_ms in (sent[-1].timestamp_ms, largest_ms)
+    assert max(header.first_timestamp_ms, header.last_timestamp_ms) == largest_ms
 
 
 @given(st.lists(st.binary(max_size=30), min_size=1, max_size=40), st.sampled_from(CODECS))
@@ -239,3 +240,9 @@ def test_a_range_of_a_batch_has_the_records_at_those_offsets(
     wanted = [each for each in kept if first <= each < first + count]
     assert list(found.offset_deltas) == wanted
     assert found.records() == [sent[each] for each in wanted]
+
+
+def test_a_batch_with_an_empty_list_of_headers_can_be_filtered():
+    columns = batch_pb2.BatchBody(values=[b"a", b"b"], headers=[batch_pb2.RecordHeaders(position=1)])
+    header, body = seal(columns, 2, 0, 0, batch_pb2.CODEC_NONE, 100)
+    assert decode_batch(*with_records(header, body, [1])).records() == [Record(b"b")]

@@ -22,7 +22,13 @@ def test_a_produce_request(values: list[list[bytes]], correlation: int) -> None:
     ]
     assert ProduceRequest.FromString(produce_request(pieces, correlation, 9)) == ProduceRequest(
         batches=[
-            TopicBatch(topic="orders", partition=partition, header=header, body=body)
+            TopicBatch(
+                topic="orders",
+                partition=partition,
+                header=header,
+                body=body,
+                has_largest_timestamp=header.count > 2,
+            )
             for partition, (header, body) in enumerate(batches)
         ],
         correlation=correlation,

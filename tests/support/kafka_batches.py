@@ -3,7 +3,7 @@
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from kafka.record.memory_records import MemoryRecords
 
-from quorumlog.node.kafka.batches import checked
+from quorumlog.proto.kafka.validation import checked
 
 
 def kafka_batch(records, codec=0, producer=(-1, -1, -1)):

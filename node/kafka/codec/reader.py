@@ -70,11 +70,11 @@ class Cursor:
 
     def view(self, is_flexible: bool) -> memoryview:
         """Read a length-prefixed byte string without copying it. A null value is returned as empty."""
-        size = max(0, self._length(is_flexible))
+        size = max(0, self.length(is_flexible))
         return memoryview(self.data)[self._skip(size) : self.at]
 
     def array(self, is_flexible: bool, is_nullable: bool, read: _Read) -> list[Any] | None:
-        count = self._length(is_flexible)
+        count = self.length(is_flexible)
         if count < 0:
             return None if is_nullable else []
         self._count(count)
@@ -88,7 +88,8 @@ class Cursor:
                 self.varint()
                 self._skip(self.varint())
 
-    def _length(self, is_flexible: bool) -> int:
+    def length(self, is_flexible: bool) -> int:
+        """Read the length of an array or a byte string. It is negative for null, and not yet checked."""
         length: int = self.varint() - 1 if is_flexible else self.unpack(_INT32)[0]
         return length
 

@@ -11,7 +11,6 @@ from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, admission, outcome
 from quorumlog.node.kafka.handlers.membership import SESSION_MS
 from quorumlog.node.kafka.topic_configs import (
-    BATCH_BYTES,
     BOOLEAN,
     CONFIGS,
     INT,
@@ -26,6 +25,7 @@ from quorumlog.node.kafka.topic_configs import (
 )
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import service_pb2
+from quorumlog.proto.kafka.validation import BATCH_BYTES
 from quorumlog.proto.methods import Method
 
 _TOPIC, _BROKER = 2, 4  # resource types
@@ -39,7 +39,7 @@ _DEFAULT_ENTRIES: Final[dict[str, Fields]] = {  # shared by all responses
 
 def config_entries(call: KafkaCall, configs: Mapping[str, str]) -> list[Fields]:
     """Return every topic config with the value in effect and its source. The topic overrides `configs`."""
-    entries = {
+    entries: dict[str, Fields] = {
         name: entry | {"value": configs[name], "config_source": _SET_FOR_TOPIC} if name in configs else entry
         for name, entry in _DEFAULT_ENTRIES.items()
     }
@@ -52,7 +52,7 @@ def config_entries(call: KafkaCall, configs: Mapping[str, str]) -> list[Fields]:
 
 def _log_retention(call: KafkaCall) -> dict[str, int]:
     """Return the limits of the whole log, which cap those of every uncompacted topic. -1 means none."""
-    limits = call.context.config.retention.agreed(call.context.raft_group.machine.log_limits)
+    limits = call.context.config.log.retention.agreed(call.context.raft_group.machine.log_limits)
     return {
         "retention.bytes": limits.size_bytes or -1,
         "retention.ms": round(1000 * (limits.age_s or 0)) or -1,
@@ -121,7 +121,9 @@ async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
         else:
             raise KafkaError(ErrorCode.invalid_request, "only topics and this broker have configs")
         entries = [each for each in entries if not keys or each["name"] in keys]
-        await call.grow_response(len(entries), 2 * sum(len(each["value"]) for each in entries))
+        await call.grow_response(
+            len(entries), sum(len(each["name"]) + 2 * len(each["value"]) for each in entries)
+        )
         if request["include_synonyms"]:
             entries = [each | {"synonyms": [each | {"source": each["config_source"]}]} for each in entries]
         return {"configs": entries}
@@ -173,7 +175,8 @@ async def _alter(
         async with call.context.altering:  # read-modify-write; clients send these requests to the leader
             await ReadBarrier(call)()
             topic = call.topic(resource["resource_name"])
-            settings = changes_for(change(configs_of(topic.settings), resource["configs"]), topic.settings)
+            configs = change(configs_of(topic.settings), resource["configs"])
+            settings = changes_for(configs, call.context.raft_group.machine.feature_level, topic.settings)
             if not request["validate_only"]:
                 configuring = service_pb2.ConfigureTopicRequest(name=topic.name, settings=settings)
                 await call.native(Method.CONFIGURE_TOPIC, configuring, service_pb2.TopicResponse)

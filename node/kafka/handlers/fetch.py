@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import struct
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from quorumlog.node.kafka import batches
@@ -14,6 +16,7 @@ from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError,
 from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition
+from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.raft_group.leadership import depends_on_state
 from quorumlog.node.raft_group.reader import MAX_BYTES, Selection, TopicPartition
@@ -24,6 +27,8 @@ from quorumlog.node.service.throttle import READING
 from quorumlog.proto.batch import BatchError
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.raft.base.status import Role
+
+logger = logging.getLogger(__name__)
 
 _ROWS_MAX: Final = 2_048  # batches per response
 _ROW_US: Final = 8
@@ -43,6 +48,7 @@ class _Wanted:
     number: int
     offset: int
     max_bytes: int
+    epoch: int  # the leader epoch that the client expects
     place: TopicPartition | None = None
     error: Exception | None = None
     selected: Selection | None = None
@@ -57,7 +63,13 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
     if (count := sum(len(topic["partitions"]) for topic in request["topics"])) > MAX_PARTITIONS:
         raise BadRequest(f"a fetch request may name at most {MAX_PARTITIONS} partitions, got {count}")
     wanted = [
-        _Wanted(topic, each["partition"], each["fetch_offset"], max(0, each["partition_max_bytes"]))
+        _Wanted(
+            topic,
+            each["partition"],
+            each["fetch_offset"],
+            max(0, each["partition_max_bytes"]),
+            each.get("current_leader_epoch", NO_EPOCH),
+        )
         for topic in request["topics"]
         for each in topic["partitions"]
     ]
@@ -86,10 +98,13 @@ class _IdleFetch:
         self.response = [b"".join(response)]
         self._wait_s = wait_s
         self._seen = [(each.place, each.bounds) for each in wanted if each.place is not None]
+        self._epochs = {each.epoch for each in wanted}
         self._keys = {place.key for place, _ in self._seen}
 
     def is_current(self, call: KafkaCall) -> bool:
         if call.throttled_ms or _redirect_error(call) is not None:
+            return False
+        if any(map(call.context.brokers.epoch_error, self._epochs)):
             return False
         try:
             for place, bounds in self._seen:
@@ -140,7 +155,8 @@ async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
         try:
             place = each.place = call.place(_name(call, each.topic), each.number)
             each.bounds = _bounds(place)
-            if each.offset > each.bounds[1]:
+            each.error = call.context.brokers.epoch_error(each.epoch)
+            if each.error is not None or each.offset > each.bounds[1]:
                 doubtful.append(each)
         except Exception as error:  # noqa: BLE001 - each partition has its own outcome
             # Thousands of tracebacks would slow the garbage collector.
@@ -218,18 +234,27 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
         call.charge(READING, 0)  # as in Kafka, a throttled response has no records
         return
     raft_group, budget, size = call.context.raft_group, YieldBudget(), 0
+    epochs = raft_group.machine.leader_epochs
     await call.reserve(sum(selected.size for _, selected in chosen))
     for each, selected in chosen:
         try:
             found = await raft_group.reader.batches(selected)
             most = min(each.max_bytes, bytes_left - size)
             given = found, each.offset, selected.next_offset, selected.next_offset == each.bounds[1], most
+            encode = partial(
+                batches.framed, *given, epochs.of_entry, selected.place.topic.settings.uses_append_time
+            )
             if batches.can_run_inline(found):
-                records = batches.framed(*given)
+                records = encode()
             else:
                 loop = asyncio.get_running_loop()
-                records = await loop.run_in_executor(raft_group.executor, batches.framed, *given)
-        except BatchError:
+                records = await loop.run_in_executor(raft_group.executor, encode)
+        except BatchError as error:
+            first = max(each.offset, selected.located[0][1].base_offset)
+            where = f"{selected.place.topic.name} {each.number} {first}"
+            logger.warning(
+                "cannot serve a malformed batch (%s); erase it with `quorumlog redact %s`", error, where
+            )
             each.error = KafkaError(ErrorCode.corrupt_message)
         except Exception as error:  # noqa: BLE001 - as above
             each.error = KafkaError(
@@ -287,6 +312,8 @@ async def list_offsets(call: KafkaCall, request: Fields) -> Fields:
     async def locate(name: str, query: Fields) -> Fields | None:
         await barrier()
         place, timestamp = call.place(name, query["partition_index"]), query["timestamp"]
+        if error := call.context.brokers.epoch_error(query.get("current_leader_epoch", NO_EPOCH)):
+            raise error
         if timestamp == _LATEST:
             return {"offset": place.partition.next_offset}
         if timestamp in (_EARLIEST, _EARLIEST_LOCAL):

@@ -11,168 +11,235 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeAlias, TypeGuard
 
-from quorumlog.node.kafka import batches
 from quorumlog.node.kafka.brokers import Broker
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec import writer
 from quorumlog.node.kafka.codec.errors import CLUSTER, PARTITIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.kafka.topic_configs import BATCH_BYTES
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL
-from quorumlog.node.machine.result import Appended
+from quorumlog.node.machine.result import Appended, Refused
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
 from quorumlog.node.raft_group.leadership import depends_on_state, not_leader
 from quorumlog.node.raft_group.proposals import results_of
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.appending.append_request import (
+    QUICK_SCAN_BYTES,
     AppendRequest,
     MissingKeys,
-    check_all_contents,
     writable_topic,
 )
 from quorumlog.node.service.throttle import WRITING
 from quorumlog.proto import service_pb2
-from quorumlog.proto.delays import PREFIX
+from quorumlog.proto.batch import BatchError
 from quorumlog.proto.methods import Method
-from quorumlog.proto.protocol import PRODUCE_BATCHES_MAX
-from quorumlog.raft.base.errors import NotConfirmed
+from quorumlog.raft.base.errors import NotConfirmed, NotLeader
 from quorumlog.raft.base.proposal import Committed
 
 NO_TRANSACTIONS: Final = "quorumlog does not support Kafka transactions: do not set transactional.id"
 
 _QUICK_BATCHES: Final = 64  # at most this many are validated without yielding to the event loop
-_CHECK_US: Final = 30
+_CHECK_US: Final = 60
+_COMMAND_BYTES: Final = 128 * 1024  # the most that a proposal takes beside its batch, with key hashes
+_RECORD_ERRORS_MAX: Final = 1_000  # per response
 _RESULT: Final = struct.Struct(">ihqq")  # partition, error, base offset, log append time
 _INT32, _INT64, _PAIR = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(">ii")
 
-_Outcome: TypeAlias = AppendRequest | Committed | Exception  # an AppendRequest has not been proposed yet
+_Result: TypeAlias = tuple[int, int] | Fields  # the base offset and log append time, or the error's fields
+_PENDING: Final = -1, -1
+
+
+def check_partition_count(count: int) -> None:
+    """Raise BadRequest if a request has more partitions than a cluster can have."""
+    if count > MAX_PARTITIONS:  # even their errors would stall the event loop
+        raise BadRequest(f"expected at most {MAX_PARTITIONS} partitions per request, got {count}")
 
 
 class ProduceHandler:
     """Handles one Produce request.
 
-    It calls `respond` once: with the response or, for `acks=0`, with whether the write succeeded.
+    It calls `respond` once: with the response. For `acks=0` that is empty, or the text of the first error.
     """
 
     def __init__(
-        self, call: KafkaCall, request: Fields, respond: Callable[[list[bytes] | bool], None]
+        self, call: KafkaCall, request: Fields, respond: Callable[[list[bytes] | str], None]
     ) -> None:
         self._call = call
         self._raft_group = call.context.raft_group
         self._request = request
         self._respond = respond
+        # Cleared after use: these memoryviews would keep the whole frame in memory, outside any limit.
         self._given = [
-            (topic["name"], each) for topic in request["topic_data"] for each in topic["partition_data"]
+            (topic["name"], each["index"], each.pop("records"))
+            for topic in request["topic_data"]
+            for each in topic["partition_data"]
         ]
-        if len(self._given) > MAX_PARTITIONS:  # even their errors would stall the event loop
-            raise BadRequest(
-                f"expected at most {MAX_PARTITIONS} partitions per request, got {len(self._given)}"
-            )
-        self._size = sum(len(each["records"]) for _, each in self._given)
-        self._outcomes: list[_Outcome] = []
-        self._left = 0
+        check_partition_count(len(self._given))
+        self._results: list[_Result] = []
+        self._left = 1  # batches in flight, and one for the end of the request
+        self._budget = YieldBudget()
+        self._is_confirmed: bool | None = None
+        self._guarded_records = self._record_errors = 0
 
     def begin_now(self) -> bool:
         """Validate and propose the batches synchronously. Return False if the caller must await `begin`."""
-        consensus = self._raft_group.consensus
-        if len(self._given) > _QUICK_BATCHES or not consensus.is_leader:
+        call, consensus = self._call, self._raft_group.consensus
+        size = sum(len(batch) for _, _, batch in self._given)
+        if len(self._given) > _QUICK_BATCHES or (
+            size > QUICK_SCAN_BYTES and call.context.kafka.validate_records
+        ):
             return False
-        if not consensus.has_capacity(self._call.owner, self._size):
+        if (
+            not consensus.is_leader
+            or call.client.forwarder.is_busy
+            or not consensus.has_capacity(call.owner, size)
+        ):
             return False
-        self._outcomes = [self._checked(name, each) for name, each in self._given]
-        for each in self._outcomes:
-            if not isinstance(each, AppendRequest) or each.needs_contents(self._call.caller):
-                return False
-        self._propose()
+        try:
+            appends = [self._checked(*each) for each in self._given]
+        except Exception:  # noqa: BLE001 - `begin` reports it
+            return False
+        if any(each.needs_contents(call.caller) for each in appends):
+            return False
+        call.context.services.throttle.owe(call.owner, WRITING, size)
+        for append, (_, _, batch) in zip(appends, self._given, strict=True):
+            self._propose(append, batch)
+        self.end()
         return True
 
     async def begin(self) -> None:
         """Validate and propose the batches, waiting for an election, buffer space or decoding if needed."""
-        call, budget = self._call, YieldBudget()
-        is_confirmed = not self._raft_group.consensus.is_leader and await call.context.brokers.confirm()
-        checked = []
-        for name, each in self._given:
-            outcome = self._checked(name, each)
-            if isinstance(outcome, Exception) and depends_on_state(outcome) and not is_confirmed:
-                is_confirmed = await call.context.brokers.confirm()
-                outcome = self._checked(name, each) if is_confirmed else NotConfirmed("no leader is known")
-            checked.append(outcome)
-            await budget.spend(_CHECK_US)
-        await check_all_contents(checked, call.caller, self._raft_group, budget)
-        self._outcomes = [*checked]
-        if self._raft_group.consensus.is_leader:
-            await call.context.services.produce.wait_for_capacity(call.owner, self._size)
-        self._propose()
+        for each in self._given:
+            await self.append(*each)
+        self.end()
 
-    def _checked(self, name: str, given: Fields) -> AppendRequest | Exception:
-        call, consensus = self._call, self._raft_group.consensus
-        try:
-            if self._request["acks"] not in (-1, 0, 1):
-                raise KafkaError(ErrorCode.invalid_required_acks)
-            if self._request["transactional_id"]:
-                raise KafkaError(ErrorCode.transactional_id_authorization_failed, NO_TRANSACTIONS)
-            if len(self._given) > PRODUCE_BATCHES_MAX:
-                raise KafkaError(
-                    ErrorCode.invalid_request, f"a request may have at most {PRODUCE_BATCHES_MAX} batches"
-                )
-            if not consensus.is_leader:
-                raise not_leader(consensus)
-            if name.startswith(PREFIX):
-                call.topic(name)  # hides the topics of delayed jobs from Kafka clients
-            topic = writable_topic(call.caller, self._raft_group, name, given["index"])
-            limits, settings = call.context.config.limits, topic.settings
-            max_bytes = min(settings.kafka_batch_bytes or BATCH_BYTES, limits.batch_bytes)
-            header, body = batches.checked(given["records"], max_bytes)
-            return AppendRequest.checked(
-                topic,
-                given["index"],
-                header,
-                body,
-                limits,
-                is_compressed=batches.is_compressed(body),
-                requires_keys=settings.is_compacted,  # as in Kafka; native producers may omit the key
-            )
-        except Exception as error:  # noqa: BLE001 - each batch has its own outcome
-            return error
-
-    def _propose(self) -> None:
+    async def append(self, name: str, partition: int, batch: memoryview) -> None:
+        """Validate and propose the request's next batch."""
         call = self._call
-        timeout_ms = self._request["timeout"]
-        timeout_s = timeout_ms / 1000 if timeout_ms > 0 else call.context.config.limits.produce_timeout_s
-        call.charge(WRITING, self._size)
-        for _, each in self._given:
-            # These memoryviews would keep the whole frame in memory, outside any limit.
-            del each["records"]
-        self._left = len(self._outcomes) + 1
-        for position, append in enumerate(self._outcomes):
-            if not isinstance(append, AppendRequest):
-                self._left -= 1
-                continue
-            try:
-                proposal = append.proposal(self._raft_group, call.owner)
-                proposal.feature_level = KAFKA_LEVEL
-                self._raft_group.consensus.submit(proposal, timeout_s, partial(self._resolve, position))
-            except Exception as error:  # noqa: BLE001 - as above
-                self._resolve(position, error)
+        call.context.services.throttle.owe(call.owner, WRITING, len(batch))
+        await self._budget.spend(_CHECK_US)
+        try:
+            append = await self._validated(name, partition, batch)
+        except Exception as error:  # noqa: BLE001 - each batch has its own outcome
+            self._results.append(self._failure(error))
+            return
+        await call.client.forwarder.wait_for_capacity()
+        await call.context.services.produce.wait_for_capacity(call.owner, len(append.body) + _COMMAND_BYTES)
+        self._propose(append, batch)
+
+    def end(self) -> None:
+        """Respond as soon as every batch has its outcome."""
+        self._given.clear()
+        self._call.charge(WRITING, 0)
         self._count_down()
 
-    def _resolve(self, position: int, outcome: Committed | Exception) -> None:
-        self._outcomes[position] = outcome
+    async def _validated(self, name: str, partition: int, batch: memoryview) -> AppendRequest:
+        caller = self._call.caller
+        if self._must_redirect():
+            await self._confirm()  # so that the response names the winner of an election in progress
+        try:
+            append = self._checked(name, partition, batch)
+        except Refusal as refusal:
+            if not depends_on_state(refusal):
+                raise
+            if not await self._confirm():
+                raise NotConfirmed("no leader is known") from None
+            append = self._checked(name, partition, batch)
+        if not append.needs_scan:
+            await self._budget.spend(append.header.count)
+        if append.needs_contents(caller):
+            self._guarded_records += append.header.count if append.topic.settings.key_guards else 0
+            await append.check_contents(caller, self._raft_group, self._budget, self._guarded_records)
+        return append
+
+    async def _confirm(self) -> bool:
+        if self._is_confirmed is None:
+            self._is_confirmed = await self._call.context.brokers.confirm()
+        return self._is_confirmed
+
+    def _must_redirect(self) -> bool:
+        return not self._raft_group.consensus.is_leader and self._request["acks"] != 0
+
+    def _checked(self, name: str, partition: int, batch: memoryview) -> AppendRequest:
+        context = self._call.context
+        if self._request["acks"] not in (-1, 0, 1):
+            raise KafkaError(ErrorCode.invalid_required_acks)
+        if self._request["transactional_id"]:
+            raise KafkaError(ErrorCode.transactional_id_authorization_failed, NO_TRANSACTIONS)
+        if self._must_redirect():
+            raise not_leader(self._raft_group.consensus)
+        topic = writable_topic(self._call.caller, self._raft_group, name, partition)
+        return AppendRequest.of_kafka(
+            topic, partition, batch, context.config.limits, validates=context.kafka.validate_records
+        )
+
+    def _propose(self, append: AppendRequest, batch: memoryview) -> None:
+        call, timeout_ms = self._call, self._request["timeout"]
+        timeout_s = timeout_ms / 1000 if timeout_ms > 0 else call.context.config.limits.produce_timeout_s
+        resolve = partial(self._resolve, len(self._results), append.append_time_ms)
+        if self._request["acks"] == 0:
+            # The list is emptied after use, because Raft keeps the callback until its deadline.
+            original = [(append.topic.name, append.partition, bytes(batch))]
+            resolve = partial(self._resolve_or_forward, len(self._results), original)
+        self._results.append(_PENDING)
+        self._left += 1
+        try:
+            if call.client.forwarder.is_busy:
+                raise not_leader(self._raft_group.consensus)
+            proposal = append.proposal(self._raft_group, call.owner)
+            proposal.feature_level = KAFKA_LEVEL
+            self._raft_group.consensus.submit(proposal, timeout_s, resolve)
+        except Exception as error:  # noqa: BLE001 - as above
+            resolve(error)
+
+    def _resolve_or_forward(
+        self, position: int, original: list[tuple[str, int, bytes]], outcome: Committed | Exception
+    ) -> None:
+        def forwarded(problem: str | None) -> None:
+            if problem is None:
+                self._count_down()
+            else:
+                self._resolve(position, -1, KafkaError(ErrorCode.not_leader_or_follower, problem))
+
+        batch = original.pop()
+        if isinstance(outcome, NotLeader):
+            self._call.client.forwarder.add(self._call, *batch, forwarded)
+        else:
+            self._resolve(position, -1, outcome)
+
+    def _resolve(self, position: int, append_time_ms: int, outcome: Committed | Exception) -> None:
+        if isinstance(outcome, Exception):
+            self._results[position] = self._failure(outcome)
+        elif isinstance(outcome.result, Refused):
+            self._results[position] = self._failure(Refusal.of(outcome.result))
+        else:
+            (appended,) = results_of(outcome.result)
+            assert isinstance(appended, Appended), f"an append must return Appended, got {appended!r}"
+            is_retry = appended.duplicate and append_time_ms >= 0
+            self._results[position] = appended.base_offset, appended.time_ms if is_retry else append_time_ms
         self._count_down()
+
+    def _failure(self, error: Exception) -> Fields:
+        fields = failure(error, PARTITIONS)
+        if isinstance(error, MissingKeys):
+            fields["invalid"] = error.positions[: _RECORD_ERRORS_MAX - self._record_errors]
+            self._record_errors += len(fields["invalid"])
+        if isinstance(error, BatchError):  # a reference cycle through these would hold the decompressed batch
+            error.__traceback__ = error.__cause__ = error.__context__ = None
+        return fields
 
     def _count_down(self) -> None:
         self._left -= 1
         if self._left:
             return
-        results = [_result(each) for each in self._outcomes]
         if self._request["acks"] == 0:
-            self._respond(all(isinstance(each, int) for each in results))
+            error = next((each for each in self._results if isinstance(each, dict)), None)
+            self._respond([] if error is None else error["error_message"] or error["error_code"].name)
         else:
-            self._respond([self._response(results)])
+            self._respond([self._response(self._results)])
 
-    def _response(self, results: list[int | Fields]) -> bytes:
+    def _response(self, results: list[_Result]) -> bytes:
         call, topics = self._call, self._request["topic_data"]
         version, is_flexible = call.version, call.response_class.__flexible__
         end = b"\x00" if is_flexible else b""
@@ -185,10 +252,10 @@ class ProduceHandler:
                 writer.length(len(topic["partition_data"]), is_flexible),
             )
             for each, result in zip(topic["partition_data"], remaining, strict=False):
-                code, offset, start, message, tags = 0, -1, -1, None, end
+                code, offset, time_ms, start, message, tags = 0, -1, -1, -1, None, end
                 invalid: Sequence[int] = ()
-                if isinstance(result, int):
-                    offset = result
+                if isinstance(result, tuple):
+                    offset, time_ms = result
                     start = known.partitions[each["index"]].start_offset if _has(known, each["index"]) else 0
                 else:
                     code, message, invalid = (
@@ -199,7 +266,7 @@ class ProduceHandler:
                     if code == ErrorCode.not_leader_or_follower and version >= 10:
                         view = view or call.view
                         tags = writer.tags({0: _PAIR.pack(view.leader.node_id, view.epoch) + end})
-                pieces.append(_RESULT.pack(each["index"], code, offset, -1))
+                pieces.append(_RESULT.pack(each["index"], code, offset, time_ms))
                 if version >= 5:
                     pieces.append(_INT64.pack(start))
                 if version >= 8:
@@ -219,21 +286,6 @@ def endpoint_tags(leader: Broker) -> bytes:
 
 def _has(topic: Topic | None, partition: int) -> TypeGuard[Topic]:
     return topic is not None and partition < len(topic.partitions)
-
-
-def _result(outcome: _Outcome) -> int | Fields:
-    """Return the base offset of an appended batch, or the Kafka error fields if the append failed."""
-    if isinstance(outcome, Committed):
-        try:
-            (appended,) = results_of(outcome.result)
-        except Refusal as refusal:
-            return failure(refusal, PARTITIONS)
-        assert isinstance(appended, Appended), f"an append must return Appended, got {appended!r}"
-        return appended.base_offset
-    assert isinstance(outcome, Exception), "a batch that was not committed must have an error"
-    return failure(outcome, PARTITIONS) | {
-        "invalid": outcome.positions if isinstance(outcome, MissingKeys) else ()
-    }
 
 
 async def init_producer_id(call: KafkaCall, request: Fields) -> Fields:

@@ -16,6 +16,7 @@ from quorumlog.node.kafka.topic_configs import POLICY, changes_for, configs_of
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import yield_now
+from quorumlog.node.service.authorization import hiding_names
 from quorumlog.node.service.topics import check_creation
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
@@ -43,7 +44,9 @@ async def create_topics(call: KafkaCall, request: Fields) -> Fields:
         call.caller.require(name)
         _check_once(name, repeated)
         creation = pb.CreateTopicRequest(
-            name=name, partitions=_partitions(call, topic), settings=changes_for(configs)
+            name=name,
+            partitions=_partitions(call, topic),
+            settings=changes_for(configs, call.context.raft_group.machine.feature_level),
         )
         entry = {
             "num_partitions": creation.partitions,
@@ -111,7 +114,8 @@ async def delete_topics(call: KafkaCall, request: Fields) -> Fields:
         if name is None:
             if (found := brokers.topic_with_id(topic_id or bytes(16))) is None:
                 raise KafkaError(ErrorCode.unknown_topic_id)
-            name = found.name
+            with hiding_names("the topic with this id"):
+                name = call.topic(found.name).name
         deletion = pb.DeleteTopicRequest(name=call.topic(name).name)
         deleted = await call.native(Method.DELETE_TOPIC, deletion, pb.TopicResponse)
         return {"name": name, "topic_id": topic_id_of(deleted.topic)}

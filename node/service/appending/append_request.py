@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -20,6 +21,7 @@ from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.authorization import (
     is_restricted_in,
@@ -30,8 +32,20 @@ from quorumlog.node.service.authorization import (
 from quorumlog.node.service.batch_contents import BatchContents
 from quorumlog.node.service.call import Caller
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
-from quorumlog.proto.batch import ENCODING_KAFKA, BadBatch, BatchTooLarge, ParsedBatch, check_batch_header
+from quorumlog.proto.batch import (
+    ENCODING_KAFKA,
+    BadBatch,
+    BatchError,
+    BatchTooLarge,
+    ParsedBatch,
+    check_batch_header,
+    with_timestamp,
+)
+from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.entry import append_fragment
+from quorumlog.proto.extras import MissingExtra
+from quorumlog.proto.kafka import validation
+from quorumlog.proto.kafka.records import is_compressed
 from quorumlog.proto.protocol import TRACE_BYTES_MAX
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.proposal import Proposal
@@ -43,6 +57,8 @@ _HEADER_BYTES_MAX: Final = 256
 _RECORD_OVERHEAD_BYTES: Final = 64 + TRACE_BYTES_MAX
 BATCH_US: Final = 15  # to check a batch without reading its records
 _HASH_US: Final = 2
+_COPIED_BYTES_PER_US: Final = 200
+QUICK_SCAN_BYTES: Final = 16 * 1024  # at most 2,300 Kafka records, which are checked on the event loop
 # Per request, because hashes take space in the entry and time on the event loop. Without hashes, a key guard
 # is still safe but may refuse more writes.
 KEY_HASHES_MAX: Final = 8_192
@@ -67,10 +83,12 @@ class AppendRequest:
     packed_header: bytes  # serialized
     body: bytes
     is_compressed: bool
-    requires_keys: bool
+    requires_keys: bool = False
     expected_end: int | None = None  # append only if this is the partition's next offset
     key_hashes: tuple[int, ...] = ()
     key_id: int = 0  # of the encryption key that the hashes were made with
+    needs_scan: bool = False  # of its records: for the largest timestamp and, in a Kafka batch, for validity
+    append_time_ms: int = -1  # the timestamp that its records were given, in a topic with LogAppendTime
 
     @classmethod
     def checked(
@@ -82,7 +100,6 @@ class AppendRequest:
         limits: Limits,
         *,
         is_compressed: bool,
-        requires_keys: bool = False,
     ) -> AppendRequest:
         """Check a batch's size limits without decoding its records. Raises Refusal, BatchError."""
         packed = header.SerializeToString()
@@ -98,7 +115,7 @@ class AppendRequest:
                 f"record too large: at most {limits.record_bytes} bytes, but a batch of {header.count}"
                 f" records has {header.body_size} bytes; see limits.record_bytes"
             )
-        return cls(topic, partition, header, packed, body, is_compressed, requires_keys)
+        return cls(topic, partition, header, packed, body, is_compressed)
 
     @classmethod
     def of_native(
@@ -113,18 +130,39 @@ class AppendRequest:
         append = cls.checked(topic, partition, header, body, limits, is_compressed=is_compressed)
         if batch.HasField("expected_end"):
             append.expected_end = batch.expected_end
+        if header.count > 2 and not batch.has_largest_timestamp:
+            append.needs_scan = not topic.name.startswith(PREFIX)  # there the header holds a job's delay
+        return append
+
+    @classmethod
+    def of_kafka(
+        cls, topic: Topic, partition: int, batch: memoryview, limits: Limits, *, validates: bool = True
+    ) -> AppendRequest:
+        """Check a whole Kafka batch, and its records if that is quick. Raises Refusal, BatchError."""
+        if queue_id_of(topic) is not None:  # delayed jobs have no meaning for a Kafka client
+            raise Refusal(Reason.UNKNOWN_TOPIC, f"topic {topic.name} does not exist")
+        max_bytes = min(topic.settings.kafka_batch_bytes or validation.BATCH_BYTES, limits.batch_bytes)
+        header, body = validation.checked(batch, max_bytes)
+        # Some clients omit the largest timestamp, which lookups by time need.
+        needs_scan = validates or header.last_timestamp_ms < header.first_timestamp_ms
+        if needs_scan and len(body) <= QUICK_SCAN_BYTES:
+            with suppress(BadBatch):  # or it decompresses to more; the full scan decides
+                header.last_timestamp_ms, needs_scan = validation.check_records(body, QUICK_SCAN_BYTES), False
+        append = cls.checked(topic, partition, header, body, limits, is_compressed=is_compressed(body))
+        append.requires_keys = topic.settings.is_compacted  # as in Kafka; native producers may omit the key
+        append.needs_scan = needs_scan
         return append
 
     def needs_contents(self, caller: Caller) -> bool:
         """Return whether validating this batch requires decoding its records, and not only its header."""
-        return self.topic.settings.key_guards or self._must_decode() or is_restricted_in(caller, self.topic)
+        settings = self.topic.settings
+        if self.needs_scan or settings.key_guards or settings.uses_append_time:
+            return True
+        return self._must_decode() or is_restricted_in(caller, self.topic)
 
     def _must_decode(self) -> bool:
-        header, limit = self.header, self.topic.settings.max_record_bytes
-        if self.requires_keys or (limit > 0 and self._may_exceed(limit)):
-            return True
-        # Some Kafka clients omit the largest timestamp, which lookups by time need.
-        return header.encoding == ENCODING_KAFKA and header.last_timestamp_ms < header.first_timestamp_ms
+        limit = self.topic.settings.max_record_bytes
+        return self.requires_keys or (limit > 0 and self._may_exceed(limit))
 
     def _may_exceed(self, record_bytes: int) -> bool:
         return self.is_compressed or self.header.body_size > record_bytes
@@ -140,6 +178,13 @@ class AppendRequest:
         header, settings = self.header, self.topic.settings
         if is_restricted_in(caller, self.topic):
             await require_job_topics(caller, [self], budget)
+        if self.needs_scan:
+            await self._scan(raft_group, budget)
+        if settings.uses_append_time:
+            self.append_time_ms = max(raft_group.consensus.cluster_time_ms, raft_group.machine.time_ms)
+            self.body = with_timestamp(header, self.body, self.append_time_ms)
+            await budget.spend(len(self.body) // _COPIED_BYTES_PER_US)
+        self.packed_header = header.SerializeToString()
         needs_hashes = settings.key_guards and request_records <= KEY_HASHES_MAX
         if not (needs_hashes or self._must_decode()):
             return
@@ -155,6 +200,18 @@ class AppendRequest:
                 encryption = raft_group.encryption
                 self.key_id, self.key_hashes = encryption.key_id, encryption.hashes(keys)
 
+    async def _scan(self, raft_group: RaftGroup, budget: YieldBudget) -> None:
+        header, loop = self.header, asyncio.get_running_loop()
+        if header.encoding == ENCODING_KAFKA:
+            header.last_timestamp_ms = await loop.run_in_executor(
+                raft_group.executor, validation.check_records, self.body
+            )
+            return
+        with suppress(ValueError, MissingExtra):  # a native body is accepted even if it cannot be decoded
+            largest = await (await BatchContents.of(header, self.body, budget)).largest_timestamp_delta()
+            if largest > 0:
+                header.last_timestamp_ms = header.first_timestamp_ms + largest
+
     async def _decode(self, raft_group: RaftGroup, budget: YieldBudget) -> BatchContents:
         header = self.header
         if header.encoding != ENCODING_KAFKA:
@@ -162,8 +219,6 @@ class AppendRequest:
         # Kafka records are decoded one by one in Python, which is too slow for the event loop.
         loop = asyncio.get_running_loop()
         parsed = await loop.run_in_executor(raft_group.executor, ParsedBatch, header, self.body)
-        header.last_timestamp_ms = header.first_timestamp_ms + max(parsed.body.timestamp_deltas)
-        self.packed_header = header.SerializeToString()
         return BatchContents(parsed, budget)
 
     def operation(self, raft_group: RaftGroup) -> entry_pb2.Operation:
@@ -221,4 +276,6 @@ async def check_all_contents(
             await append.check_contents(caller, raft_group, budget, guarded)
         except Exception as error:  # noqa: BLE001 - each batch has its own outcome
             appends[position] = error
+            if isinstance(error, BatchError):  # its tracebacks hold the decompressed batch
+                error.__traceback__ = error.__cause__ = error.__context__ = None
         await budget.spend(BATCH_US)

@@ -161,7 +161,11 @@ def sequenced(
         following[place] = placed.header.sequence + placed.header.span
         numbered.append(
             service_pb2.TopicBatch(
-                topic=placed.topic, partition=placed.partition, header=placed.header, body=placed.body
+                topic=placed.topic,
+                partition=placed.partition,
+                header=placed.header,
+                body=placed.body,
+                has_largest_timestamp=True,
             )
         )
     return numbered, following

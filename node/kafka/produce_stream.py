@@ -1,0 +1,116 @@
+"""Reads a large Produce request while it arrives, so that its size needs no limit.
+
+One node leads every partition, and some clients put a batch for each of them into one request. Each batch is
+appended as soon as it has arrived. If the rest of the request is lost or malformed, the client gets no
+response, and cannot know which batches were appended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections.abc import Callable
+from typing import Final, TypeVar, cast
+
+from quorumlog.node.kafka.codec.reader import BadRequest, Cursor
+from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.kafka.handlers.produce import ProduceHandler, check_partition_count
+from quorumlog.node.machine.topics import MAX_PARTITIONS
+from quorumlog.proto.protocol import BATCH_BYTES_MAX
+
+_T = TypeVar("_T")
+
+FIELDS_BYTES: Final = 128 * 1024  # the most that the fields before a batch may take
+_NAMES_BYTES_MAX: Final = 256 * MAX_PARTITIONS
+_TAGS_MAX: Final = 16  # per struct; Kafka defines none
+_ACKS_AND_TIMEOUT, _INDEX = struct.Struct(">hi"), struct.Struct(">i")
+
+
+def read_head(cursor: Cursor, is_flexible: bool) -> Fields:
+    """Read the fields of a Produce request that precede its topics."""
+    transactional_id = cursor.string(is_flexible)
+    acks, timeout = cursor.unpack(_ACKS_AND_TIMEOUT)
+    return {"transactional_id": transactional_id, "acks": acks, "timeout": timeout, "topic_data": []}
+
+
+class ProduceStream:
+    """Takes the topics of one Produce request out of a connection's buffer."""
+
+    def __init__(self, buffer: bytearray, size: int, is_flexible: bool, advance: Callable[[], None]) -> None:
+        """`size` is what remains of the request. `advance` makes the connection call `is_satisfied`."""
+        self.elements = 0  # topics and partitions so far
+        self.held_bytes = 0  # of topic names, and of the batch that is being appended
+        self._buffer = buffer
+        self._left = size
+        self._is_flexible = is_flexible
+        self._advance = advance
+        self._needed = 0
+        self._arrived = asyncio.Event()
+
+    def is_satisfied(self) -> bool:
+        """Return whether the buffer has all bytes that are needed for now. If so, the reading continues."""
+        if len(self._buffer) < self._needed:
+            return False
+        self._arrived.set()
+        return True
+
+    async def read(self, topics: list[Fields], handler: ProduceHandler) -> None:
+        """Pass each batch to `handler`, and list its partition in `topics`. Raises BadRequest."""
+        is_flexible, partitions, names_bytes = self._is_flexible, 0, 0
+        check_partition_count(topic_count := await self._fields(lambda at: at.length(is_flexible)))
+        for _ in range(topic_count):
+            name, count = await self._fields(
+                lambda at: (at.string(is_flexible) or "", at.length(is_flexible))
+            )
+            check_partition_count(partitions := partitions + max(1, count))
+            if (names_bytes := names_bytes + len(name)) > _NAMES_BYTES_MAX:
+                raise BadRequest(f"the topic names of a request are limited to {_NAMES_BYTES_MAX} bytes")
+            topics.append({"name": name, "partition_data": []})
+            self.elements = len(topics) + partitions
+            for _ in range(count):
+                (index,), size = await self._fields(lambda at: (at.unpack(_INDEX), at.length(is_flexible)))
+                topics[-1]["partition_data"].append({"index": index})
+                # One byte above the limit is enough for the validator to refuse the batch.
+                kept = max(0, min(size, BATCH_BYTES_MAX + 1))
+                await self._wait_for(kept)
+                self.held_bytes = names_bytes + kept
+                await handler.append(name, index, memoryview(await self._take(kept)))
+                self.held_bytes = names_bytes
+                await self._skip(size - kept)
+                await self._skip_tags()
+            await self._skip_tags()
+        await self._skip(self._left)
+        handler.end()
+
+    async def _skip_tags(self) -> None:
+        if self._is_flexible:
+            await self._fields(Cursor.skip_tags)
+
+    async def _fields(self, read: Callable[[Cursor], _T]) -> _T:
+        await self._wait_for(min(FIELDS_BYTES, self._left))
+        cursor = Cursor(cast("bytes", self._buffer))
+        cursor.elements_max = _TAGS_MAX
+        found = read(cursor)
+        await self._skip(cursor.at)
+        return found
+
+    async def _take(self, size: int) -> bytearray:
+        await self._wait_for(size)
+        taken = self._buffer[:size]
+        del self._buffer[:size]
+        self._left -= size
+        return taken
+
+    async def _skip(self, size: int) -> None:
+        while size > 0:
+            size -= len(await self._take(min(size, FIELDS_BYTES)))
+
+    async def _wait_for(self, size: int) -> None:
+        if size > self._left:
+            raise BadRequest(f"truncated request: {size} bytes needed, but only {self._left} remain")
+        if len(self._buffer) < size:
+            self._needed = size
+            self._arrived.clear()
+            self._advance()
+            await self._arrived.wait()
+            self._needed = 0
