@@ -83,6 +83,7 @@ CASES = (
         kafka.bulk,
         timeout_s=400,
     ),
+    Case(("kafka-validation-100", "kafka-validation-1k"), kafka.validation, timeout_s=400),
     Case(("kafka-failover",), kafka.failover, timeout_s=400),
     Case(("kafka-idle-1000",), kafka.idle, timeout_s=400),
     Case(("tracing-values", "tracing-records"), tracing.pipelined),

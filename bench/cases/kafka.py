@@ -31,10 +31,11 @@ _NATIVE = "native client"
 
 
 @asynccontextmanager
-async def _cluster(run: Run) -> AsyncIterator[tuple[Ours, dict[str, Any]]]:
+async def _cluster(run: Run, *, validates: bool = True) -> AsyncIterator[tuple[Ours, dict[str, Any]]]:
     """Yield the nodes, and the configuration of a Kafka client."""
+    settings = {"limits.connections": "4096", "kafka.validate_records": str(validates).lower()}
     with run.new_directory() as directory:
-        async with our_side(directory, settings={"limits.connections": "4096"}, kafka=True) as ours:
+        async with our_side(directory, settings=settings, kafka=True) as ours:
             servers = ",".join(node.addresses.kafka for node in ours.nodes)
             yield ours, {"bootstrap.servers": servers, "log_level": 0}
 
@@ -88,6 +89,21 @@ async def bulk(run: Run) -> Sequence[Result]:
                 works = {side: partial(work.cpu_of, each, times) for side, each in sides.items()}
                 series = await run.in_turn(works)
                 results.append(run.result(f"kafka-{verb}-{name}", "us", "lower", series, Sides(ours), what))
+    return results
+
+
+async def validation(run: Run) -> Sequence[Result]:
+    """Measure the cost of `kafka.validate_records`, with the same writes to two clusters in turn."""
+    results = []
+    async with _cluster(run) as default, _cluster(run, validates=False) as trusting:
+        ours = default[0]
+        for name, size in (("100", 100), ("1k", 1024)):
+            sides = {ours.name: _Bulk(*default, size), "without validation": _Bulk(*trusting, size)}
+            series = await run.in_turn(
+                {side: partial(each.cpu_of, each.produce, 1) for side, each in sides.items()}
+            )
+            what = f"records of {size} B in batches of 256 KiB; CPU time of all nodes, less idle"
+            results.append(run.result(f"kafka-validation-{name}", "us", "lower", series, Sides(ours), what))
     return results
 
 

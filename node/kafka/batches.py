@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorumlog.node.raft_group.reader import Batches
 from quorumlog.proto import batch_pb2
@@ -25,6 +25,18 @@ from quorumlog.storage.offset_index import BatchRow
 _TRANSLATED_BYTES: Final = MIB  # per partition in a response
 _QUICK_BYTES: Final = 4 * 1024  # columnar batches up to this size are translated on the event loop
 _STEP_RECORDS: Final = 1_024
+# kafka-go, which sends Fetch 10, delivers control records unless they precede the fetch offset. librdkafka
+# advances its position only to a record's own offset. An empty batch makes kafka-go and KafkaJS loop.
+_HIDDEN_MARKER_VERSION_MAX: Final = 10
+
+
+class Framing(NamedTuple):
+    """What a partition's encoding in a Fetch response depends on, beside its batches."""
+
+    version: int  # of the request
+    uses_append_time: bool
+    epoch_of: Callable[[int], int]  # the leader epoch of a Raft index
+    last_index: int  # the Raft index of the last batch, even if it is redacted; without one, of the log
 
 
 def can_run_inline(batches: Batches) -> bool:
@@ -40,21 +52,19 @@ def framed(
     next_offset: int,
     is_end: bool,
     max_bytes: int,
-    epoch_of: Callable[[int], int],
-    uses_append_time: bool,
+    framing: Framing,
 ) -> list[bytes]:
     """Encode a partition's records for a Fetch response: at least one record, regardless of `max_bytes`.
 
     `batches` cover the offsets from `offset` to `next_offset`; `is_end` means that the partition ends there.
     If the last offsets have no records, a control batch is added so that the consumer advances past them.
-    `epoch_of` maps a Raft index to its leader epoch. `uses_append_time` is the topic's timestamp type.
 
     Raises BatchError if the first batch is in quorumlog's native format and cannot be decoded.
     """
     pieces: list[bytes] = []
     position, bytes_left = offset, _TRANSLATED_BYTES  # the client's position afterwards
-    for row, body in _unmerged(batches, offset) if uses_append_time else batches:
-        epoch = epoch_of(row.raft_index)
+    for row, body in _unmerged(batches, offset) if framing.uses_append_time else batches:
+        epoch = framing.epoch_of(row.raft_index)
         if row.encoding == ENCODING_KAFKA:
             if row.count < row.span and is_end and row is batches[-1][0]:
                 row, body = _ending_at_last_record(row, body)
@@ -67,7 +77,7 @@ def framed(
             continue
         try:
             base, end, body, is_whole = _translated(
-                row, body, position, min(bytes_left, max_bytes), uses_append_time
+                row, body, position, min(bytes_left, max_bytes), framing.uses_append_time
             )
         except BatchError:
             if pieces:
@@ -82,9 +92,14 @@ def framed(
             )
         if not is_whole or (min(bytes_left, max_bytes) <= 0 and row is not batches[-1][0]):
             return pieces
-    if position < next_offset and (is_end or not pieces):
-        marker = records.commit_marker()
-        pieces += records.prefix(next_offset - 1, len(marker), crc32c(marker)), marker
+    hides_marker = framing.version <= _HIDDEN_MARKER_VERSION_MAX
+    if position < next_offset and (not pieces or (is_end and not hides_marker)):
+        at = offset - 1 if hides_marker else next_offset - 1
+        marker = records.commit_marker(min(next_offset - 1 - at, 2**31 - 1))
+        pieces += (
+            records.prefix(at, len(marker), crc32c(marker), framing.epoch_of(framing.last_index)),
+            marker,
+        )
     return pieces
 
 

@@ -21,6 +21,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
+from quorumlog.node.raft_group.yield_budget import TurnAllowance
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
@@ -34,6 +35,7 @@ NOT_REQUESTED: Final = -(2**31)  # the value of authorized operations that were 
 
 RESPONSE_BYTES_MAX: Final = 20 * MIB
 _LARGE_RESPONSE_BYTES: Final = 16 * 1024
+_VALIDATING_US: Final = 16_000
 _ENTRY_BYTES: Final = 64  # an allowance for the fixed fields of a response's entry
 
 
@@ -51,6 +53,8 @@ class ListenerContext:
     altering: asyncio.Lock = field(default_factory=asyncio.Lock)  # serializes changes of topic configs
     # A response takes about ten times its size until it is encoded, so large ones are built one at a time.
     building: asyncio.Lock = field(default_factory=asyncio.Lock)
+    # Validating records in a thread keeps heartbeats on time, but stops a connection's pipelining.
+    validating: TurnAllowance = field(default_factory=lambda: TurnAllowance(_VALIDATING_US))
 
 
 class Client(Protocol):

@@ -60,8 +60,9 @@ class LeaderEpochs(Part):
 
     def of_entry(self, raft_index: int) -> int:
         """Return the epoch in which an entry was written, or NO_EPOCH."""
-        number = bisect_right(self.starts, raft_index, key=_RAFT_INDEX)
-        return self.starts[number - 1].epoch if number else NO_EPOCH
+        starts = self.starts  # any thread may call this
+        number = bisect_right(starts, raft_index, key=_RAFT_INDEX)
+        return starts[number - 1].epoch if number else NO_EPOCH
 
     def save(self) -> Saved:
         return partial(_write, self.starts)

@@ -54,6 +54,23 @@ class TimedYieldBudget:
             self._until = time.monotonic() + SLICE_US / 1e6
 
 
+class TurnAllowance:
+    """Limits the work that all of its users together do in one turn of the event loop."""
+
+    def __init__(self, limit_us: int) -> None:
+        self._limit_us = limit_us
+        self._spent_us = 0
+
+    def take(self, work_us: int) -> bool:
+        """Return whether `work_us` microseconds fit into this turn, and count them if so."""
+        if self._spent_us + work_us > self._limit_us:
+            return False
+        if not self._spent_us:
+            asyncio.get_running_loop().call_soon(setattr, self, "_spent_us", 0)
+        self._spent_us += work_us
+        return True
+
+
 async def yield_now() -> None:
     """Let other tasks run. Call it before or after slow synchronous work, such as an index lookup."""
     await asyncio.sleep(0)

@@ -222,9 +222,10 @@ def encode_body(
     return b"".join([head, *records])
 
 
-def commit_marker() -> bytes:
-    """Return the body of a Kafka commit marker, which occupies one offset but gives consumers no record."""
-    return HEAD.pack(_CONTROL_BITS, 0, 0, 0, 0, 0, -1, 1) + encode_record(0, 0, _COMMIT_KEY, _COMMIT_VALUE)
+def commit_marker(last_offset_delta: int = 0) -> bytes:
+    """Return the body of a Kafka commit marker, which occupies offsets but gives consumers no record."""
+    head = HEAD.pack(_CONTROL_BITS, last_offset_delta, 0, 0, 0, 0, -1, 1)
+    return head + encode_record(0, 0, _COMMIT_KEY, _COMMIT_VALUE)
 
 
 def _zigzag(number: int) -> bytes:

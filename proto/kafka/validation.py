@@ -55,17 +55,19 @@ def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, b
     return header, body
 
 
-def check_records(body: bytes, limit: int = records.UNPACKED_BYTES_MAX) -> int:
+def check_records(
+    body: bytes, limit: int = records.UNPACKED_BYTES_MAX, headers_max: int = records.HEADERS_MAX
+) -> int:
     """Check the structure of all records, and return the largest timestamp. Raises BadBatch.
 
-    `body` comes from `checked`, and may decompress to `limit` bytes.
+    `body` comes from `checked`, and may have `limit` bytes after decompression and `headers_max` headers.
     """
     head, packed = records.head_of(body), body[records.HEAD.size :]
     try:
         data = compression.decompress(head.attributes, packed, limit)
         if head.attributes == compression.LZ4 and not packed[4] & _LZ4_INDEPENDENT_BLOCKS:
             raise BadBody("Java consumers cannot read linked lz4 blocks")
-        deltas = [(each >> 1) ^ -(each & 1) for each in _scan(data, head.records)]
+        deltas = [(each >> 1) ^ -(each & 1) for each in _scan(data, head.records, headers_max)]
     except IndexError:
         raise BadBatch("malformed Kafka batch: a record is truncated") from None
     except BadBody as error:
@@ -76,13 +78,13 @@ def check_records(body: bytes, limit: int = records.UNPACKED_BYTES_MAX) -> int:
     return largest_ms
 
 
-def _scan(data: bytes, count: int) -> set[int]:
+def _scan(data: bytes, count: int, headers_left: int) -> set[int]:
     """Check `count` records, and return their timestamp deltas. Raises BadBody, IndexError.
 
     This runs for every produced record, so it copies nothing, reads short varints inline, and leaves numbers
     in zigzag form: an even number is twice its value, and 1 is the length of a null.
     """
-    at, headers_left, deltas = 0, records.HEADERS_MAX, set[int]()
+    at, deltas = 0, set[int]()
     for expected in range(0, 2 * count, 2):
         size, at = (byte, at + 1) if (byte := data[at]) < 0x80 else _varint(data, at)
         end = at + (size >> 1)

@@ -103,6 +103,8 @@ def _kafka(address, api, times_ms):
         fields = filled(message_class(api.name, api.highest, "Request"), values)
         if api.name == "Fetch":
             fields = fetching(HISTORY, {0: 1, 1: 22}, 5_000, values["topic_id"]) | {"max_bytes": 1 << 20}
+        elif api.name == "OffsetForLeaderEpoch":  # the oldest epoch takes the longest search
+            fields = {"topics": [{"topic": HISTORY, "partitions": [{"partition": 7, "leader_epoch": 0}]}]}
         elif api.name == "ListOffsets":
             for time_ms in (*times_ms, -3):  # -3: the largest timestamp
                 assert wire.list_offset(HISTORY, time_ms, partition=7).offset > 0

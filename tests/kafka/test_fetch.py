@@ -398,3 +398,21 @@ def test_reconnecting_does_not_escape_the_consume_quota(quorumlog_kafka):
     finally:
         client.set_quota("*")
     assert counts == [1, 0, 0]
+
+
+@pytest.mark.parametrize("version", [4, 10])
+@pytest.mark.parametrize("kept", [0, 1])
+def test_a_client_that_ignores_the_control_bit_passes_a_gap_without_a_record(
+    quorumlog_kafka, wire, version, kept
+):
+    for offset in range(3):
+        wire.produce("t", batch(b"v"))
+        if offset >= kept:
+            quorumlog_kafka.client().redact("t", 0, offset)
+    offset, visible = 0, []
+    for _ in range(kept + 1):
+        for each in batches_of(wire.fetch("t", offset, version=version)):
+            assert each.epoch == wire.describe("t").partitions[0].leader_epoch
+            visible += [record.offset for record in each.records if record.offset >= offset]
+            offset = each.next_offset
+    assert (visible, offset) == (list(range(kept)), 3)

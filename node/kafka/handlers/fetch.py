@@ -234,16 +234,13 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
         call.charge(READING, 0)  # as in Kafka, a throttled response has no records
         return
     raft_group, budget, size = call.context.raft_group, YieldBudget(), 0
-    epochs = raft_group.machine.leader_epochs
     await call.reserve(sum(selected.size for _, selected in chosen))
     for each, selected in chosen:
         try:
             found = await raft_group.reader.batches(selected)
             most = min(each.max_bytes, bytes_left - size)
             given = found, each.offset, selected.next_offset, selected.next_offset == each.bounds[1], most
-            encode = partial(
-                batches.framed, *given, epochs.of_entry, selected.place.topic.settings.uses_append_time
-            )
+            encode = partial(batches.framed, *given, _framing(call, selected))
             if batches.can_run_inline(found):
                 records = encode()
             else:
@@ -270,6 +267,13 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
                 selected.count()
         await budget.spend(_ROW_US * len(selected.located))
     call.charge(READING, size)
+
+
+def _framing(call: KafkaCall, selected: Selection) -> batches.Framing:
+    machine = call.context.raft_group.machine
+    last_index = selected.located[-1][1].raft_index if selected.located else machine.applied_index
+    uses_append_time = selected.place.topic.settings.uses_append_time
+    return batches.Framing(call.version, uses_append_time, machine.leader_epochs.of_entry, last_index)
 
 
 async def _response(

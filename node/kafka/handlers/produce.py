@@ -25,7 +25,6 @@ from quorumlog.node.raft_group.proposals import results_of
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.appending.append_request import (
-    QUICK_SCAN_BYTES,
     AppendRequest,
     MissingKeys,
     writable_topic,
@@ -83,28 +82,24 @@ class ProduceHandler:
         self._guarded_records = self._record_errors = 0
 
     def begin_now(self) -> bool:
-        """Validate and propose the batches synchronously. Return False if the caller must await `begin`."""
-        call, consensus = self._call, self._raft_group.consensus
-        size = sum(len(batch) for _, _, batch in self._given)
-        if len(self._given) > _QUICK_BATCHES or (
-            size > QUICK_SCAN_BYTES and call.context.kafka.validate_records
-        ):
+        """Propose the batches that need no waiting. Return False if `begin` must be awaited for the rest."""
+        call, consensus, given = self._call, self._raft_group.consensus, self._given
+        if len(given) > _QUICK_BATCHES or not consensus.is_leader or call.client.forwarder.is_busy:
             return False
-        if (
-            not consensus.is_leader
-            or call.client.forwarder.is_busy
-            or not consensus.has_capacity(call.owner, size)
-        ):
-            return False
-        try:
-            appends = [self._checked(*each) for each in self._given]
-        except Exception:  # noqa: BLE001 - `begin` reports it
-            return False
-        if any(each.needs_contents(call.caller) for each in appends):
-            return False
-        call.context.services.throttle.owe(call.owner, WRITING, size)
-        for append, (_, _, batch) in zip(appends, self._given, strict=True):
+        while given:
+            name, partition, batch = given[0]
+            if not consensus.has_capacity(call.owner, len(batch) + _COMMAND_BYTES):
+                return False
+            try:
+                append = self._checked(name, partition, batch)
+            except Exception:  # noqa: BLE001 - `begin` reports it
+                return False
+            append.scan_now(call.context.validating)
+            if append.needs_contents(call.caller):
+                return False
+            call.context.services.throttle.owe(call.owner, WRITING, len(batch))
             self._propose(append, batch)
+            del given[0]
         self.end()
         return True
 
@@ -146,8 +141,7 @@ class ProduceHandler:
             if not await self._confirm():
                 raise NotConfirmed("no leader is known") from None
             append = self._checked(name, partition, batch)
-        if not append.needs_scan:
-            await self._budget.spend(append.header.count)
+        append.scan_now(self._call.context.validating)
         if append.needs_contents(caller):
             self._guarded_records += append.header.count if append.topic.settings.key_guards else 0
             await append.check_contents(caller, self._raft_group, self._budget, self._guarded_records)

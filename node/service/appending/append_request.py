@@ -22,7 +22,7 @@ from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
-from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.raft_group.yield_budget import TurnAllowance, YieldBudget
 from quorumlog.node.service.authorization import (
     is_restricted_in,
     require_changeable,
@@ -58,7 +58,7 @@ _RECORD_OVERHEAD_BYTES: Final = 64 + TRACE_BYTES_MAX
 BATCH_US: Final = 15  # to check a batch without reading its records
 _HASH_US: Final = 2
 _COPIED_BYTES_PER_US: Final = 200
-QUICK_SCAN_BYTES: Final = 16 * 1024  # at most 2,300 Kafka records, which are checked on the event loop
+_USUAL_RATIO, _USUAL_HEADERS = 8, 8  # upper bounds for compression, and for the headers of a record
 # Per request, because hashes take space in the entry and time on the event loop. Without hashes, a key guard
 # is still safe but may refuse more writes.
 KEY_HASHES_MAX: Final = 8_192
@@ -138,20 +138,26 @@ class AppendRequest:
     def of_kafka(
         cls, topic: Topic, partition: int, batch: memoryview, limits: Limits, *, validates: bool = True
     ) -> AppendRequest:
-        """Check a whole Kafka batch, and its records if that is quick. Raises Refusal, BatchError."""
+        """Check a whole Kafka batch without decoding its records. Raises Refusal, BatchError."""
         if queue_id_of(topic) is not None:  # delayed jobs have no meaning for a Kafka client
             raise Refusal(Reason.UNKNOWN_TOPIC, f"topic {topic.name} does not exist")
         max_bytes = min(topic.settings.kafka_batch_bytes or validation.BATCH_BYTES, limits.batch_bytes)
         header, body = validation.checked(batch, max_bytes)
-        # Some clients omit the largest timestamp, which lookups by time need.
-        needs_scan = validates or header.last_timestamp_ms < header.first_timestamp_ms
-        if needs_scan and len(body) <= QUICK_SCAN_BYTES:
-            with suppress(BadBatch):  # or it decompresses to more; the full scan decides
-                header.last_timestamp_ms, needs_scan = validation.check_records(body, QUICK_SCAN_BYTES), False
         append = cls.checked(topic, partition, header, body, limits, is_compressed=is_compressed(body))
         append.requires_keys = topic.settings.is_compacted  # as in Kafka; native producers may omit the key
-        append.needs_scan = needs_scan
+        # Some clients omit the largest timestamp, which lookups by time need.
+        append.needs_scan = validates or header.last_timestamp_ms < header.first_timestamp_ms
         return append
+
+    def scan_now(self, allowance: TurnAllowance) -> None:
+        """Check a Kafka batch's records if the event loop has time. If not, `check_contents` will."""
+        header, unpacked_max = self.header, _USUAL_RATIO * len(self.body) if self.is_compressed else 0
+        if self.needs_scan and allowance.take(header.count + unpacked_max // _COPIED_BYTES_PER_US):
+            with suppress(BadBatch):  # or it exceeds these limits; the full scan decides
+                header.last_timestamp_ms = validation.check_records(
+                    self.body, unpacked_max, _USUAL_HEADERS * header.count
+                )
+                self.packed_header, self.needs_scan = header.SerializeToString(), False
 
     def needs_contents(self, caller: Caller) -> bool:
         """Return whether validating this batch requires decoding its records, and not only its header."""
