@@ -167,16 +167,17 @@ class KafkaConnection(asyncio.Protocol):
     async def reserve(self, size: int) -> None:
         self._reserved = await self._context.budget.reserve(size)
 
-    def close_if_idle(self) -> None:
+    def close_if_idle(self, *, is_late: bool) -> None:
         """Close the connection for a shutdown, unless a request awaits its response.
 
         A producer with acks=0 would lose the writes that are on their way. So only the sending direction is
-        closed, and its writes are served until it disconnects.
+        closed, and its writes are served until it disconnects. Unless `is_late`, that too waits for the
+        writes in flight, which its writes to the new leader could overtake.
         """
         if not self._skips_acks:
             if not self._requests:
                 self.transport.close()
-        elif not self._is_half_closed and not self.transport.is_closing():
+        elif (is_late or not self._requests) and not (self._is_half_closed or self.transport.is_closing()):
             self._is_half_closed = True
             descriptor = self.transport.get_extra_info("socket").fileno()  # TLS transports lack write_eof()
             with suppress(OSError), socket.socket(fileno=os.dup(descriptor)) as duplicate:

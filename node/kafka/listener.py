@@ -68,7 +68,7 @@ class KafkaListener(TcpListener[KafkaConnection]):
         until_s = self._loop.time() + grace_s
         while self._connections and self._loop.time() < until_s:
             for connection in list(self._connections):
-                connection.close_if_idle()
+                connection.close_if_idle(is_late=self._loop.time() > until_s - grace_s / 2)
             await asyncio.sleep(_POLL_S)
         for connection in list(self._connections):
             connection.abort()
