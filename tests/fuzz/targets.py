@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quorumlog.node.config.data_directory import COMPLETE, DirectoryRefused, Identity
-from quorumlog.node.kafka.apis import APIS, PRODUCE, PRODUCE_LOWEST_SERVED
+from quorumlog.node.kafka.apis import APIS
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import message_class
 from quorumlog.node.peers.forwarding import decode_caller
@@ -76,17 +76,14 @@ from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
 from quorumlog.storage.watermark import ReadSlots, encode_slot
 from tests.kafka import wire as kafka_wire
+from tests.kafka.test_versions import versions
 from tests.storage.model import parse_frames
 
 MIB = 1024 * 1024
 IDENTITY = LogIdentity(b"fuzzed cluster!!", 0)
 _SUM = struct.Struct("<I")
 _TOKEN = Token.of(b"b" * 16, {0: 1000, 7: 2**40})
-_KAFKA_REQUESTS = [
-    (api.name, version)
-    for api in APIS.values()
-    for version in range(PRODUCE_LOWEST_SERVED if api is PRODUCE else api.lowest, api.highest + 1)
-]
+_KAFKA_REQUESTS = [(api.name, version) for api in APIS.values() for version in versions(api.name)]
 
 
 @dataclass(frozen=True, slots=True)

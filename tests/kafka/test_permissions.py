@@ -18,7 +18,7 @@ from tests.kafka.wire import BROKER_RESOURCE, Wire, batch, errors_of, filled, me
 from tests.support.certificates import TestAuthority
 from tests.support.nodes import NodeCluster, free_ports
 
-pytestmark = [pytest.mark.cluster, pytest.mark.quick]
+pytestmark = pytest.mark.cluster
 
 BEFORE_SIGN_IN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
 WITHOUT_GRANT = BEFORE_SIGN_IN | {"DescribeCluster"}  # as in Kafka, every client may list the brokers
