@@ -65,6 +65,7 @@ class Client(Protocol):
     listener: int  # the index in `kafka.listen`
     sasl: Sasl
     forwarder: Forwarder
+    has_fetched: bool  # a Fetch on it has found records
 
     def charge(self, owner: str, kind: str, size: int) -> int:
         """Charge a quota, and return for how many milliseconds the connection is throttled."""

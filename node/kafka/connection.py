@@ -82,6 +82,14 @@ def _check_size(size: int, most: int) -> None:
         raise BadRequest(f"frame size: expected {_HEADER.size} to {most} bytes, got {size}")
 
 
+def _acks_of(frame: bytes, version: int) -> int:
+    cursor = Cursor(frame, _SIZE.size + _HEADER.size)
+    cursor.string(is_flexible=False)
+    if is_flexible := message_class(PRODUCE.name, version, "Request").__flexible__:
+        cursor.skip_tags()
+    return int(read_head(cursor, is_flexible)["acks"])
+
+
 class KafkaConnection(asyncio.Protocol):
     """Reads one Kafka client's requests, runs their handlers, and sends the responses in request order."""
 
@@ -92,6 +100,7 @@ class KafkaConnection(asyncio.Protocol):
         self.peer = self.host = ""
         self.listener = endpoint
         self.forwarder = Forwarder()
+        self.has_fetched = False
         self.is_unauthenticated = False
         self.task: asyncio.Future[None] | None = None  # no other request starts while it runs
         self._listener = listener
@@ -106,11 +115,13 @@ class KafkaConnection(asyncio.Protocol):
         # The authentication timeout, or the next throttle check.
         self._timer: asyncio.TimerHandle | None = None
         self._debts: set[tuple[str, str]] = set()  # owner and kind of the quotas that mute it
+        self._muted_until_s = 0.0  # later debts of its owner do not extend this, so connections take turns
         self._checked_quotas: set[str] = set()
         self._slots: list[ResponseSlot] = []  # of responses that are still buffered
         self._reserved: ResponseSlot | None = None
         self._is_full = self._is_paused = self._is_advancing = self._is_holding = False
-        self._skips_acks = self._is_draining = self._is_half_closed = False
+        self._skips_acks: bool | None = None  # None until the first Produce request
+        self._is_draining = self._is_half_closed = self._is_dropped = False
 
     # asyncio.Protocol
 
@@ -121,6 +132,9 @@ class KafkaConnection(asyncio.Protocol):
         tls: ssl.SSLObject | None = transport.get_extra_info("ssl_object")
         self._certificate = tls.getpeercert(binary_form=True) if tls is not None else None
         self.is_unauthenticated = tls is not None and self._certificate is None
+        if tls is not None:
+            # While reading is paused, leave the data with the kernel: TLS discards its own buffer at an EOF.
+            cast("Any", transport).set_read_buffer_limits(high=1, low=0)
         self.sasl = Sasl(self._listener.logins, self.peer)
         enable_keepalive(transport.get_extra_info("socket"))
         if not self._listener.register(self):
@@ -132,11 +146,9 @@ class KafkaConnection(asyncio.Protocol):
         self._buffer += data
         self.advance()
 
-    def eof_received(self) -> None:
-        self._is_draining = self._skips_acks and not self._is_full
-
     def connection_lost(self, exc: Exception | None) -> None:
         """Clean up after a disconnect, but first run any acks=0 requests that have already arrived."""
+        self._is_draining = bool(self._skips_acks) and not (self._is_full or self._is_dropped)
         if self._is_draining:
             self.advance()
         else:
@@ -161,6 +173,7 @@ class KafkaConnection(asyncio.Protocol):
         if (debt_s := throttle.debt_s(owner, kind)) > 0:
             throttle.count_held(owner, kind, debt_s)
             self._debts.add((owner, kind))
+            self._muted_until_s = max(self._muted_until_s, asyncio.get_running_loop().time() + debt_s)
             self._mute(debt_s)
         return min(int(debt_s * 1000), 2**31 - 1)
 
@@ -185,6 +198,7 @@ class KafkaConnection(asyncio.Protocol):
 
     def close(self, why: str, level: int = logging.INFO) -> None:
         """Close the connection after flushing the responses already written."""
+        self._is_dropped = True
         if not self.transport.is_closing():
             logger.log(level, "disconnected Kafka client %r at %s: %s", self._client_id[:100], self.peer, why)
             self.transport.close()
@@ -193,6 +207,7 @@ class KafkaConnection(asyncio.Protocol):
 
     def abort(self) -> None:
         """Close the connection immediately, and discard buffered requests, even those with acks=0."""
+        self._is_dropped = True
         self.transport.abort()
         if self._is_draining:
             self._end()
@@ -263,6 +278,8 @@ class KafkaConnection(asyncio.Protocol):
             end = _SIZE.size + (FIELDS_BYTES if api is PRODUCE and size > _STREAMED_BYTES else size)
             if len(buffer) < end:
                 break
+            if api is PRODUCE and self._skips_acks is None:  # the client may leave before the request starts
+                self._skips_acks = _acks_of(bytes(buffer[: min(end, FIELDS_BYTES)]), version) == 0
             if self.task is not None or self._is_full or self._debts:
                 return True
             if len(self._requests) >= (_PIPELINED_MAX if api is PRODUCE else 1):
@@ -489,10 +506,12 @@ class KafkaConnection(asyncio.Protocol):
 
     def _check_throttle(self) -> None:
         throttle = self._context.services.throttle
-        if (debt_s := max(throttle.debt_s(*each) for each in self._debts)) > 0:
+        left_s = self._muted_until_s - asyncio.get_running_loop().time()
+        if (debt_s := min(left_s, max(throttle.debt_s(*each) for each in self._debts))) > 0:
             self._mute(debt_s)
         else:
             self._debts.clear()
+            self._muted_until_s = 0.0
             self.advance()
 
     def _cancel_timer(self) -> None:

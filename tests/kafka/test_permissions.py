@@ -4,6 +4,7 @@ A new row is tested as one that changes something and is throttled, until the se
 """
 
 import ssl
+import time
 from functools import cache
 from types import SimpleNamespace
 from uuid import uuid4
@@ -14,7 +15,16 @@ from quorumlog.client import Client
 from quorumlog.node.kafka.apis import APIS
 from quorumlog.proto.identity import DESCRIBE, ROLES
 from tests.kafka.test_versions import ERRORS, NAMED, values_for, versions
-from tests.kafka.wire import BROKER_RESOURCE, Wire, batch, errors_of, filled, message_class
+from tests.kafka.wire import (
+    BROKER_RESOURCE,
+    Wire,
+    batch,
+    errors_of,
+    eventually,
+    filled,
+    message_class,
+    production,
+)
 from tests.support.certificates import TestAuthority
 from tests.support.nodes import NodeCluster, free_ports
 
@@ -213,3 +223,31 @@ def test_a_request_counts_against_the_quota(node, api):
 
     # A stall of a second between the two requests refills the quota.
     assert any(uses_up_the_quota() for _ in range(3)) == (api not in UNTHROTTLED)
+
+
+@pytest.mark.parametrize("count", [5, 60], ids=["small backlog", "reading is paused"])
+def test_throttled_writes_with_acks_0_outlive_their_tls_connection(node, topic, count):
+    node.admin.set_quota("produce", produce_bytes_per_s=200_000)
+    try:
+        with node.wire("produce") as wire:
+            wire.produce(topic.name, batch(bytes(300_000)))
+        with node.wire("produce") as wire:
+            wire.call("ApiVersions", 0)
+            for _ in range(count):
+                wire.send("Produce", 9, **production(topic.name, batch(bytes(3_000))) | {"acks": 0})
+                time.sleep(0.002)
+        eventually(lambda: node.admin.end_offsets(topic.name)[0] == 2 + count)
+    finally:
+        node.admin.set_quota("produce")
+
+
+def test_a_consumer_that_has_waited_is_served_although_another_was_quicker(node, topic):
+    with node.wire("observer") as wire:
+        wire.produce(topic.name, batch(bytes(150_000)))
+    node.admin.set_quota("consume", consume_bytes_per_s=200_000)
+    try:
+        with node.wire("consume") as quick, node.wire("consume") as slow:
+            served = [bool(wire.fetch(topic.name, 1).records) for wire in (quick, quick, slow, quick, slow)]
+        assert served[-2:] == [True, True]
+    finally:
+        node.admin.set_quota("consume")

@@ -230,8 +230,10 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
     chosen = [(each, each.selected) for each in wanted if each.selected is not None]
     if not chosen:
         return
-    if call.context.services.throttle.debt_s(call.owner, READING):
-        call.charge(READING, 0)  # as in Kafka, a throttled response has no records
+    is_first, call.client.has_fetched = not call.client.has_fetched, True
+    if is_first and call.context.services.throttle.debt_s(call.owner, READING):
+        # Later requests have already waited, because the connection is muted after each throttled response.
+        call.charge(READING, 0)
         return
     raft_group, budget, size = call.context.raft_group, YieldBudget(), 0
     await call.reserve(sum(selected.size for _, selected in chosen))
