@@ -204,7 +204,8 @@ class Containers(Target):
         chunks, _ = self._container(node).get_archive(_GROUP)
         content = b"".join(chunks)  # all of it, before anything can fail: the container is locked until then
         with tarfile.open(fileobj=io.BytesIO(content)) as archive:
-            archive.extractall(copy, filter="data")
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # absent before Python 3.11.4
+            archive.extractall(copy)
         return copy
 
     def log_text(self, node: str) -> str:
