@@ -59,7 +59,8 @@ def kafka_python_source():
                 wanted,
             )
             with tarfile.open(next(directory.glob("*.tar.gz"))) as sdist:
-                sdist.extractall(directory, filter="data")
+                sdist.extraction_filter = getattr(tarfile, "data_filter", None)  # absent before Python 3.11.4
+                sdist.extractall(directory)
         return next(each for each in directory.iterdir() if each.is_dir())
 
 
