@@ -210,19 +210,21 @@ def test_14_the_leader_is_a_listed_broker_also_without_a_majority(quorumlog_kafk
             )
 
 
-def test_15_leader_epochs_rise_and_are_never_checked(quorumlog_kafka_cluster):
+def test_15_leader_epochs_rise_and_that_of_metadata_is_never_fenced(quorumlog_kafka_cluster):
+    """A fenced client refreshes its metadata, and would retry forever if that epoch were refused too."""
     cluster = quorumlog_kafka_cluster
     name = cluster.topic()
     _, follower = roles(cluster)
     with Wire(cluster.kafka_address(follower)) as wire:
         before = wire.describe(name).partitions[0].leader_epoch
         cluster.client().transfer_leadership(follower)
-        assert wire.describe(name).partitions[0].leader_epoch > before
-        for epoch in (before, before + 1_000):
+        after = wire.describe(name).partitions[0].leader_epoch
+        assert after > before
+        for epoch, errors in (before, {"fenced_leader_epoch"}), (after, set()), (0, set()), (-1, set()):
             partition = {"current_leader_epoch": epoch, "last_fetched_epoch": epoch, "timestamp": LATEST}
             topics = [{"topic": name, "name": name, "partitions": [partition]}]
-            assert not errors_of(wire.call("Fetch", 12, topics=topics))
-            assert not errors_of(wire.call("ListOffsets", 7, topics=topics))
+            assert errors_of(wire.call("Fetch", 12, topics=topics)) == errors
+            assert errors_of(wire.call("ListOffsets", 7, topics=topics)) == errors
 
 
 def test_17_each_item_is_answered_in_order_with_its_ids(wire):
