@@ -51,7 +51,7 @@ class ListenerContext:
     brokers: Brokers
     time_index: TimeIndex
     altering: asyncio.Lock = field(default_factory=asyncio.Lock)  # serializes changes of topic configs
-    # A response takes about ten times its size until it is encoded, so large ones are built one at a time.
+    # A response takes far more than its size until it is encoded, so large ones are built one at a time.
     building: asyncio.Lock = field(default_factory=asyncio.Lock)
     # Validating records in a thread keeps heartbeats on time, but stops a connection's pipelining.
     validating: TurnAllowance = field(default_factory=lambda: TurnAllowance(_VALIDATING_US))
