@@ -45,6 +45,12 @@ class LogLimit(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     LOG_REPLAY_BYTES: _ClassVar[LogLimit]
     LOG_CLEAN_UNDO_MS: _ClassVar[LogLimit]
     LOG_GROUP_EXPIRY_MS: _ClassVar[LogLimit]
+
+class TransactionOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    OUTCOME_NONE: _ClassVar[TransactionOutcome]
+    OUTCOME_COMMITTED: _ClassVar[TransactionOutcome]
+    OUTCOME_ABORTED: _ClassVar[TransactionOutcome]
 CLEANUP_DELETE: Cleanup
 CLEANUP_COMPACT: Cleanup
 GROUP_ORDERED: GroupKind
@@ -65,6 +71,9 @@ LOG_RECLAIM_WITHIN_MS: LogLimit
 LOG_REPLAY_BYTES: LogLimit
 LOG_CLEAN_UNDO_MS: LogLimit
 LOG_GROUP_EXPIRY_MS: LogLimit
+OUTCOME_NONE: TransactionOutcome
+OUTCOME_COMMITTED: TransactionOutcome
+OUTCOME_ABORTED: TransactionOutcome
 
 class EntryHeader(_message.Message):
     __slots__ = ("time_ms", "feature_level", "commands", "rewinds", "step_ms")
@@ -87,7 +96,7 @@ class Command(_message.Message):
     def __init__(self, operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ...) -> None: ...
 
 class Operation(_message.Message):
-    __slots__ = ("append", "create_topic", "delete_topic", "open_producer", "set_sync_policy", "move_log_start", "set_feature_level", "guard", "transaction", "commit_offsets", "settle", "create_group", "join_group", "leave_group", "assign_partitions", "take_partitions", "seek_group", "configure_group", "delete_group", "configure_topic", "add_partitions", "move_starts", "archive_topic", "settle_archive", "redact", "set_quota", "forget_producers", "set_log_limit", "add_grant", "remove_grant", "set_role", "use_key", "set_user", "sync_group")
+    __slots__ = ("append", "create_topic", "delete_topic", "open_producer", "set_sync_policy", "move_log_start", "set_feature_level", "guard", "transaction", "commit_offsets", "settle", "create_group", "join_group", "leave_group", "assign_partitions", "take_partitions", "seek_group", "configure_group", "delete_group", "configure_topic", "add_partitions", "move_starts", "archive_topic", "settle_archive", "redact", "set_quota", "forget_producers", "set_log_limit", "add_grant", "remove_grant", "set_role", "use_key", "set_user", "sync_group", "init_transactions", "add_to_transaction", "stage_offsets", "end_transaction", "abort_transaction")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     DELETE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -122,6 +131,11 @@ class Operation(_message.Message):
     USE_KEY_FIELD_NUMBER: _ClassVar[int]
     SET_USER_FIELD_NUMBER: _ClassVar[int]
     SYNC_GROUP_FIELD_NUMBER: _ClassVar[int]
+    INIT_TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
+    ADD_TO_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
+    STAGE_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    END_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
+    ABORT_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     append: Append
     create_topic: CreateTopic
     delete_topic: DeleteTopic
@@ -156,19 +170,26 @@ class Operation(_message.Message):
     use_key: UseKey
     set_user: User
     sync_group: SyncGroup
-    def __init__(self, append: _Optional[_Union[Append, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., open_producer: _Optional[_Union[OpenProducer, _Mapping]] = ..., set_sync_policy: _Optional[_Union[SetSyncPolicy, _Mapping]] = ..., move_log_start: _Optional[_Union[MoveLogStart, _Mapping]] = ..., set_feature_level: _Optional[_Union[SetFeatureLevel, _Mapping]] = ..., guard: _Optional[_Union[Guard, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsets, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., create_group: _Optional[_Union[CreateGroup, _Mapping]] = ..., join_group: _Optional[_Union[JoinGroup, _Mapping]] = ..., leave_group: _Optional[_Union[LeaveGroup, _Mapping]] = ..., assign_partitions: _Optional[_Union[AssignPartitions, _Mapping]] = ..., take_partitions: _Optional[_Union[TakePartitions, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroup, _Mapping]] = ..., configure_group: _Optional[_Union[ConfigureGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., configure_topic: _Optional[_Union[ConfigureTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., move_starts: _Optional[_Union[MoveStarts, _Mapping]] = ..., archive_topic: _Optional[_Union[ArchiveTopic, _Mapping]] = ..., settle_archive: _Optional[_Union[SettleArchive, _Mapping]] = ..., redact: _Optional[_Union[Redact, _Mapping]] = ..., set_quota: _Optional[_Union[SetQuota, _Mapping]] = ..., forget_producers: _Optional[_Union[ForgetProducers, _Mapping]] = ..., set_log_limit: _Optional[_Union[SetLogLimit, _Mapping]] = ..., add_grant: _Optional[_Union[Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[NamedRole, _Mapping]] = ..., use_key: _Optional[_Union[UseKey, _Mapping]] = ..., set_user: _Optional[_Union[User, _Mapping]] = ..., sync_group: _Optional[_Union[SyncGroup, _Mapping]] = ...) -> None: ...
+    init_transactions: InitTransactions
+    add_to_transaction: AddToTransaction
+    stage_offsets: StageOffsets
+    end_transaction: EndTransaction
+    abort_transaction: AbortTransaction
+    def __init__(self, append: _Optional[_Union[Append, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., open_producer: _Optional[_Union[OpenProducer, _Mapping]] = ..., set_sync_policy: _Optional[_Union[SetSyncPolicy, _Mapping]] = ..., move_log_start: _Optional[_Union[MoveLogStart, _Mapping]] = ..., set_feature_level: _Optional[_Union[SetFeatureLevel, _Mapping]] = ..., guard: _Optional[_Union[Guard, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsets, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., create_group: _Optional[_Union[CreateGroup, _Mapping]] = ..., join_group: _Optional[_Union[JoinGroup, _Mapping]] = ..., leave_group: _Optional[_Union[LeaveGroup, _Mapping]] = ..., assign_partitions: _Optional[_Union[AssignPartitions, _Mapping]] = ..., take_partitions: _Optional[_Union[TakePartitions, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroup, _Mapping]] = ..., configure_group: _Optional[_Union[ConfigureGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., configure_topic: _Optional[_Union[ConfigureTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., move_starts: _Optional[_Union[MoveStarts, _Mapping]] = ..., archive_topic: _Optional[_Union[ArchiveTopic, _Mapping]] = ..., settle_archive: _Optional[_Union[SettleArchive, _Mapping]] = ..., redact: _Optional[_Union[Redact, _Mapping]] = ..., set_quota: _Optional[_Union[SetQuota, _Mapping]] = ..., forget_producers: _Optional[_Union[ForgetProducers, _Mapping]] = ..., set_log_limit: _Optional[_Union[SetLogLimit, _Mapping]] = ..., add_grant: _Optional[_Union[Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[NamedRole, _Mapping]] = ..., use_key: _Optional[_Union[UseKey, _Mapping]] = ..., set_user: _Optional[_Union[User, _Mapping]] = ..., sync_group: _Optional[_Union[SyncGroup, _Mapping]] = ..., init_transactions: _Optional[_Union[InitTransactions, _Mapping]] = ..., add_to_transaction: _Optional[_Union[AddToTransaction, _Mapping]] = ..., stage_offsets: _Optional[_Union[StageOffsets, _Mapping]] = ..., end_transaction: _Optional[_Union[EndTransaction, _Mapping]] = ..., abort_transaction: _Optional[_Union[AbortTransaction, _Mapping]] = ...) -> None: ...
 
 class Append(_message.Message):
-    __slots__ = ("topic_id", "partition", "batch", "key_hashes")
+    __slots__ = ("topic_id", "partition", "batch", "key_hashes", "transactional_id")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     BATCH_FIELD_NUMBER: _ClassVar[int]
     KEY_HASHES_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     batch: _batch_pb2.BatchHeader
     key_hashes: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., batch: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., key_hashes: _Optional[_Iterable[int]] = ...) -> None: ...
+    transactional_id: str
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., batch: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., key_hashes: _Optional[_Iterable[int]] = ..., transactional_id: _Optional[str] = ...) -> None: ...
 
 class CreateTopic(_message.Message):
     __slots__ = ("name", "partitions", "settings")
@@ -293,20 +314,22 @@ class UseKey(_message.Message):
     def __init__(self, key_id: _Optional[int] = ..., rewrite: bool = ...) -> None: ...
 
 class Redact(_message.Message):
-    __slots__ = ("topic_id", "partition", "offsets", "done", "archived_at", "through")
+    __slots__ = ("topic_id", "partition", "offsets", "done", "archived_at", "through", "rewrites")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSETS_FIELD_NUMBER: _ClassVar[int]
     DONE_FIELD_NUMBER: _ClassVar[int]
     ARCHIVED_AT_FIELD_NUMBER: _ClassVar[int]
     THROUGH_FIELD_NUMBER: _ClassVar[int]
+    REWRITES_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partition: int
     offsets: _containers.RepeatedScalarFieldContainer[int]
     done: bool
     archived_at: int
     through: int
-    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., done: bool = ..., archived_at: _Optional[int] = ..., through: _Optional[int] = ...) -> None: ...
+    rewrites: bool
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., done: bool = ..., archived_at: _Optional[int] = ..., through: _Optional[int] = ..., rewrites: bool = ...) -> None: ...
 
 class SettleArchive(_message.Message):
     __slots__ = ("topic_id", "undo")
@@ -421,6 +444,80 @@ class ForgetProducers(_message.Message):
     producer_ids: _containers.RepeatedScalarFieldContainer[int]
     used_ms: int
     def __init__(self, producer_ids: _Optional[_Iterable[int]] = ..., used_ms: _Optional[int] = ...) -> None: ...
+
+class InitTransactions(_message.Message):
+    __slots__ = ("name", "identity", "granted", "timeout_ms", "producer_id", "epoch")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    IDENTITY_FIELD_NUMBER: _ClassVar[int]
+    GRANTED_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    identity: str
+    granted: bool
+    timeout_ms: int
+    producer_id: int
+    epoch: int
+    def __init__(self, name: _Optional[str] = ..., identity: _Optional[str] = ..., granted: bool = ..., timeout_ms: _Optional[int] = ..., producer_id: _Optional[int] = ..., epoch: _Optional[int] = ...) -> None: ...
+
+class TransactionSender(_message.Message):
+    __slots__ = ("name", "producer_id", "epoch", "known_index")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    KNOWN_INDEX_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    producer_id: int
+    epoch: int
+    known_index: int
+    def __init__(self, name: _Optional[str] = ..., producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., known_index: _Optional[int] = ...) -> None: ...
+
+class PartitionId(_message.Message):
+    __slots__ = ("topic_id", "partition")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ...) -> None: ...
+
+class AddToTransaction(_message.Message):
+    __slots__ = ("sender", "partitions", "groups")
+    SENDER_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    sender: TransactionSender
+    partitions: _containers.RepeatedCompositeFieldContainer[PartitionId]
+    groups: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, sender: _Optional[_Union[TransactionSender, _Mapping]] = ..., partitions: _Optional[_Iterable[_Union[PartitionId, _Mapping]]] = ..., groups: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class StageOffsets(_message.Message):
+    __slots__ = ("sender", "commits")
+    SENDER_FIELD_NUMBER: _ClassVar[int]
+    COMMITS_FIELD_NUMBER: _ClassVar[int]
+    sender: TransactionSender
+    commits: _containers.RepeatedCompositeFieldContainer[CommitOffsets]
+    def __init__(self, sender: _Optional[_Union[TransactionSender, _Mapping]] = ..., commits: _Optional[_Iterable[_Union[CommitOffsets, _Mapping]]] = ...) -> None: ...
+
+class EndTransaction(_message.Message):
+    __slots__ = ("sender", "commits")
+    SENDER_FIELD_NUMBER: _ClassVar[int]
+    COMMITS_FIELD_NUMBER: _ClassVar[int]
+    sender: TransactionSender
+    commits: bool
+    def __init__(self, sender: _Optional[_Union[TransactionSender, _Mapping]] = ..., commits: bool = ...) -> None: ...
+
+class AbortTransaction(_message.Message):
+    __slots__ = ("name", "stamp", "active_ms", "forgets")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    ACTIVE_MS_FIELD_NUMBER: _ClassVar[int]
+    FORGETS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    stamp: int
+    active_ms: int
+    forgets: bool
+    def __init__(self, name: _Optional[str] = ..., stamp: _Optional[int] = ..., active_ms: _Optional[int] = ..., forgets: bool = ...) -> None: ...
 
 class GroupSettings(_message.Message):
     __slots__ = ("latest", "start_time_ms", "assignor", "expires_after_ms", "stall_ms", "on_gap", "dead_letters", "max_attempts", "max_in_flight", "max_per_second", "max_age_ms", "handler_timeout_ms", "paused_for_ms", "pause_reason", "weights")
@@ -812,7 +909,7 @@ class Member(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., peer_address: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., learner: bool = ..., number: _Optional[int] = ...) -> None: ...
 
 class StateSnapshot(_message.Message):
-    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "key_counts", "users", "previous_state_bytes", "rewinds", "clock_steps", "epoch_starts")
+    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "key_counts", "users", "previous_state_bytes", "rewinds", "clock_steps", "epoch_starts", "partition_transactions", "pending_offsets")
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
@@ -839,6 +936,8 @@ class StateSnapshot(_message.Message):
     REWINDS_FIELD_NUMBER: _ClassVar[int]
     CLOCK_STEPS_FIELD_NUMBER: _ClassVar[int]
     EPOCH_STARTS_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
+    PENDING_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     raft_index: int
     time_ms: int
     feature_level: int
@@ -865,7 +964,61 @@ class StateSnapshot(_message.Message):
     rewinds: _containers.RepeatedCompositeFieldContainer[Rewind]
     clock_steps: _containers.RepeatedCompositeFieldContainer[ClockStep]
     epoch_starts: _containers.RepeatedCompositeFieldContainer[EpochStart]
-    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., key_counts: _Optional[_Iterable[_Union[KeyCount, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ..., rewinds: _Optional[_Iterable[_Union[Rewind, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ..., epoch_starts: _Optional[_Iterable[_Union[EpochStart, _Mapping]]] = ...) -> None: ...
+    partition_transactions: _containers.RepeatedCompositeFieldContainer[PartitionTransactions]
+    pending_offsets: _containers.RepeatedCompositeFieldContainer[PendingOffset]
+    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., key_counts: _Optional[_Iterable[_Union[KeyCount, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ..., rewinds: _Optional[_Iterable[_Union[Rewind, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ..., epoch_starts: _Optional[_Iterable[_Union[EpochStart, _Mapping]]] = ..., partition_transactions: _Optional[_Iterable[_Union[PartitionTransactions, _Mapping]]] = ..., pending_offsets: _Optional[_Iterable[_Union[PendingOffset, _Mapping]]] = ...) -> None: ...
+
+class PartitionTransactions(_message.Message):
+    __slots__ = ("topic_id", "partition", "open", "aborted")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OPEN_FIELD_NUMBER: _ClassVar[int]
+    ABORTED_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    open: _containers.RepeatedCompositeFieldContainer[FirstBatch]
+    aborted: _containers.RepeatedCompositeFieldContainer[AbortedRange]
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., open: _Optional[_Iterable[_Union[FirstBatch, _Mapping]]] = ..., aborted: _Optional[_Iterable[_Union[AbortedRange, _Mapping]]] = ...) -> None: ...
+
+class FirstBatch(_message.Message):
+    __slots__ = ("producer_id", "offset", "time_ms")
+    PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    producer_id: int
+    offset: int
+    time_ms: int
+    def __init__(self, producer_id: _Optional[int] = ..., offset: _Optional[int] = ..., time_ms: _Optional[int] = ...) -> None: ...
+
+class AbortedRange(_message.Message):
+    __slots__ = ("producer_id", "first", "end", "raft_index")
+    PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
+    FIRST_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
+    producer_id: int
+    first: int
+    end: int
+    raft_index: int
+    def __init__(self, producer_id: _Optional[int] = ..., first: _Optional[int] = ..., end: _Optional[int] = ..., raft_index: _Optional[int] = ...) -> None: ...
+
+class PendingOffset(_message.Message):
+    __slots__ = ("group_id", "topic_id", "partition", "producer_id", "offset", "metadata", "deletes")
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    METADATA_FIELD_NUMBER: _ClassVar[int]
+    DELETES_FIELD_NUMBER: _ClassVar[int]
+    group_id: int
+    topic_id: int
+    partition: int
+    producer_id: int
+    offset: int
+    metadata: str
+    deletes: bool
+    def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., producer_id: _Optional[int] = ..., offset: _Optional[int] = ..., metadata: _Optional[str] = ..., deletes: bool = ...) -> None: ...
 
 class EpochStart(_message.Message):
     __slots__ = ("raft_index", "term", "epoch")
@@ -894,7 +1047,7 @@ class ClockStep(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ..., size_ms: _Optional[int] = ...) -> None: ...
 
 class TopicState(_message.Message):
-    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores", "written_at")
+    __slots__ = ("topic_id", "name", "partitions", "created_ms", "settings", "thinned_at", "compacted_at", "restores", "written_at", "has_transactions")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -904,6 +1057,7 @@ class TopicState(_message.Message):
     COMPACTED_AT_FIELD_NUMBER: _ClassVar[int]
     RESTORES_FIELD_NUMBER: _ClassVar[int]
     WRITTEN_AT_FIELD_NUMBER: _ClassVar[int]
+    HAS_TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     name: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionState]
@@ -913,7 +1067,8 @@ class TopicState(_message.Message):
     compacted_at: int
     restores: _containers.RepeatedCompositeFieldContainer[RestoredEnds]
     written_at: int
-    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ..., written_at: _Optional[int] = ...) -> None: ...
+    has_transactions: bool
+    def __init__(self, topic_id: _Optional[int] = ..., name: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionState, _Mapping]]] = ..., created_ms: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ..., thinned_at: _Optional[int] = ..., compacted_at: _Optional[int] = ..., restores: _Optional[_Iterable[_Union[RestoredEnds, _Mapping]]] = ..., written_at: _Optional[int] = ..., has_transactions: bool = ...) -> None: ...
 
 class RestoredEnds(_message.Message):
     __slots__ = ("raft_index", "ends")
@@ -1002,7 +1157,7 @@ class ArchivedTopicState(_message.Message):
     def __init__(self, topic_id: _Optional[int] = ..., raft_index: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., alone_before: _Optional[int] = ..., alone_since: _Optional[int] = ..., alone_since_ms: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., deletes_since: _Optional[int] = ..., archived_ms: _Optional[int] = ..., redacted_through: _Optional[int] = ..., before: _Optional[_Union[ArchivedTopicState, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., progress: _Optional[_Union[CompactionProgress, _Mapping]] = ...) -> None: ...
 
 class ProducerState(_message.Message):
-    __slots__ = ("producer_id", "epoch", "streams", "name", "identity", "mark", "last_transaction", "opener", "opened_ms", "kafka", "lost_streams")
+    __slots__ = ("producer_id", "epoch", "streams", "name", "identity", "mark", "last_transaction", "opener", "opened_ms", "kafka", "lost_streams", "transactional")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     STREAMS_FIELD_NUMBER: _ClassVar[int]
@@ -1014,6 +1169,7 @@ class ProducerState(_message.Message):
     OPENED_MS_FIELD_NUMBER: _ClassVar[int]
     KAFKA_FIELD_NUMBER: _ClassVar[int]
     LOST_STREAMS_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTIONAL_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     epoch: int
     streams: _containers.RepeatedCompositeFieldContainer[ProducerStream]
@@ -1025,7 +1181,34 @@ class ProducerState(_message.Message):
     opened_ms: int
     kafka: bool
     lost_streams: bool
-    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., streams: _Optional[_Iterable[_Union[ProducerStream, _Mapping]]] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., mark: _Optional[int] = ..., last_transaction: _Optional[_Union[LastTransaction, _Mapping]] = ..., opener: _Optional[int] = ..., opened_ms: _Optional[int] = ..., kafka: bool = ..., lost_streams: bool = ...) -> None: ...
+    transactional: TransactionalState
+    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., streams: _Optional[_Iterable[_Union[ProducerStream, _Mapping]]] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., mark: _Optional[int] = ..., last_transaction: _Optional[_Union[LastTransaction, _Mapping]] = ..., opener: _Optional[int] = ..., opened_ms: _Optional[int] = ..., kafka: bool = ..., lost_streams: bool = ..., transactional: _Optional[_Union[TransactionalState, _Mapping]] = ...) -> None: ...
+
+class TransactionalState(_message.Message):
+    __slots__ = ("timeout_ms", "previous_id", "previous_epoch", "outcome", "request_index", "offsets_index", "active_ms", "stamp", "began_ms", "partitions", "groups")
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_ID_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_INDEX_FIELD_NUMBER: _ClassVar[int]
+    ACTIVE_MS_FIELD_NUMBER: _ClassVar[int]
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    BEGAN_MS_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    timeout_ms: int
+    previous_id: int
+    previous_epoch: int
+    outcome: TransactionOutcome
+    request_index: int
+    offsets_index: int
+    active_ms: int
+    stamp: int
+    began_ms: int
+    partitions: _containers.RepeatedCompositeFieldContainer[PartitionId]
+    groups: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, timeout_ms: _Optional[int] = ..., previous_id: _Optional[int] = ..., previous_epoch: _Optional[int] = ..., outcome: _Optional[_Union[TransactionOutcome, str]] = ..., request_index: _Optional[int] = ..., offsets_index: _Optional[int] = ..., active_ms: _Optional[int] = ..., stamp: _Optional[int] = ..., began_ms: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[PartitionId, _Mapping]]] = ..., groups: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GroupState(_message.Message):
     __slots__ = ("group_id", "name", "kind", "settings", "creator", "epoch", "generation", "emptied_ms", "members", "topics", "events", "has_committed", "classic")

@@ -25,7 +25,7 @@ EXTRAS = {
         "uvloop",
         "zstandard",
     ),
-    "kafka": ("kio",),
+    "kafka": ("kio", "re2"),
 }
 
 

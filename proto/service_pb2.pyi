@@ -1582,20 +1582,24 @@ class ListProducersResponse(_message.Message):
     def __init__(self, producers: _Optional[_Iterable[_Union[NamedProducer, _Mapping]]] = ...) -> None: ...
 
 class NamedProducer(_message.Message):
-    __slots__ = ("name", "producer_id", "epoch", "mark", "identity", "last_ms")
+    __slots__ = ("name", "producer_id", "epoch", "mark", "identity", "last_ms", "is_kafka", "open_since_ms")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     MARK_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
     LAST_MS_FIELD_NUMBER: _ClassVar[int]
+    IS_KAFKA_FIELD_NUMBER: _ClassVar[int]
+    OPEN_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     name: str
     producer_id: int
     epoch: int
     mark: int
     identity: str
     last_ms: int
-    def __init__(self, name: _Optional[str] = ..., producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., mark: _Optional[int] = ..., identity: _Optional[str] = ..., last_ms: _Optional[int] = ...) -> None: ...
+    is_kafka: bool
+    open_since_ms: int
+    def __init__(self, name: _Optional[str] = ..., producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., mark: _Optional[int] = ..., identity: _Optional[str] = ..., last_ms: _Optional[int] = ..., is_kafka: bool = ..., open_since_ms: _Optional[int] = ...) -> None: ...
 
 class ForgetProducerRequest(_message.Message):
     __slots__ = ("name",)

@@ -214,6 +214,7 @@ OFFSET_INDEX_HEADER_BYTES = OFFSET_INDEX_HEADER.size + 4
 OFFSET_INDEX_DIRECTORY = struct.Struct("<QIIQQQII")
 OFFSET_INDEX_ROW = struct.Struct("<QQqqqQIIIIIIIBBH")
 ROW_WITH_OFFSETS = 1  # flag
+ROW_MARKER = 4  # flag: see aborted.py
 ROW_ENCRYPTED = 8  # flag: see keyring.py
 OFFSET_INDEX_ROW_NUMBER = struct.Struct("<I")
 

@@ -200,8 +200,12 @@ class Tables:
         return self.row(number).next_offset
 
     def body_bytes(self) -> int:
-        """Return the total size of the partition's batch bodies in this file."""
-        return sum(memoryview(self.rows).cast("I")[_BODY_SIZE_COLUMN :: OFFSET_INDEX_ROW.size // 4])
+        """Return the total size of the partition's batch bodies in this file.
+
+        It is 1 if there are only transaction markers: the cleaner takes 0 to mean that no offset is used.
+        """
+        size = sum(memoryview(self.rows).cast("I")[_BODY_SIZE_COLUMN :: OFFSET_INDEX_ROW.size // 4])
+        return size or min(1, len(self.rows))
 
     def at_time(self, append_time_ms: int) -> BatchRow | None:
         """Return the metadata of the first batch appended at or after this time, or None."""

@@ -225,6 +225,15 @@ groups:
           summary: '{{ $labels.instance }} verifies its files'' checksums too slowly'
           description: 'The background checksum scan is 20% overdue (log.scrub_period), so corruption may go unnoticed.'
           runbook: 'docs/runbooks.md#quorumlogscrubbehind'
+      - alert: QuorumlogTransactionOpen
+        expr: 'max by (cluster) (quorumlog_kafka_oldest_transaction_seconds) > 300'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A Kafka transaction has been open for more than five minutes
+          description: 'Consumers of its partitions wait until it ends. `quorumlog producer ls` shows its transactional id.'
+          runbook: 'docs/runbooks.md#quorumlogtransactionopen'
       - alert: QuorumlogOverloaded
         expr: 'quorumlog_alarm{alarm="overloaded"} == 1'
         for: 5m

@@ -142,6 +142,9 @@ class _Term:
         operations = [*_trims(plan.trims), *self._finished_redactions()]
         for topic_id in plan.settles:
             operations.append(entry_pb2.Operation(settle_archive=entry_pb2.SettleArchive(topic_id=topic_id)))
+        for topic_id in plan.erasures:
+            logger.info("rewriting topic %d to erase the records of aborted transactions", topic_id)
+            operations.append(entry_pb2.Operation(redact=entry_pb2.Redact(topic_id=topic_id, rewrites=True)))
         if plan.drop is not None:
             logger.info("advancing the log start index to %d", plan.drop.base)
             move = entry_pb2.MoveLogStart(

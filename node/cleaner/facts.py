@@ -76,6 +76,7 @@ class TopicFacts:
     hidden: RedactedRecords | None = None
     logged_from: Sequence[int] = ()  # the first offset that is read from the log instead of the archive
     backlog: Backlog | None = None
+    stable_until_ms: int = 0  # no batch appended until then is in an open Kafka transaction; 0: none is open
     # The first offset within the topic's age limit, the log's age limit, and the topic's size limit.
     young_from: Sequence[int] = ()
     log_young_from: Sequence[int] = ()
@@ -107,6 +108,7 @@ class Facts:
     overhead_bytes: int = 0
     purges: Sequence[int] = ()  # redactions and deletions: the log must start after these entries
     archived_at: int = 0  # the newest entry that has changed an archive
+    aborted_ranges: Mapping[int, int] = field(default_factory=dict)  # by topic id; only if there are too many
     is_backing_up: bool = False
     why_no_rewrites: str = ""  # empty: archive files can be written
     rewrite_bytes_per_s: int = 0

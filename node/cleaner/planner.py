@@ -5,6 +5,8 @@
 - The age and size limits of the whole log apply to segments and archive files, but not to compacted topics.
 - To erase redacted records, the other records in their segments are archived and the segments are deleted.
   Pending compactions may postpone this erasure only once.
+- Every rewrite drops the batches of aborted Kafka transactions, but only a purge of the whole topic proves
+  that none is left. It starts when the state machine holds too many aborted ranges.
 - The files that a compaction replaced are kept for a while, so that it can be undone. The log's limits do not
   delete them, except that below feature level 3 they may delete replaced segments.
 """
@@ -22,6 +24,7 @@ from quorumlog.node.cleaner.facts import Facts, Segment, TopicFacts
 from quorumlog.node.cleaner.layout import LoggedRecords, highest
 from quorumlog.node.cleaner.plan import Compaction, Drop, Plan, Rewrite
 from quorumlog.node.machine.feature_level import CLEANER_LEVEL
+from quorumlog.node.machine.transaction_index import MAX_RANGES
 
 LEAST_PART: Final = 100  # trim only when at least 1% of a partition goes, or each pass would add an entry
 COMPACT_BYTES: Final = 1 << 20  # less data is not worth a new file
@@ -39,6 +42,7 @@ STEP_TOPICS: Final = 1_000  # in one round: they share a child process
 KEEP_FREE_BYTES: Final = 128 << 20
 # With less free space, nothing is retained for lagging nodes or backups.
 LOW_BYTES: Final = 2 * KEEP_FREE_BYTES
+MANY_RANGES: Final = MAX_RANGES // 2
 
 
 def plan(facts: Facts) -> Plan:
@@ -53,6 +57,7 @@ def plan(facts: Facts) -> Plan:
         result.trims = _trims(facts)
     for topic in facts.topics.values():
         _tidy(facts, topic, result)
+    result.erasures = _erasures(facts)
     compactions = _compactions(facts, result)
     if movable_base := _worthwhile_base(facts):
         result.due_bytes += sum(each.needed for each in facts.usage if each.next_base <= movable_base)
@@ -60,6 +65,20 @@ def plan(facts: Facts) -> Plan:
         moves = _moves(_after(facts, result), result, is_limit_waiting=is_limit_waiting)
         _choose(facts, result, [] if is_held else compactions, moves)
     return result
+
+
+def _erasures(facts: Facts) -> list[int]:
+    """Return the topics with the most aborted ranges, which together have at least half of all ranges."""
+    counts, chosen = facts.aborted_ranges, []
+    left = sum(counts.values()) / 2
+    for topic_id in sorted(counts, key=lambda each: -counts[each]):
+        if left <= 0:
+            break
+        left -= counts[topic_id]
+        topic = facts.topics.get(topic_id)
+        if topic is None or topic.hidden is None or not topic.hidden.changes_key:  # else a purge is running
+            chosen.append(topic_id)
+    return chosen
 
 
 def _last_boundary(facts: Facts) -> int:
@@ -288,6 +307,7 @@ def _compactions(facts: Facts, result: Plan) -> list[Rewrite]:
         young_after_ms = (
             facts.now_ms - settings.min_compaction_lag_ms if settings.min_compaction_lag_ms else 0
         )
+        young_after_ms = min(filter(None, (young_after_ms, topic.stable_until_ms)), default=0)
         dirty_bytes, dirty_since_ms = _dirty(facts, topic, young_after_ms)
         result.waiting_bytes += dirty_bytes
         is_late = 0 < settings.max_compaction_lag_ms <= facts.now_ms - dirty_since_ms

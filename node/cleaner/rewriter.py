@@ -135,6 +135,8 @@ class Rewriter:
                 assert archived is not None
                 ends = await self._raft_group.reader.look_up(partial(self._ends, rewrite, layout, piece))
                 extents = tuple((min(start, end), end) for start, end in zip(piece.starts, ends, strict=True))
+                transactions = self._machine.transaction_index
+                aborted = tuple(self._aborted(topic.topic_id, extents))
                 yield RewriteRequest(
                     topic.topic_id,
                     topic.archived.raft_index,
@@ -151,10 +153,27 @@ class Rewriter:
                     keys=self._raft_group.encryption.keyring.to_text(),
                     # Never a key that is not recorded in the log.
                     key_id=self._machine.current_key.key_id or 0,
-                    young_after_ms=compaction.young_after_ms,
+                    # The plan has this limit too, but the time may have been set back since.
+                    young_after_ms=transactions.compactable_until_ms(
+                        topic.topic_id, compaction.young_after_ms
+                    ),
                     keep_free_bytes=keep_free_bytes,
                     rewinds=tuple(self._machine.clock_changes.rewinds),
                     with_timestamps=self._machine.feature_level >= TIMESTAMPS_LEVEL,
+                    aborted=aborted,
+                )
+                if aborted:
+                    await yield_now()
+
+    def _aborted(
+        self, topic_id: int, extents: Sequence[tuple[int, int]]
+    ) -> Iterator[tuple[int, int, int, int]]:
+        """Yield the aborted ranges that overlap the offsets to rewrite, as RewriteRequest lists them."""
+        for number, (first, end) in enumerate(extents):
+            aborted = self._machine.transaction_index.aborted((topic_id, number)) if first < end else {}
+            for producer_id, ranges in aborted.items():
+                yield from (
+                    (number, producer_id, r.first, r.end) for r in ranges if first < r.end and r.first < end
                 )
 
     def _segments(self, archived: ArchivedTopic, layout: Layout) -> tuple[int, ...]:

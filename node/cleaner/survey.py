@@ -94,6 +94,8 @@ class Survey:
             purges=sorted(set(self._purges(now_ms - int(limits.reclaim_within_s * 1000)))),
             archived_at=machine.archives.changed_at,
         )
+        if machine.transaction_index.range_count >= planner.MANY_RANGES:
+            facts.aborted_ranges = machine.transaction_index.range_counts()
         if planner.uses_segments(facts):
             facts.oldest_segments = await self._oldest_segments(bases[first : first + 2 * OLDEST_SEGMENTS])
             facts.usage = await self._renewed_usage(bases[first:])
@@ -307,6 +309,7 @@ class Survey:
                 await yield_now()
                 backlog = await self._look_up(partial(self._extended, backlog, topic, facts.now_ms))
             topic.backlog = backlog
+            topic.stable_until_ms = self._machine.transaction_index.compactable_until_ms(topic.topic_id, 0)
             self._backlogs[topic.topic_id] = _depends_on(topic), backlog
 
     def _extended(self, backlog: Backlog, topic: TopicFacts, now_ms: int) -> Backlog:
@@ -314,6 +317,9 @@ class Survey:
         self._log.offset_indexes.load_catalogue()
         catalogue, end = self._log.offset_indexes.catalogue, backlog.next_base
         until_ms = now_ms - topic.settings.min_compaction_lag_ms
+        until_ms = min(
+            until_ms, self._machine.transaction_index.compactable_until_ms(topic.topic_id, 0) or until_ms
+        )
         while (times := catalogue.times.get(end)) and (
             times.last_append_time_ms <= until_ms or self._times(times)[1] <= until_ms
         ):

@@ -83,6 +83,7 @@ class KafkaConfig:
     auto_create_topics: bool
     default_partitions: int
     validate_records: bool = True
+    max_transaction_timeout_s: float = 900.0
 
     @property
     def advertised(self) -> list[str]:
@@ -586,12 +587,14 @@ class _Builder:
         if len(advertised) != len(listen) or any(each.is_wildcard or not each.port for each in advertised):
             raise self._wrong("kafka.advertised", "one reachable address for each address in kafka.listen")
         try:
-            require("kafka", "the Kafka listener")
+            require("kafka", "the Kafka listener", "kio")
         except MissingExtra as error:
             raise ConfigError("configuration", "kafka.listen", str(error)) from error
         rack = self._optional("kafka.rack", str) or ""
         validates = self._required("kafka.validate_records", bool)
-        return KafkaConfig(tuple(map(Endpoint, listen, advertised)), rack, creates, partitions, validates)
+        timeout_s = self._required("kafka.max_transaction_timeout", float)
+        endpoints = tuple(map(Endpoint, listen, advertised))
+        return KafkaConfig(endpoints, rack, creates, partitions, validates, timeout_s)
 
     def _audit_topic_bytes(self) -> int | None:
         key = "logging.audit_topic_bytes"

@@ -98,6 +98,7 @@ _TABLE = (
     ),
     Setting("kafka.rack", parse_text, None, "rack of this node, for Kafka consumers with client.rack"),
     Setting("kafka.validate_records", parse_switch, "true", "refuse Kafka batches with malformed records"),
+    Setting("kafka.max_transaction_timeout", parse_duration, "15m", "longest timeout of a Kafka transaction"),
     Setting(
         "kafka.auto_create_topics",
         parse_switch,

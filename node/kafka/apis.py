@@ -20,9 +20,11 @@ from quorumlog.node.kafka.handlers import (
     membership,
     metadata,
     offsets,
-    produce,
+    producers,
     topics,
+    transactions,
 )
+from quorumlog.node.machine.feature_level import KAFKA_LEVEL, TRANSACTIONS_LEVEL
 from quorumlog.proto.methods import Method
 
 
@@ -36,6 +38,7 @@ class Api(NamedTuple):
     method: Method | None  # the permission that it needs; None: allowed before authentication
     handler: Handler | None  # None: Produce, which the connection pipelines
     lists: bool = False  # the response may be large, so a thread encodes it
+    level: int = KAFKA_LEVEL  # the feature level from which it is advertised
 
     @property
     def is_throttled(self) -> bool:
@@ -45,7 +48,9 @@ class Api(NamedTuple):
 
 async def api_versions(call: KafkaCall, request: Fields) -> Fields:
     """Handle ApiVersions."""
-    return {"api_keys": [versions_of(api) for api in APIS.values()]}
+    return {
+        "api_keys": [versions_of(api) for api in APIS.values() if api.level <= call.context.feature_level]
+    }
 
 
 def versions_of(api: Api) -> Fields:
@@ -79,8 +84,36 @@ _TABLE: Final = (
     Api(19, "CreateTopics", 0, 7, Method.CREATE_TOPIC, topics.create_topics, lists=True),
     Api(20, "DeleteTopics", 1, 6, Method.DELETE_TOPIC, topics.delete_topics),
     Api(21, "DeleteRecords", 0, 2, Method.TRIM_TOPIC, topics.delete_records),
-    Api(22, "InitProducerId", 0, 5, Method.OPEN_PRODUCER, produce.init_producer_id),
+    Api(22, "InitProducerId", 0, 5, Method.OPEN_PRODUCER, transactions.init_producer_id),
     Api(23, "OffsetForLeaderEpoch", 2, 4, Method.LIST_OFFSETS, epochs.offset_for_leader_epoch),
+    Api(
+        24,
+        "AddPartitionsToTxn",
+        0,
+        3,
+        Method.PRODUCE,
+        transactions.add_partitions_to_txn,
+        level=TRANSACTIONS_LEVEL,
+    ),
+    Api(
+        25,
+        "AddOffsetsToTxn",
+        0,
+        3,
+        Method.OPEN_PRODUCER,
+        transactions.add_offsets_to_txn,
+        level=TRANSACTIONS_LEVEL,
+    ),
+    Api(26, "EndTxn", 0, 3, Method.OPEN_PRODUCER, transactions.end_txn, level=TRANSACTIONS_LEVEL),
+    Api(
+        28,
+        "TxnOffsetCommit",
+        0,
+        3,
+        Method.COMMIT_OFFSETS,
+        transactions.txn_offset_commit,
+        level=TRANSACTIONS_LEVEL,
+    ),
     Api(29, "DescribeAcls", 1, 3, Method.STATUS, cluster.describe_acls),
     Api(32, "DescribeConfigs", 1, 4, Method.DESCRIBE_TOPIC, configs.describe_configs, lists=True),
     Api(33, "AlterConfigs", 0, 2, Method.CONFIGURE_TOPIC, configs.alter_configs),
@@ -93,6 +126,36 @@ _TABLE: Final = (
     Api(47, "OffsetDelete", 0, 0, Method.SEEK_GROUP, offsets.offset_delete),
     Api(55, "DescribeQuorum", 0, 2, Method.STATUS, cluster.describe_quorum),
     Api(60, "DescribeCluster", 0, 2, Method.STATUS, metadata.describe_cluster),
+    Api(
+        61,
+        "DescribeProducers",
+        0,
+        0,
+        Method.FETCH,
+        producers.describe_producers,
+        lists=True,
+        level=TRANSACTIONS_LEVEL,
+    ),
+    Api(
+        65,
+        "DescribeTransactions",
+        0,
+        0,
+        Method.LIST_PRODUCERS,
+        producers.describe_transactions,
+        lists=True,
+        level=TRANSACTIONS_LEVEL,
+    ),
+    Api(
+        66,
+        "ListTransactions",
+        0,
+        2,
+        Method.LIST_PRODUCERS,
+        producers.list_transactions,
+        lists=True,
+        level=TRANSACTIONS_LEVEL,
+    ),
     Api(74, "ListConfigResources", 0, 1, Method.LIST_TOPICS, configs.list_config_resources, lists=True),
     Api(
         75,

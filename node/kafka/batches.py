@@ -56,7 +56,7 @@ def framed(
 ) -> list[bytes]:
     """Encode a partition's records for a Fetch response: at least one record, regardless of `max_bytes`.
 
-    `batches` cover the offsets from `offset` to `next_offset`; `is_end` means that the partition ends there.
+    `batches` cover the offsets from `offset` to `next_offset`; `is_end`: the consumer must wait there.
     If the last offsets have no records, a control batch is added so that the consumer advances past them.
 
     Raises BatchError if the first batch is in quorumlog's native format and cannot be decoded.

@@ -14,8 +14,11 @@ from quorumlog.node.kafka.brokers import Brokers, ClusterView
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.forwarder import Forwarder
+from quorumlog.node.kafka.request_order import RequestOrder
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.kafka.time_index import TimeIndex
+from quorumlog.node.machine.feature_level import TRANSACTIONS_LEVEL
+from quorumlog.node.machine.producer.producers import why_not_owner
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import TopicPartition
@@ -56,6 +59,12 @@ class ListenerContext:
     # Validating records in a thread keeps heartbeats on time, but stops a connection's pipelining.
     validating: TurnAllowance = field(default_factory=lambda: TurnAllowance(_VALIDATING_US))
 
+    @property
+    def feature_level(self) -> int:
+        """The cluster's feature level. A log without commands will get the newest."""
+        machine = self.raft_group.machine
+        return machine.feature_level or machine.newest_feature_level
+
 
 class Client(Protocol):
     """The connection on which a request arrived."""
@@ -65,7 +74,11 @@ class Client(Protocol):
     listener: int  # the index in `kafka.listen`
     sasl: Sasl
     forwarder: Forwarder
+    order: RequestOrder
     has_fetched: bool  # a Fetch on it has found records
+
+    def close(self, why: str) -> None:
+        """Close the connection, without a response to the current request."""
 
     def charge(self, owner: str, kind: str, size: int) -> int:
         """Charge a quota, and return for how many milliseconds the connection is throttled."""
@@ -123,6 +136,27 @@ class KafkaCall:
         if not 0 <= partition < len(topic.partitions):
             raise Refusal.of(unknown_partition(topic, partition))
         return TopicPartition(topic, partition)
+
+    def require_transactional_id(self, name: str) -> bool:
+        """Raise KafkaError unless the caller may use a transactional id. Return whether a grant lists it."""
+        code = ErrorCode.transactional_id_authorization_failed  # no client retries it
+        if self.context.feature_level < TRANSACTIONS_LEVEL:
+            raise KafkaError(
+                code, f"transactions need feature level {TRANSACTIONS_LEVEL}: run `quorumlog cluster upgrade`"
+            )
+        try:
+            is_granted = self.caller.calling(Method.OPEN_PRODUCER).require_producer(name)
+        except Refusal as refusal:
+            raise KafkaError(code, refusal.refused.message) from None
+        producer, identity = (
+            self.context.raft_group.machine.kafka_transactions.named(name),
+            self.caller.identity,
+        )
+        if producer is not None and (
+            refused := why_not_owner(producer, identity.name if identity else "", is_granted=is_granted)
+        ):
+            raise KafkaError(code, refused.message)
+        return is_granted
 
     def visible_topics(self) -> list[Topic]:
         """Return the topics that the caller may see, sorted by name."""

@@ -32,6 +32,7 @@ from quorumlog.node.kafka.codec.writer import encode
 from quorumlog.node.kafka.forwarder import Forwarder
 from quorumlog.node.kafka.handlers.produce import ProduceHandler
 from quorumlog.node.kafka.produce_stream import FIELDS_BYTES, ProduceStream, read_head
+from quorumlog.node.kafka.request_order import RequestOrder
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.raft_group.refusal import Refusal
@@ -100,6 +101,7 @@ class KafkaConnection(asyncio.Protocol):
         self.peer = self.host = ""
         self.listener = endpoint
         self.forwarder = Forwarder()
+        self.order = RequestOrder(listener.context.raft_group.machine.applied_index)
         self.has_fetched = False
         self.is_unauthenticated = False
         self.task: asyncio.Future[None] | None = None  # no other request starts while it runs
@@ -195,6 +197,11 @@ class KafkaConnection(asyncio.Protocol):
             descriptor = self.transport.get_extra_info("socket").fileno()  # TLS transports lack write_eof()
             with suppress(OSError), socket.socket(fileno=os.dup(descriptor)) as duplicate:
                 duplicate.shutdown(socket.SHUT_WR)
+
+    def renegotiate(self) -> None:
+        """Make the client reconnect and request the API versions again, unless it writes with acks=0."""
+        if not self._skips_acks:
+            self.close("the cluster's feature level has risen, so more APIs are supported")
 
     def close(self, why: str, level: int = logging.INFO) -> None:
         """Close the connection after flushing the responses already written."""

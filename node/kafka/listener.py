@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from quorumlog.node.config.node_config import Config
+from quorumlog.node.kafka.apis import APIS
 from quorumlog.node.kafka.brokers import Brokers
 from quorumlog.node.kafka.call import ListenerContext
 from quorumlog.node.kafka.connection import KafkaConnection
@@ -56,6 +57,15 @@ class KafkaListener(TcpListener[KafkaConnection]):
         self._held_bytes = 0
         self._waiting: dict[KafkaConnection, None] = {}  # for a call slot, oldest first
         self._resumed: KafkaConnection | None = None  # may take a slot although others wait
+        self._level = self.context.feature_level
+        raft_group.consensus.on_applied.append(self._follow_level)
+
+    def _follow_level(self) -> None:
+        """Disconnect the clients when the feature level adds APIs, because they cache the list."""
+        before, self._level = self._level, self.context.feature_level
+        if before < self._level and any(before < api.level <= self._level for api in APIS.values()):
+            for connection in list(self._connections):
+                connection.renegotiate()
 
     async def start(self) -> None:
         """Bind the ports."""

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import MAX_BYTES, TopicPartition
+from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto.batch import ENCODING_COLUMNS, BatchError, decode_checked_batch
 from quorumlog.storage.offset_index import NO_TIMESTAMP, BatchRow, Span
@@ -143,10 +143,12 @@ class TimeIndex:
         return [row for _, row in await self._reader.look_up(lookup)]
 
     async def _records(self, place: TopicPartition, row: BatchRow) -> list[TimestampedOffset]:
-        if (first := max(row.base_offset, place.partition.start_offset)) >= row.next_offset:
+        if not row.count or (first := max(row.base_offset, place.partition.start_offset)) >= row.next_offset:
             return []
         found: list[TimestampedOffset] = []
-        for stored, body in await self._reader.batches(await self._reader.select(place, first, 0)):
+        for stored, body in await self._reader.batches(
+            await self._reader.select(place, first, 0, Isolation.UNCOMMITTED)
+        ):
             loop, executor = asyncio.get_running_loop(), self._raft_group.executor
             found += await loop.run_in_executor(executor, _timestamps, stored, body, first)
         return found

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from quorumlog.node.machine import access, clock_changes, current_key, settings, topics
+from quorumlog.node.machine import access, clock_changes, current_key, settings, topics, transaction_index
 from quorumlog.node.machine.archive import archives, redactions
-from quorumlog.node.machine.group import groups, job_acks, memberships
+from quorumlog.node.machine.group import groups, job_acks, memberships, offsets
 from quorumlog.node.machine.guard import recent_keys
 from quorumlog.node.machine.machine import LogMachine
-from quorumlog.node.machine.producer import producers
+from quorumlog.node.machine.producer import kafka_transactions, producers
 
 NEARLY_FULL: Final = 0.8
 
@@ -34,6 +34,7 @@ def tables(machine: LogMachine) -> list[Table]:
     named, evicts = writers.named(), not writers.protects_recent
     max_producers = producers.MAX_PRODUCERS if evicts else producers.MAX_RECENT_PRODUCERS
     max_streams = producers.MAX_STREAMS if evicts else producers.MAX_RECENT_STREAMS
+    transactions = machine.kafka_transactions
     guard_keys = machine.parts[recent_keys.RecentKeys].count
     return [
         Table("partitions", machine.topics.partition_count, topics.MAX_PARTITIONS),  # it bounds topics too
@@ -43,6 +44,10 @@ def tables(machine: LogMachine) -> list[Table]:
         Table("producer_partitions", writers.stream_count, max_streams, evicts),
         Table("producer_names", writers.pinned_name_count, producers.MAX_NAMES),
         Table("named_partitions", sum(len(each.streams) for each in named), producers.MAX_KEPT_STREAMS),
+        Table("transactional_ids", len(transactions), kafka_transactions.MAX_IDS, evicts=True),
+        Table("transaction_partitions", transactions.partition_count, kafka_transactions.MAX_PARTITIONS),
+        Table("transaction_offsets", machine.pending_offsets.count, offsets.MAX_PENDING),
+        Table("aborted_ranges", machine.transaction_index.range_count, transaction_index.MAX_RANGES),
         Table("groups", len(machine.groups), machine.groups.max_groups),
         Table("queues", usage.queues, groups.MAX_QUEUES),
         Table("group_partitions", usage.partitions, machine.groups.max_partitions),

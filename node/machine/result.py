@@ -136,6 +136,11 @@ class Transacted:
 
 
 @dataclass(frozen=True, slots=True)
+class TransactionChanged:
+    """A Kafka transaction was extended or ended."""
+
+
+@dataclass(frozen=True, slots=True)
 class GroupCreated:
     """An empty consumer group was created."""
 
@@ -272,6 +277,7 @@ OperationResult: TypeAlias = (
     | LogStartMoved
     | GuardHeld
     | Transacted
+    | TransactionChanged
     | LevelSet
     | GroupCreated
     | GroupConfigured

@@ -97,6 +97,12 @@ class Partition:
 
     start_offset: int
     next_offset: int
+    first_open: int | None = None  # the first offset of an open Kafka transaction; TransactionIndex sets it
+
+    @property
+    def stable_offset(self) -> int:
+        """The last stable offset: all transactions before it have ended."""
+        return self.next_offset if self.first_open is None else max(self.first_open, self.start_offset)
 
 
 @dataclass(slots=True)
@@ -114,6 +120,7 @@ class Topic:
     restores: tuple[entry_pb2.RestoredEnds, ...] = ()  # only a restore writes them, into the first snapshot
     # Raft index of the last entry with a batch for it, even a refused one; from level 4 on.
     written_at: int = 0
+    has_transactions: bool = False  # it may have markers and aborted batches
 
 
 class FrozenTopic(NamedTuple):
@@ -128,6 +135,7 @@ class FrozenTopic(NamedTuple):
     compacted_at: int
     restores: tuple[entry_pb2.RestoredEnds, ...]
     written_at: int
+    has_transactions: bool
 
     def to_state(self) -> entry_pb2.TopicState:
         """Return the topic as a protobuf message for a snapshot."""
@@ -144,6 +152,7 @@ class FrozenTopic(NamedTuple):
             compacted_at=self.compacted_at,
             restores=self.restores,
             written_at=self.written_at,
+            has_transactions=self.has_transactions,
         )
 
 
@@ -281,6 +290,7 @@ class Topics(Part):
                 topic.compacted_at,
                 topic.restores,
                 topic.written_at,
+                topic.has_transactions,
             )
             for topic in self
         ]
@@ -335,7 +345,7 @@ class Topics(Part):
             topic.partitions = [Partition(each.start_offset, each.next_offset) for each in state.partitions]
             topic.settings = UNLIMITED.changed(state.settings)
             topic.thinned_at, topic.compacted_at = state.thinned_at, state.compacted_at
-            topic.written_at = state.written_at
+            topic.written_at, topic.has_transactions = state.written_at, state.has_transactions
             topic.restores = tuple(map(deepcopy, state.restores))  # or they keep the whole snapshot alive
             self._add(topic)
 

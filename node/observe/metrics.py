@@ -61,7 +61,7 @@ class Metrics:
         services: Services,
     ) -> None:
         """Set up the node's metrics. Disk metrics describe the file system of the directory `data`."""
-        self._work = WorkMetrics(raft_group.machine, services)
+        self._work = WorkMetrics(raft_group, services)
         self._readiness = raft_group.readiness
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine

@@ -1,4 +1,4 @@
-"""The metrics of consumer groups, queues, the cleaner and quotas.
+"""The metrics of consumer groups, queues, Kafka transactions, the cleaner and quotas.
 
 Only the oldest GROUPS_MAX groups, with GROUP_TOPICS_MAX topics in total, have their own series.
 `quorumlog_metrics_omitted_groups` counts the other groups.
@@ -13,8 +13,8 @@ from prometheus_client.core import Metric
 
 from quorumlog.node.machine.capacity import tables
 from quorumlog.node.machine.group.group import Group
-from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.observe.families import Labels, counter, gauge
+from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.yield_budget import sliced, yield_now
 from quorumlog.node.service.authorization import sees_all_topics
 from quorumlog.node.service.call import Caller
@@ -29,8 +29,9 @@ GROUP_TOPICS_MAX: Final = 2_000
 class WorkMetrics:
     """Collects the metrics of groups, queues, the cleaner and quotas without blocking the event loop."""
 
-    def __init__(self, machine: LogMachine, services: Services) -> None:
-        self._machine = machine
+    def __init__(self, raft_group: RaftGroup, services: Services) -> None:
+        self._machine = raft_group.machine
+        self._consensus = raft_group.consensus
         self._queues = services.queues
         self._cleaner = services.cleaner.stats
         self._throttle = services.throttle
@@ -55,10 +56,22 @@ class WorkMetrics:
             gauge("group_lag_records", "Consumer lag: records after the group's committed offsets.", lags),
             gauge("queue_records", "Unfinished jobs of a queue; only the leader reports it.", states),
             *self._about_queues([group for group in shown if group.kind == entry_pb2.GROUP_QUEUE]),
+            *self._about_transactions(),
             *self._about_the_cleaner(),
             *self._about_tables(),
             *(self._about_quotas() if sees_all_topics(caller) else ()),  # they name other clients
         ]
+
+    def _about_transactions(self) -> Iterator[Metric]:
+        opened = self._machine.kafka_transactions.open
+        oldest = next((each.transaction for each in opened), None)
+        age_ms = 0 if oldest is None else max(0, self._consensus.cluster_time_ms - oldest.began_ms)
+        yield gauge("kafka_open_transactions", "Kafka transactions that are open.", [({}, len(opened))])
+        yield gauge(
+            "kafka_oldest_transaction_seconds",
+            "Age of the oldest open Kafka transaction; 0 if none is open.",
+            [({}, age_ms / 1000)],
+        )
 
     def _about_tables(self) -> Iterator[Metric]:
         rows = [({"table": each.name}, each) for each in tables(self._machine)]

@@ -14,9 +14,10 @@ from quorumlog.raft.base.proposal import Committed, Proposal
 
 PROPOSAL_S: Final = 10.0  # timeout of a proposal that has no caller's deadline
 
-# These operations free disk space, so they are accepted on a full disk.
+# These operations free disk space or unblock readers, so they are accepted on a full disk.
 _URGENT: Final = frozenset(
     {
+        "abort_transaction",
         "archive_topic",
         "configure_topic",
         "delete_topic",

@@ -2,6 +2,7 @@
 
 In a compacted topic these include the key's earlier records, or its previous value would become current
 again. A malformed batch (its checksum is valid, but its records cannot be decoded) is redacted whole.
+Records of open and aborted Kafka transactions count too, but an aborted record never replaced a value.
 """
 
 from __future__ import annotations
@@ -10,7 +11,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from quorumlog.node.raft_group.reader import Batches, Reader, TopicPartition
+from quorumlog.node.machine.transaction_index import TransactionIndex
+from quorumlog.node.raft_group.reader import Batches, Isolation, Reader, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.reason import Reason
@@ -23,13 +25,25 @@ _WHOLE_BATCH_LEVEL: Final = 3  # older nodes decode a batch even if all its offs
 
 
 async def offsets_to_redact(
-    reader: Reader, place: TopicPartition, offset: int, level: int, warn: Callable[[str], None]
+    reader: Reader,
+    transactions: TransactionIndex,
+    place: TopicPartition,
+    offset: int,
+    level: int,
+    warn: Callable[[str], None],
 ) -> list[int]:
     """Return the offsets to redact, ascending, and `warn` of malformed batches. Raises Refusal, Corrupt."""
     start = place.partition.start_offset  # the batch there may contain a trimmed offset
     reader.check_offset(place, max(offset, start))
-    selected = await reader.select(place, max(offset, start), 0)
-    is_by_key = place.topic.settings.is_compacted and offset >= start
+    selected = await reader.select(place, max(offset, start), 0, Isolation.UNCOMMITTED)
+    state = next(
+        (transactions.state_of(place.key, r) for _, r in selected.located if r.base_offset <= offset), None
+    )
+    is_by_key = place.topic.settings.is_compacted and offset >= start and state != "aborted"
+    if is_by_key and state == "open":
+        problem = f"{place.topic.name}/{place.number}: offset {offset} is in an open Kafka transaction"
+        why = "whose outcome decides whether the key's older values are redacted too"
+        raise Refusal(Reason.BAD_REQUEST, f"{problem}, {why}: retry when it has ended")
     if not any(row.base_offset <= offset and (is_by_key or row.span > 1) for _, row in selected.located):
         return [offset]
     # Read it unconverted: a valid Kafka batch may have no native form.
@@ -63,7 +77,7 @@ async def _earlier_records(
     unsearched = offset  # the first malformed batch, if it is earlier
     position = place.partition.start_offset
     while position < offset:
-        selected = await reader.select(place, position, _READ_BYTES)
+        selected = await reader.select(place, position, _READ_BYTES, Isolation.UNCOMMITTED)
         keys, malformed = await asyncio.to_thread(_keys, place, await reader.batches(selected))
         position, start = max(selected.next_offset, position + 1), place.partition.start_offset
         found += [each for each, other in keys.items() if other == key and start <= each < offset]

@@ -14,6 +14,7 @@ from quorumlog.node.service.appending.produce import ProduceService
 from quorumlog.node.service.appending.produce_stream import ProduceStreams
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import TransactService
+from quorumlog.node.service.appending.transaction_timer import TransactionTimer
 from quorumlog.node.service.call import Handler, WriteRouter, handlers_of
 from quorumlog.node.service.capacity_monitor import CapacityMonitor
 from quorumlog.node.service.clock_monitor import ClockMonitor
@@ -100,7 +101,13 @@ class Services:
         self.classic = ClassicManager(raft_group)
         self._capacity = CapacityMonitor(raft_group)
         self.leader_tasks = LeaderTasks(
-            raft_group.consensus, group_manager, keys, self.cleaner, ClockMonitor(raft_group), self.classic
+            raft_group.consensus,
+            group_manager,
+            keys,
+            self.cleaner,
+            ClockMonitor(raft_group),
+            self.classic,
+            TransactionTimer(raft_group),
         )
         handlers = handlers_of(
             *(self.produce, self.produce_streams, self.fetch, self.topics, keys),

@@ -132,7 +132,9 @@ class TopicService:
                 place = self._reader.place(request.name, each.partition)
                 archived = self._machine.archives.topics.get(topic.topic_id)
                 archived_at = archived.raft_index if archived is not None else 0
-                offsets = await offsets_to_redact(self._reader, place, each.offset, level, warnings.append)
+                offsets = await offsets_to_redact(
+                    self._reader, self._machine.transaction_index, place, each.offset, level, warnings.append
+                )
                 who = str(call.caller.identity or "")
                 newest = offsets[-_AUDITED_OFFSETS:]
                 audit("redact", caller=who, topic=topic.name, partition=each.partition, offsets=newest)

@@ -28,6 +28,7 @@ HEAD: Final = struct.Struct(">hiqqqhii")
 EMPTY_BYTES: Final = PREFIX.size + HEAD.size
 CODEC_BITS: Final = 0x07  # of the attributes
 LOG_APPEND_TIME: Final = 0x08  # an attribute: every record has the max timestamp, whatever its delta
+TRANSACTIONAL: Final = 0x10  # an attribute
 UNPACKED_BYTES_MAX: Final = 64 * MIB
 RECORDS_MAX: Final = 131_072
 HEADERS_MAX: Final = 1 << 20  # of a whole batch: two bytes on the wire take 100 in memory
@@ -77,6 +78,11 @@ def head_of(body: bytes | memoryview) -> Head:
 def is_compressed(body: bytes) -> bool:
     """Return whether the records of a body are compressed."""
     return bool(body[1] & CODEC_BITS)
+
+
+def is_transactional(body: bytes) -> bool:
+    """Return whether a body was produced within a transaction."""
+    return bool(body[1] & TRANSACTIONAL)
 
 
 def length_of(body_size: int) -> int:

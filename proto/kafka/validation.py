@@ -30,9 +30,9 @@ def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, b
     if crc != crc32c(body):
         raise BadChecksum("batch checksum mismatch")
     head = records.head_of(body)
-    if not compression.NONE <= head.attributes <= compression.ZSTD:
+    if not compression.NONE <= head.attributes & ~records.TRANSACTIONAL <= compression.ZSTD:
         raise BadBatch(
-            f"unsupported batch attributes {head.attributes:#x}: only a known compression codec may be set"
+            f"unsupported batch attributes {head.attributes:#x}: expected only a known codec and 0x10"
         )
     if head.records < 1 or head.records != head.last_offset_delta + 1:
         raise BadBatch(f"invalid record count {head.records} for last offset delta {head.last_offset_delta}")
@@ -47,8 +47,8 @@ def checked(batch: memoryview, max_bytes: int) -> tuple[batch_pb2.BatchHeader, b
         body_crc32c=crc,
         body_size=len(body),
     )
-    if head.producer_id >= 0:
-        if head.producer_id == 0 or head.producer_epoch < 0 or head.sequence < 0:
+    if head.producer_id >= 0 or head.attributes & records.TRANSACTIONAL:
+        if head.producer_id <= 0 or head.producer_epoch < 0 or head.sequence < 0:
             raise BadBatch("invalid producer id, epoch or sequence in the batch; call InitProducerId first")
         header.producer_id, header.producer_epoch = head.producer_id, head.producer_epoch
         header.sequence = head.sequence
@@ -63,9 +63,10 @@ def check_records(
     `body` comes from `checked`, and may have `limit` bytes after decompression and `headers_max` headers.
     """
     head, packed = records.head_of(body), body[records.HEAD.size :]
+    codec = head.attributes & records.CODEC_BITS
     try:
-        data = compression.decompress(head.attributes, packed, limit)
-        if head.attributes == compression.LZ4 and not packed[4] & _LZ4_INDEPENDENT_BLOCKS:
+        data = compression.decompress(codec, packed, limit)
+        if codec == compression.LZ4 and not packed[4] & _LZ4_INDEPENDENT_BLOCKS:
             raise BadBody("Java consumers cannot read linked lz4 blocks")
         deltas = [(each >> 1) ^ -(each & 1) for each in _scan(data, head.records, headers_max)]
     except IndexError:

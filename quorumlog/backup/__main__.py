@@ -77,7 +77,7 @@ def _make(job: Mapping[str, Any], target: Target) -> object:
 
     async def make_of_cluster() -> Backup:
         async with _client(job) as client:
-            return await make(ClusterReader(client))
+            return await make(ClusterReader(client, _warn))
 
     if job["directory"]:
         with read_directory(Path(job["directory"]).absolute(), _keyring(job)) as stopped:

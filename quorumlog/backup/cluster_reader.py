@@ -1,11 +1,15 @@
-"""The backup source for a running cluster."""
+"""The backup source for a running cluster.
+
+It reads like any native consumer: it waits for an open Kafka transaction, and gets no aborted batch. So a
+file is correct whatever becomes of the transaction, and later backups can reuse it.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import secrets
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
@@ -31,7 +35,8 @@ class ClusterReader:
 
     is_agreed: Final = True
 
-    def __init__(self, client: AsyncClient) -> None:
+    def __init__(self, client: AsyncClient, warn: Callable[[str], None] = lambda problem: None) -> None:
+        self._warn = warn
         self._client = client
         self._connection = connection_of(client)  # the public API does not expose stored batches
         self._token = NO_TOKEN
@@ -137,6 +142,7 @@ class ClusterReader:
     ) -> AsyncIterator[service_pb2.FetchedBatch]:
         """Yield a partition's batches from `offset` to `end`, except any deleted since the backup began."""
         split_until = 0  # the node splits a merged batch that crosses either end of the range
+        has_warned = False
         while offset < end:
             request = service_pb2.FetchRequest(
                 topic=topic.name,
@@ -157,6 +163,9 @@ class ClusterReader:
                 continue
             except errors.UnknownTopic:  # deleted in the meantime: keep what was read
                 return
+            if response.high_watermark <= offset and not has_warned:
+                self._warn(f"{topic.name}/{partition}: waiting for an open Kafka transaction to end")
+                has_warned = True
             for batch in response.batches:
                 if batch.base_offset >= end:
                     return

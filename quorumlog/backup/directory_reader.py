@@ -1,7 +1,8 @@
 """The backup source for the data directory of a stopped node.
 
 It reads a temporary copy of the log, in which sealed files are hard links, so the original is not modified.
-The backup includes the node's whole log, even uncommitted entries.
+The backup includes the node's whole log, even uncommitted entries. A restore skips the batches of open and
+aborted Kafka transactions.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from quorumlog.node.config.data_directory import ADOPTED, Identity, identity_of
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.raft_group.encryption import Encryption
-from quorumlog.node.raft_group.reader import MAX_BYTES, Reader, TopicPartition
+from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Reader, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.storage.files import OsFiles
@@ -72,7 +73,7 @@ class DirectoryReader:
         place = TopicPartition(found, partition)
         while (offset := self._after_lost_gap(place, offset)) < end:
             try:
-                selected = await self._reader.select(place, offset, MAX_BYTES)
+                selected = await self._reader.select(place, offset, MAX_BYTES, Isolation.UNCOMMITTED)
                 message = await self._reader.message(selected, as_stored=True)
             except Refusal as refusal:  # files of the archive that this node still lacked
                 raise BackupError(f"the data directory is incomplete: {refusal}") from refusal

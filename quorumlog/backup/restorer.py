@@ -22,6 +22,7 @@ from quorumlog.backup.target import FILES_AT_ONCE, Target, open_target, pieces_o
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.leader_epochs import RESTORE_INDEX_GAP
+from quorumlog.node.machine.producer.transactional import EXHAUSTED_EPOCH
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.birth_id import origin_of
 from quorumlog.storage.files import OsFiles, locked_directory
@@ -119,8 +120,9 @@ def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -
     state.membership = state.birth_id = b""
     state.previous_state_bytes = 0
     state.next_producer_id += PRODUCERS_LATER
+    abort_open_transactions(state)
     for producer in state.producers:
-        if producer.name:
+        if producer.name and not producer.HasField("transactional"):
             producer.epoch = min(producer.epoch + EPOCHS_LATER, _UINT32_MAX)
     for group in state.groups:
         group.emptied_ms = 0  # the backup may be old: a group must not expire before it is used again
@@ -153,6 +155,31 @@ def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -
             topics[backed.topic_id].settings.ClearField("retention_ms")
     state.birth_id = origin_of(state.SerializeToString(deterministic=True))
     return state
+
+
+def abort_open_transactions(state: entry_pb2.StateSnapshot) -> None:
+    """Abort the Kafka transactions that are open in a backup's snapshot, and fence all their producers.
+
+    Kafka's epochs are too short to skip those issued since, so each transactional id gets a new producer id
+    at its next InitProducerId.
+    """
+    topics = {topic.topic_id: topic for topic in state.topics}
+    for each in state.partition_transactions:
+        topic = topics[each.topic_id]
+        topic.has_transactions = True
+        end = topic.partitions[each.partition].next_offset
+        for first in each.open:
+            each.aborted.add(
+                producer_id=first.producer_id, first=first.offset, end=end, raft_index=state.raft_index
+            )
+        del each.open[:]
+    del state.pending_offsets[:]
+    for producer in state.producers:
+        if producer.HasField("transactional"):
+            own = producer.transactional
+            own.CopyFrom(entry_pb2.TransactionalState(timeout_ms=own.timeout_ms, active_ms=own.active_ms))
+            producer.epoch = EXHAUSTED_EPOCH
+            del producer.streams[:]
 
 
 def _make_directory(path: Path, node_id: str, cluster: str, state: entry_pb2.StateSnapshot) -> None:

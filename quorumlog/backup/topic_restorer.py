@@ -2,7 +2,8 @@
 
 Records keep their partition, order, key, value, headers and timestamp; their offsets begin at 0. Each
 partition is written in order, so its end offset tells where to resume an interrupted restore.
-The backup is read one file at a time, into memory. Malformed batches are skipped and reported.
+The backup is read one file at a time, into memory. Malformed batches are skipped and reported. Batches of
+Kafka transactions that were open or aborted at the time of the backup are skipped silently.
 """
 
 from __future__ import annotations
@@ -15,13 +16,17 @@ from typing import Any, Final, TypeAlias
 
 from quorumlog.backup.checker import check_file, check_topics
 from quorumlog.backup.index import Backup, BackupError, BackupFile, BackupTopic
+from quorumlog.backup.restorer import abort_open_transactions
 from quorumlog.backup.target import MemoryFiles, Target
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import TopicExists
 from quorumlog.client.producer.outgoing import ProducerRecord
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
+from quorumlog.node.machine.transaction_index import PartitionTransactions
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import BadBatch, decode_batch
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
+from quorumlog.storage.aborted import AbortedRanges, is_aborted
 from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.keyring import NO_KEYS, Keyring
 from quorumlog.storage.offset_index import BatchRow
@@ -49,6 +54,7 @@ class TopicRestorer:
         self._report = report
         self._keyring = keyring
         self._done = 0
+        self._aborted: dict[int, AbortedRanges] = {}  # by partition
 
     async def restore(
         self, backup: Backup, target: Target, name: str, new_name: str, *, resumes: bool
@@ -64,7 +70,15 @@ class TopicRestorer:
             raise BackupError(f"backup {backup.id} has no topic {name!r}; it has {names or 'none'}")
         state = entry_pb2.StateSnapshot.FromString(_checked(target, backup.state))
         check_topics(backup, state)
+        if state.feature_level > NEWEST_LEVEL:
+            raise BackupError("this backup was created by a cluster with a newer version of quorumlog")
         (topic,) = (each for each in state.topics if each.name == name)
+        abort_open_transactions(state)
+        self._aborted = {
+            each.partition: PartitionTransactions.of(each).aborted
+            for each in state.partition_transactions
+            if each.topic_id == topic.topic_id
+        }
         # If a file is corrupt or a key is missing, fail before the topic is created.
         for file in wanted[0].files:
             batch_file = await asyncio.to_thread(_opened, target, file)
@@ -137,6 +151,8 @@ class TopicRestorer:
         for file in backed.files:
             batch_file = await asyncio.to_thread(_opened, target, file)
             for number, stored in _rows(batch_file, topic):
+                if is_aborted(self._aborted.get(number, {}), stored):
+                    continue
                 row, body = self._keyring.decrypt(stored, batch_file.read(stored.position, stored.body_size))
                 self._done += len(body)
                 self._report(self._done, topic.name)

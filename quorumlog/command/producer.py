@@ -13,7 +13,11 @@ from quorumlog.command.terminal.output import print_info, print_result, print_st
 
 @command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog producer ls")
 async def list_producers(options: Options) -> int:
-    """List named producers, with the last database row (MARK) that each has relayed as an outbox."""
+    """List named producers and Kafka's transactional ids.
+
+    MARK is the last database row that an outbox has relayed. OPEN SINCE is the start of a Kafka transaction
+    that consumers are waiting for.
+    """
     async with client_of(options) as client:
         producers = await client.list_producers(consistency=options.consistency)
     if print_structured(producers, options.output):
@@ -21,19 +25,21 @@ async def list_producers(options: Options) -> int:
     if not producers:
         print_info("no named producers; an application creates one, for example with Client.outbox(NAME)")
         return 0
-    titles = ["NAME", "MARK", "LAST TRANSACTION", "CLIENT", "ID", "EPOCH"]
+    titles = ["NAME", "MARK", "LAST TRANSACTION", "CLIENT", "OPEN SINCE", "KIND", "ID", "EPOCH"]
     rows = [
         [
             each.name,
             each.mark or None,
             _time(each.last_ms),
             each.identity or None,
+            _time(each.open_since_ms),
+            "kafka" if each.is_kafka else "native",
             each.producer_id,
             each.epoch,
         ]
         for each in producers
     ]
-    count = len(titles) if options.output == "wide" else 4
+    count = len(titles) if options.output == "wide" else 4 + any(each.is_kafka for each in producers)
     print_table(titles[:count], [row[:count] for row in rows])
     return 0
 
@@ -51,6 +57,7 @@ def forget(options: Options) -> int:
     """Delete named producers and their saved progress.
 
     An outbox (a relay of database rows) that uses the name again starts over, and resends every row.
+    The open transaction of a Kafka producer is aborted.
     """
     names = ", ".join(options.names)
     code = declined(

@@ -43,7 +43,7 @@ class KafkaCluster(LocalCluster):
         return self._nodes[node_id].addresses.kafka
 
     def reset(self) -> None:
-        """Undo all faults, and delete all topics and groups. A group with a live consumer may survive."""
+        """Undo all faults, and delete all topics, groups and transactional ids. Those in use may survive."""
         super().reset()
         for group in self._thread.run(self._groups_with_members()):
             _remove_members(self.kafka_address(self.wait_leader()), group)
@@ -56,6 +56,9 @@ class KafkaCluster(LocalCluster):
     async def _empty(self) -> None:
         client = self._observing().client
         await self._delete([topic.name for topic in await client.list_topics()])
+        for producer in await client.list_producers():
+            if producer.is_kafka:
+                await client.forget_producer(producer.name)
         for group in await client.list_groups():
             with suppress(QuorumlogError):  # a consumer has joined again
                 await client.delete_group(group.name)

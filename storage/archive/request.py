@@ -6,6 +6,7 @@ import json
 from dataclasses import asdict, dataclass, field
 from typing import Any, TypeAlias
 
+from quorumlog.storage.aborted import AbortedRange, AbortedRanges
 from quorumlog.storage.errors import Corrupt, StorageError
 from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.rewinds import rewound_ms
@@ -35,6 +36,9 @@ class RewriteRequest:
     keep_free_bytes: int = 0  # the rewrite fails if less disk space is free
     rewinds: tuple[tuple[int, int], ...] = ()  # applied to the output's append times; see rewinds.py
     with_timestamps: bool = False  # the files store each partition's largest timestamp: feature level 4
+    aborted: tuple[
+        tuple[int, int, int, int], ...
+    ] = ()  # partition, producer id, first and end offset; ascending
 
     def compacts(self, row: BatchRow) -> bool:
         """Return whether compaction applies to a batch: it was requested, and the batch is old enough."""
@@ -52,6 +56,13 @@ class RewriteRequest:
             offsets.setdefault(partition, []).append(offset)
         return offsets
 
+    def aborted_ranges(self) -> dict[int, AbortedRanges]:
+        """Return the ranges of aborted transactions, by partition."""
+        ranges: dict[int, dict[int, list[AbortedRange]]] = {}
+        for partition, producer_id, first, end in self.aborted:
+            ranges.setdefault(partition, {}).setdefault(producer_id, []).append(AbortedRange(first, end, 0))
+        return dict(ranges)
+
     def to_json(self) -> str:
         """Serialize the request as JSON."""
         return json.dumps(asdict(self))
@@ -60,8 +71,8 @@ class RewriteRequest:
     def from_json(cls, text: str) -> RewriteRequest:
         """Parse the output of `to_json`."""
         fields = _read(text)
-        for name in ("extents", "redacted", "rewinds"):
-            fields[name] = tuple((one, other) for one, other in fields[name])
+        for name in ("extents", "redacted", "rewinds", "aborted"):
+            fields[name] = tuple(map(tuple, fields[name]))
         return cls(**fields)
 
 

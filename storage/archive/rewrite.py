@@ -71,7 +71,9 @@ class TopicRewriter:
         self._opened = opened
         self._redacted = request.redacted_offsets()
         self._keyring = Keyring.from_text(request.keys)
-        self._source = TopicSource(opened, request.files, request.segments, self._keyring)
+        self._source = TopicSource(
+            opened, request.files, request.segments, self._keyring, request.aborted_ranges()
+        )
         self._writer = ArchiveWriter(opened.archive, request, mark, file_bytes)
         self._newest = NewestRecords(opened.archive.path)
         self._records = [0] * len(request.extents)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import starmap
 from pathlib import Path
 from typing import Final, TypeAlias
 
+from quorumlog.storage.aborted import AbortedRanges, is_skipped
 from quorumlog.storage.archive.batch_file import BatchFile, check_body, runs
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.keyring import NO_KEYS, Keyring
@@ -28,18 +29,26 @@ MAPPED_BYTES: Final = 32 << 20
 class TopicSource:
     """Reads a topic's older records, first from archive files, then from sealed segments.
 
-    It opens the files by name instead of through the node's log object, so a child process can use it.
+    It opens the files by name instead of through the node's log object, so a child process can use it. It
+    skips transaction markers, and the batches in the `aborted` ranges of each partition.
     """
 
     def __init__(
-        self, opened: OpenFiles, files: Sequence[int], segments: Sequence[int], keyring: Keyring = NO_KEYS
+        self,
+        opened: OpenFiles,
+        files: Sequence[int],
+        segments: Sequence[int],
+        keyring: Keyring = NO_KEYS,
+        aborted: Mapping[int, AbortedRanges] | None = None,
     ) -> None:
         self._open = opened.open
         self._keyring = keyring
+        self._aborted = aborted or {}
         self._places = [*((file, "data") for file in files), *((base, "log") for base in segments)]
 
     def batches(self, topic_id: int, partition: int, offset: int) -> Iterator[Batch]:
         """Yield a partition's batches, decrypted, from the one that holds `offset`. Raises StorageError."""
+        aborted = self._aborted.get(partition, {})
         for place in self._places:
             file = self._open(place)
             offset_index = file.offset_index
@@ -49,7 +58,8 @@ class TopicSource:
                 rows = offset_index.rows(topic_id, partition, begins, _READ_BYTES, _READ_BATCHES)
                 if not rows:
                     break
-                yield from starmap(self._keyring.decrypt, _read(file, rows))
+                kept = [row for row in rows if not is_skipped(aborted, row)]
+                yield from starmap(self._keyring.decrypt, _read(file, kept))
                 offset = rows[-1].next_offset
             offset = max(offset, end)
 

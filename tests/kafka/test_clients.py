@@ -10,9 +10,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
-import aiokafka
 import confluent_kafka
-import kafka
 import pytest
 
 from tests.kafka.clients import GROUP, TIMEOUT_S, Aiokafka, Confluent, FastStream, KafkaPython, Kcat
@@ -115,30 +113,6 @@ def test_a_client_produces_and_consumes_through_a_kill_of_the_leader(quorumlog_k
     assert set(read) == {*plain.sent, *idempotent.sent}
     assert by_key(read, idempotent) == by_key(idempotent.sent, idempotent)
     eventually(lambda: not described(client).members, "the consumer has left")
-
-
-def test_a_transactional_producer_of_confluent_kafka_gets_an_error(quorumlog_kafka):
-    settings = {"bootstrap.servers": quorumlog_kafka.bootstrap_servers, "transactional.id": "payments"}
-    with pytest.raises(confluent_kafka.KafkaException, match=r"(?i)transactions") as raised:
-        confluent_kafka.Producer(settings).init_transactions(TIMEOUT_S)
-    assert raised.value.args[0].fatal()
-
-
-def test_a_transactional_producer_of_kafka_python_gets_an_error(quorumlog_kafka):
-    settings = {"bootstrap_servers": quorumlog_kafka.bootstrap_servers, "transactional_id": "payments"}
-    refusal = kafka.errors.TransactionalIdAuthorizationFailedError
-    with kafka.KafkaProducer(**settings) as producer, pytest.raises(refusal):
-        producer.init_transactions()
-
-
-async def test_a_transactional_producer_of_aiokafka_gets_an_error(quorumlog_kafka):
-    servers = quorumlog_kafka.bootstrap_servers
-    producer = aiokafka.AIOKafkaProducer(bootstrap_servers=servers, transactional_id="payments")
-    try:
-        with pytest.raises(aiokafka.errors.TransactionalIdAuthorizationFailed):
-            await producer.start()
-    finally:
-        await producer.stop()
 
 
 @pytest.mark.xfail(

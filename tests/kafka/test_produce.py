@@ -81,12 +81,6 @@ def test_a_bad_request_is_refused(wire):
     assert end_of(wire) == 0
 
 
-def test_transactions_are_refused_for_good(wire):
-    code = ErrorCode.transactional_id_authorization_failed
-    assert wire.call("InitProducerId", 4, transactional_id="tx").error_code == code
-    assert wire.produce("t", GOOD, transactional_id="tx").error_code == code
-
-
 def test_an_empty_transactional_id_is_none(wire):
     assert wire.produce("t", GOOD, transactional_id="").error_code == ErrorCode.none
 

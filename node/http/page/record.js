@@ -90,6 +90,7 @@ function details(topic, record) {
       ["Appended", instant(record.append_time_ms)],
       ["Timestamp", instant(record.time_ms)],
       record.encoding === "kafka" && ["Batch", `Kafka, compression: ${record.codec}`],
+      record.transaction && ["Transaction", `${record.transaction}: consumers do not see this record`],
       ["Key", record.key ? inline(record.key) : "none"],
       ...headers.map(([name, value]) => [["Header ", make("code", name)], inline(value)]),
       headers.length < record.header_count && ["More headers", count(record.header_count - headers.length)],
@@ -117,7 +118,7 @@ export function recordRow(topic, record, onOpen) {
   }
   const row = make("details", { ontoggle },
     make("summary",
-      make("span", { title: "partition / offset" }, `${record.partition} / ${count(record.offset)}`),
+      make("span", { title: "partition / offset" }, `${record.partition} / ${count(record.offset)}${record.transaction ? ` (${record.transaction})` : ""}`),
       make("small", { title: record.append_time_ms ? "appended" : "the producer's timestamp" }, instant(record.append_time_ms ?? record.time_ms)),
       make("code.key", { title: "key" }, record.key && preview(record.key)),
       make("code", record.value ? preview(record.value) : make("span.dim", record.note ?? TOMBSTONE))),

@@ -18,7 +18,7 @@ from typing import Final
 
 from quorumlog.node.http.records.record_json import Json, record_preview
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import TopicPartition
+from quorumlog.node.raft_group.reader import Isolation, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import service_pb2
@@ -65,7 +65,7 @@ class LiveTails:
             raise Refusal(Reason.BUSY, f"too many browsers ({self._count}) are following topics on this node")
         each = -(-last // len(places))
         positions = [
-            max(place.partition.start_offset, place.partition.next_offset - each) for place in places
+            max(place.partition.start_offset, place.partition.stable_offset - each) for place in places
         ]
         for number, offset in _resumed(resume, len(places)):
             place = places[number]
@@ -102,7 +102,7 @@ class LiveTails:
         waiting = [asyncio.ensure_future(self._tails.wait(place.key, SILENCE_S)) for place in places]
         try:
             await asyncio.sleep(0)  # let all tasks start waiting, so that no append is missed
-            if any(place.partition.next_offset > at for place, at in zip(places, positions, strict=True)):
+            if any(place.partition.stable_offset > at for place, at in zip(places, positions, strict=True)):
                 return True
             done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -117,7 +117,7 @@ class LiveTails:
         share = max(1, EVENT_RECORDS // len(places))
         for number, place in enumerate(places):
             self._reader.check_topic(place)
-            end = place.partition.next_offset
+            end = place.partition.stable_offset
             first = max(positions[number], end - share)
             if first >= end:
                 continue
@@ -129,7 +129,7 @@ class LiveTails:
         return list(heapq.merge(*by_partition, key=lambda record: record["time_ms"])), skipped
 
     async def _read(self, place: TopicPartition, first: int, count: int) -> tuple[list[Json], int]:
-        selected = await self._reader.select(place, first, _READ_BYTES)
+        selected = await self._reader.select(place, first, _READ_BYTES, Isolation.COMMITTED)
         if not selected.located:
             return [], selected.gap_end or first
         oldest = selected.located[0]

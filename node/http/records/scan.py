@@ -21,10 +21,11 @@ from typing import Any, Final
 from quorumlog.node.http.records.record_filter import RecordFilter
 from quorumlog.node.http.records.record_json import origin_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Selection, TopicPartition
+from quorumlog.node.raft_group.reader import Isolation, Selection, TopicPartition
 from quorumlog.node.raft_group.yield_budget import TimedYieldBudget
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchColumns, BatchError, Record, decode_batch
+from quorumlog.storage.offset_index import BatchRow
 
 SCAN_S: Final = 0.25
 _INLINE_BYTES: Final = 64 * 1024
@@ -50,6 +51,7 @@ class PartitionCursor:
         self.read_bytes = 0
         self._reader = raft_group.reader
         self._lookups = raft_group.lookups
+        self._transactions = raft_group.machine.transaction_index
         self._end = place.partition.next_offset
         self.position = min(position, self._end)
         self._span = 64  # the expected number of offsets in a window
@@ -80,6 +82,13 @@ class PartitionCursor:
             await self._read(selected)
         return self._batches.pop() if self._batches else None
 
+    def origin(self, batch: service_pb2.FetchedBatch) -> dict[str, Any]:
+        """Return a batch's encoding, and its transaction's state if that is open or aborted."""
+        state = self._transactions.state_of(
+            self.place.key, BatchRow.of(batch.header, 0, batch.base_offset, 0, 0)
+        )
+        return origin_of(batch) | ({"transaction": state} if state else {})
+
     async def _read(self, selected: Selection) -> None:
         message = await self._reader.message(selected, split_bytes=WINDOW_BYTES)
         self.read_bytes += selected.size
@@ -96,7 +105,7 @@ class PartitionCursor:
 
     async def _select_after(self) -> int | None:
         self.position = max(self.position, await self._reader.earliest(self.place))
-        selected = await self._reader.select(self.place, self.position, WINDOW_BYTES)
+        selected = await self._reader.select(self.place, self.position, WINDOW_BYTES, Isolation.UNCOMMITTED)
         if not selected.located:
             self.position = selected.next_offset
             return None
@@ -110,13 +119,13 @@ class PartitionCursor:
         wrong guess the result is None, and the caller must try again.
         """
         first = max(await self._reader.earliest(self.place), self.position - self._span)
-        selected = await self._reader.select(self.place, first, WINDOW_BYTES)
+        selected = await self._reader.select(self.place, first, WINDOW_BYTES, Isolation.UNCOMMITTED)
         rows = [each for each in selected.located if each[1].base_offset < self.position]
-        if not rows:
-            self.position, self._span = first, self._span * 2
-            return None
         if selected.next_offset < self.position:
             self._span = max(1, (self.position - first) // 2)
+            return None
+        if not rows:
+            self.position, self._span = first, self._span * 2
             return None
         self._span += self._span // 4 + 1
         self._selected = selected
@@ -172,7 +181,7 @@ class Scan:
         except BatchError:  # a node stores batch bodies without validating them
             self.unreadable += batch.header.count
         else:
-            base, deltas, origin = batch.base_offset, columns.offset_deltas, origin_of(batch)
+            base, deltas, origin = batch.base_offset, columns.offset_deltas, cursor.origin(batch)
             first = bisect_left(deltas, cursor.place.partition.start_offset - base)
             at = max(first, bisect_left(deltas, cursor.position - base))
             for index in reversed(range(first, at)) if cursor.backwards else range(at, len(deltas)):

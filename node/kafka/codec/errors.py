@@ -8,6 +8,8 @@ from typing import Final, TypeAlias
 from kio.schema.errors import ErrorCode as ErrorCode
 
 from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.machine.group.offsets import METADATA_IS_FULL
+from quorumlog.node.machine.producer.kafka_transactions import INVALID_STATE
 from quorumlog.node.service.group.classic.rebalance import GroupError
 from quorumlog.node.service.refusal_table import MESSAGE_LENGTH_MAX, refused_for
 from quorumlog.proto.reason import Reason
@@ -62,6 +64,20 @@ GROUPS: Final[Area] = {
     Reason.BAD_NAME: ErrorCode.invalid_group_id,
     Reason.PERMISSION_DENIED: ErrorCode.group_authorization_failed,
 }
+TRANSACTIONS: Final[Area] = {
+    **GROUPS,
+    # librdkafka takes any other code for an unknown outcome of EndTxn to mean that the commit failed.
+    **dict.fromkeys(
+        (Reason.INTERNAL, Reason.STALE_EPOCH, Reason.UNKNOWN_GROUP), ErrorCode.coordinator_not_available
+    ),
+    **dict.fromkeys(
+        (Reason.PERMISSION_DENIED, Reason.UNAUTHENTICATED), ErrorCode.transactional_id_authorization_failed
+    ),
+    **dict.fromkeys((Reason.BAD_NAME, Reason.TRANSACTION_TOO_LARGE), ErrorCode.invalid_request),
+    Reason.UNKNOWN_PRODUCER: ErrorCode.invalid_producer_id_mapping,
+    Reason.GROUP_NOT_EMPTY: ErrorCode.unknown_member_id,
+}
+_TRANSACTION_TABLES: Final = "transaction_partitions", "aborted_ranges"
 
 
 class KafkaError(Exception):
@@ -82,6 +98,12 @@ def failure(error: Exception, area: Area) -> Fields:
         refused = refused_for(error)
         code, message = area.get(refused.reason, ErrorCode.unknown_server_error), refused.message
         is_about_groups = area.get(Reason.BAD_NAME) is ErrorCode.invalid_group_id  # GROUPS, or a variant
-        if is_about_groups and refused.full_table and refused.reason is Reason.BAD_REQUEST:
+        if INVALID_STATE in refused.metadata:
+            code = ErrorCode.invalid_txn_state
+        elif METADATA_IS_FULL in refused.metadata:
+            code = ErrorCode.offset_metadata_too_large
+        elif refused.full_table in _TRANSACTION_TABLES:
+            code = ErrorCode.concurrent_transactions
+        elif is_about_groups and refused.full_table and refused.reason is Reason.BAD_REQUEST:
             code = ErrorCode.group_max_size_reached  # these responses have no field for the message
     return {"error_code": code, "error_message": message[:MESSAGE_LENGTH_MAX] or None}

@@ -6,7 +6,7 @@ import io
 import struct
 from collections.abc import Callable
 from dataclasses import MISSING
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import cache
 from typing import Any, Final
 from uuid import UUID
@@ -21,6 +21,7 @@ _ZEROS: Final[dict[str, object]] = {"string": "", "bytes": b"", "error_code": Er
 _CONVERSIONS: Final[dict[str, Callable[[Any], object]]] = {
     "timedelta_i32": lambda ms: timedelta(milliseconds=ms),
     "timedelta_i64": lambda ms: timedelta(milliseconds=ms),
+    "datetime_i64": lambda ms: datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=ms),
     "uuid": lambda given: UUID(bytes=given),
 }
 _INT16, _INT32 = struct.Struct(">h"), struct.Struct(">i")

@@ -12,7 +12,7 @@ from quorumlog.node.kafka.codec.errors import PARTITIONS
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, outcome
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import TopicPartition
+from quorumlog.node.raft_group.reader import Isolation, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto.batch import ENCODING_MERGED, decode_checked_batch
 from quorumlog.storage.archive.merging import parts_of
@@ -75,7 +75,7 @@ async def _first_offset_since(raft_group: RaftGroup, place: TopicPartition, raft
     found = max(found, place.partition.start_offset)
     if not is_merged:
         return found
-    selected = await reader.select(place, found, 0)
+    selected = await reader.select(place, found, 0, Isolation.UNCOMMITTED)
     for row, body in await reader.batches(selected):
         for base, _, _, part_index, _, _ in parts_of(row, decode_checked_batch(row.header(), body), found):
             if part_index >= raft_index:

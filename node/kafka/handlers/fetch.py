@@ -7,7 +7,7 @@ import logging
 import struct
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorumlog.node.kafka import batches
 from quorumlog.node.kafka.call import KafkaCall
@@ -19,7 +19,7 @@ from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.raft_group.leadership import depends_on_state
-from quorumlog.node.raft_group.reader import MAX_BYTES, Selection, TopicPartition
+from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Selection, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.fetch import MAX_WAIT_S
@@ -42,6 +42,19 @@ _LATEST, _EARLIEST, _LARGEST_TIMESTAMP, _EARLIEST_LOCAL = -1, -2, -3, -4
 _TIERED: Final = (-5, -6)  # nothing is in remote storage
 
 
+class _Bounds(NamedTuple):
+    start: int
+    stable: int
+    end: int
+
+    def limit(self, isolation: Isolation) -> int:
+        """Return the offset from which on a consumer has to wait."""
+        return self.stable if isolation is Isolation.COMMITTED else self.end
+
+
+_NO_BOUNDS: Final = _Bounds(-1, -1, -1)
+
+
 @dataclass(slots=True)
 class _Wanted:
     topic: Fields
@@ -49,11 +62,20 @@ class _Wanted:
     offset: int
     max_bytes: int
     epoch: int  # the leader epoch that the client expects
+    isolation: Isolation
     place: TopicPartition | None = None
     error: Exception | None = None
     selected: Selection | None = None
-    bounds: tuple[int, int] = (-1, -1)  # start and end, when it was selected
+    bounds: _Bounds = _NO_BOUNDS  # when it was selected
     records: list[bytes] = field(default_factory=list)
+
+    @property
+    def limit(self) -> int:
+        return self.bounds.limit(self.isolation)
+
+
+def _isolation(request: Fields) -> Isolation:
+    return Isolation.COMMITTED if request.get("isolation_level") else Isolation.UNCOMMITTED
 
 
 async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
@@ -62,6 +84,7 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
         return await _response(call, [], [], -1, ErrorCode.fetch_session_id_not_found)
     if (count := sum(len(topic["partitions"]) for topic in request["topics"])) > MAX_PARTITIONS:
         raise BadRequest(f"a fetch request may name at most {MAX_PARTITIONS} partitions, got {count}")
+    isolation = _isolation(request)
     wanted = [
         _Wanted(
             topic,
@@ -69,6 +92,7 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
             each["fetch_offset"],
             max(0, each["partition_max_bytes"]),
             each.get("current_leader_epoch", NO_EPOCH),
+            isolation,
         )
         for topic in request["topics"]
         for each in topic["partitions"]
@@ -85,7 +109,7 @@ async def fetch(call: KafkaCall, request: Fields) -> list[bytes]:
         await _read(call, wanted, await _wait(call, wanted, request, wait_s))
     response = await _response(call, request["topics"], wanted, replica, ErrorCode.none)
     has_waited = wanted and request["min_bytes"] > 0 and 0 < wait_s <= _POLL_S
-    is_empty = all(each.error is None and each.offset == each.bounds[1] for each in wanted)
+    is_empty = all(each.error is None and each.offset >= each.limit for each in wanted)
     if has_waited and is_empty and not call.throttled_ms and rack in ("", call.context.kafka.rack):
         call.idle = _IdleFetch(wanted, wait_s, response)
     return response
@@ -118,9 +142,9 @@ class _IdleFetch:
         return call.context.raft_group.tails.watch(self._keys, _left_s(call, self._wait_s))
 
 
-def _bounds(place: TopicPartition) -> tuple[int, int]:
+def _bounds(place: TopicPartition) -> _Bounds:
     partition = place.partition
-    return partition.start_offset, partition.next_offset
+    return tuple.__new__(_Bounds, (partition.start_offset, partition.stable_offset, partition.next_offset))
 
 
 def _redirect_error(call: KafkaCall) -> Exception | None:
@@ -156,7 +180,7 @@ async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
             place = each.place = call.place(_name(call, each.topic), each.number)
             each.bounds = _bounds(place)
             each.error = call.context.brokers.epoch_error(each.epoch)
-            if each.error is not None or each.offset > each.bounds[1]:
+            if each.error is not None or each.offset > each.bounds.end:
                 doubtful.append(each)
         except Exception as error:  # noqa: BLE001 - each partition has its own outcome
             # Thousands of tracebacks would slow the garbage collector.
@@ -207,16 +231,16 @@ async def _select(call: KafkaCall, wanted: list[_Wanted], bytes_left: int, min_b
             continue
         try:
             each.bounds = _bounds(place)
-            if each.offset == each.bounds[1] or rows >= _ROWS_MAX:
+            if each.offset >= each.limit or rows >= _ROWS_MAX:
                 reader.check_offset(place, each.offset)
                 continue
             call.caller.require(place.topic.name)  # the permission may have been revoked during the wait
             most = min(each.max_bytes, bytes_left - size)
-            selected = await reader.select(place, each.offset, max(0, most))
+            selected = await reader.select(place, each.offset, max(0, most), each.isolation)
         except Exception as error:  # noqa: BLE001 - as above
             each.error, is_ready = error, True
             continue
-        is_ready = is_ready or selected.next_offset < each.bounds[1] or not selected.located
+        is_ready = is_ready or selected.next_offset < each.limit or not selected.located
         if not rows or selected.body_bytes <= most:  # the first batch is sent regardless of its size
             each.selected = selected
             size += selected.size
@@ -241,7 +265,7 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
         try:
             found = await raft_group.reader.batches(selected)
             most = min(each.max_bytes, bytes_left - size)
-            given = found, each.offset, selected.next_offset, selected.next_offset == each.bounds[1], most
+            given = found, each.offset, selected.next_offset, selected.next_offset == each.limit, most
             encode = partial(batches.framed, *given, _framing(call, selected))
             if batches.can_run_inline(found):
                 records = encode()
@@ -261,10 +285,9 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
             )  # a traceback would hold batches
         else:
             if not size or size + sum(map(len, records)) <= bytes_left:
-                each.records, each.bounds = (
-                    records,
-                    (each.bounds[0], max(each.bounds[1], selected.next_offset)),
-                )
+                each.records = records
+                if selected.next_offset > each.limit:  # the partition grew during the selection
+                    each.bounds = _bounds(selected.place)._replace(start=each.bounds.start)
                 size += sum(map(len, records))
                 selected.count()
         await budget.spend(_ROW_US * len(selected.located))
@@ -283,6 +306,7 @@ async def _response(
 ) -> list[bytes]:
     version, is_flexible = call.version, call.response_class.__flexible__
     end, remaining = b"\x00" if is_flexible else b"", iter(wanted)
+    # The selection has dropped the aborted batches, so a consumer needs no list of them.
     no_aborted, budget = writer.length(0, is_flexible), YieldBudget()
     pieces = [_INT32.pack(call.throttled_ms), _NO_SESSION.pack(code, 0) if version >= 7 else b""]
     pieces.append(writer.length(len(topics), is_flexible))
@@ -293,9 +317,9 @@ async def _response(
         for _, each in zip(topic["partitions"], remaining, strict=False):
             await budget.spend(_PARTITION_US)
             error = 0 if each.error is None else failure(each.error, PARTITIONS)["error_code"]
-            start, watermark = (-1, -1) if error else each.bounds
+            start, stable, watermark = _NO_BOUNDS if error else each.bounds
             pieces += (
-                _PARTITION.pack(each.number, error, watermark, watermark),
+                _PARTITION.pack(each.number, error, watermark, stable),
                 _INT64.pack(start) if version >= 5 else b"",
                 no_aborted,
                 _INT32.pack(-1 if error else replica) if version >= 11 else b"",
@@ -313,7 +337,7 @@ async def list_offsets(call: KafkaCall, request: Fields) -> Fields:
 
     The result is linearizable on every node.
     """
-    barrier, index = ReadBarrier(call), call.context.time_index
+    barrier, index, isolation = ReadBarrier(call), call.context.time_index, _isolation(request)
 
     async def locate(name: str, query: Fields) -> Fields | None:
         await barrier()
@@ -321,7 +345,7 @@ async def list_offsets(call: KafkaCall, request: Fields) -> Fields:
         if error := call.context.brokers.epoch_error(query.get("current_leader_epoch", NO_EPOCH)):
             raise error
         if timestamp == _LATEST:
-            return {"offset": place.partition.next_offset}
+            return {"offset": isolation.end_of(place.partition)}
         if timestamp in (_EARLIEST, _EARLIEST_LOCAL):
             return {"offset": place.partition.start_offset}
         if timestamp in _TIERED:
@@ -332,6 +356,8 @@ async def list_offsets(call: KafkaCall, request: Fields) -> Fields:
             )
         except BatchError:
             raise KafkaError(ErrorCode.corrupt_message) from None
-        return None if found is None else {"offset": found.offset, "timestamp": found.timestamp_ms}
+        if found is None or found.offset >= isolation.end_of(place.partition):
+            return None
+        return {"offset": found.offset, "timestamp": found.timestamp_ms}
 
     return {"topics": await by_partition(request["topics"], PARTITIONS, locate)}

@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from quorumlog.node.kafka.call import KafkaCall
-from quorumlog.node.kafka.codec.errors import CLUSTER, Area, failure
+from quorumlog.node.kafka.codec.errors import CLUSTER, PARTITIONS, Area, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.raft_group.leadership import depends_on_state
+from quorumlog.node.raft_group.reader import TopicPartition
+from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.raft.base.errors import NotConfirmed
 
@@ -52,6 +55,17 @@ async def by_partition(
             await budget.spend(_ITEM_US)
         entries.append({"name": topic["name"], "partitions": partitions})
     return entries
+
+
+async def existing_place(call: KafkaCall, barrier: ReadBarrier, name: str, number: int) -> TopicPartition:
+    """Return a partition for a coordinator's request. If it is missing, catch up and look again."""
+    try:
+        return call.place(name, number)
+    except Refusal as refusal:
+        if not depends_on_state(refusal):
+            raise KafkaError(failure(refusal, PARTITIONS)["error_code"]) from None
+    await barrier()
+    return call.place(name, number)
 
 
 class ReadBarrier:

@@ -12,7 +12,6 @@ from quorumlog.node.kafka.codec.errors import GROUPS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.codec.writer import encode
 from quorumlog.node.kafka.handlers.items import outcome
-from quorumlog.node.kafka.handlers.produce import NO_TRANSACTIONS
 from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
@@ -32,16 +31,19 @@ CLIENT_ID_LENGTH: Final = 100  # longer client ids are truncated
 
 
 async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
-    """Return the leader, which coordinates every group."""
+    """Return the leader, which coordinates every group and transaction."""
     await call.context.brokers.confirm()
     kind, found = request.get("key_type", _GROUP), call.view.leader._asdict()
 
     async def find(key: str) -> Fields:
         if kind == _TRANSACTION:
-            raise KafkaError(ErrorCode.transactional_id_authorization_failed, NO_TRANSACTIONS)
-        if kind != _GROUP:
+            # An operator may describe the transactions of others.
+            if call.caller.identity is None or not call.caller.calling(Method.LIST_PRODUCERS).sees("*"):
+                call.require_transactional_id(key)
+        elif kind == _GROUP:
+            call.caller.require_group(key)
+        else:
             raise KafkaError(ErrorCode.invalid_request, f"unsupported coordinator type {kind}")
-        call.caller.require_group(key)
         return found
 
     keys = request["coordinator_keys"] if call.version >= 4 else [request["key"]]

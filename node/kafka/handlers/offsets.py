@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
 from quorumlog.node.kafka.call import KafkaCall
-from quorumlog.node.kafka.codec.errors import GROUPS, PARTITIONS, ErrorCode, KafkaError, failure
+from quorumlog.node.kafka.codec.errors import GROUPS, PARTITIONS, Area, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition, outcome
+from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition, existing_place, outcome
 from quorumlog.node.kafka.handlers.membership import (
     audit_operator,
     coordinating,
@@ -17,10 +18,8 @@ from quorumlog.node.kafka.handlers.membership import (
 from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
-from quorumlog.node.machine.group.offsets import MAX_METADATA_BYTES, METADATA_IS_FULL
-from quorumlog.node.raft_group.leadership import depends_on_state
+from quorumlog.node.machine.group.offsets import MAX_METADATA_BYTES
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_all, propose_one
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
 from quorumlog.node.service.group.requests import offsets_of
@@ -35,47 +34,59 @@ _OVERTAKEN: Final = {
 }
 
 
-class _Commit(NamedTuple):
+class Commit(NamedTuple):
+    """One valid offset of a request."""
+
     offset: service_pb2.GroupOffset
     deletes: bool  # the offset is negative, which Kafka treats as no committed offset
 
 
 async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
     """Handle OffsetCommit: commit all valid offsets of the request atomically."""
-    commits: dict[tuple[int, int], _Commit] = {}
-    barrier = ReadBarrier(call)
-
-    async def check(name: str, each: Fields) -> None:
-        number, offset, metadata = (
-            each["partition_index"],
-            each["committed_offset"],
-            each["committed_metadata"] or "",
-        )
-        try:
-            place = call.place(name, number)
-        except Refusal as refusal:
-            if not depends_on_state(refusal):
-                raise KafkaError(failure(refusal, PARTITIONS)["error_code"]) from None
-            await barrier()
-            place = call.place(name, number)
-        if len(metadata.encode()) > MAX_METADATA_BYTES:
-            raise KafkaError(ErrorCode.offset_metadata_too_large)
-        given = service_pb2.GroupOffset(
-            topic_id=place.topic.topic_id, partition=number, offset=max(0, offset), metadata=metadata
-        )
-        commits[place.key] = _Commit(given, deletes=offset < 0)
 
     async def admit() -> None:
         await _committer(call, request)
         audit_operator(call, request["group_id"])
 
-    async def refuse(name: str, each: Fields) -> Fields:
-        return refused
+    async def store(commits: list[Commit]) -> None:
+        group = await group_for_offsets(call, request["group_id"])
+        member_id, generation = await _committer(call, request)
+        operations = [
+            entry_pb2.Operation(commit_offsets=each)
+            for each in commits_of(group, member_id, generation, commits)
+        ]
+        await propose_all(call.context.raft_group, operations, PROPOSAL_S, call.owner)
 
-    if refused := await outcome(admit(), GROUPS):
-        return {"topics": await by_partition(request["topics"], GROUPS, refuse)}
-    topics = await by_partition(request["topics"], GROUPS, check)
-    result = await outcome(_commit(call, request, list(commits.values())), _OVERTAKEN) if commits else {}
+    return await commit_offsets(call, request, admit, store, _OVERTAKEN)
+
+
+async def commit_offsets(
+    call: KafkaCall,
+    request: Fields,
+    admit: Callable[[], Awaitable[None]],
+    store: Callable[[list[Commit]], Awaitable[None]],
+    area: Area,
+) -> Fields:
+    """Serve OffsetCommit or TxnOffsetCommit: `admit` it, check each offset, and `store` the valid ones."""
+    commits: dict[tuple[int, int], Commit] = {}
+    barrier = ReadBarrier(call)
+
+    async def check(name: str, each: Fields) -> Fields | None:
+        if refused:
+            return refused
+        offset, metadata = each["committed_offset"], each["committed_metadata"] or ""
+        place = await existing_place(call, barrier, name, each["partition_index"])
+        if len(metadata.encode()) > MAX_METADATA_BYTES:
+            raise KafkaError(ErrorCode.offset_metadata_too_large)
+        given = service_pb2.GroupOffset(
+            topic_id=place.topic.topic_id, partition=place.number, offset=max(0, offset), metadata=metadata
+        )
+        commits[place.key] = Commit(given, deletes=offset < 0)
+        return None
+
+    refused = await outcome(admit(), area)
+    topics = await by_partition(request["topics"], area, check)
+    result = await outcome(store(list(commits.values())), area) if commits else {}
     for topic in topics:
         topic["partitions"] = [result | each for each in topic["partitions"]]
     return {"topics": topics}
@@ -97,39 +108,37 @@ async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
     raise KafkaError(ErrorCode.rebalance_in_progress)
 
 
-async def _commit(call: KafkaCall, request: Fields, commits: list[_Commit]) -> None:
-    raft_group = call.context.raft_group
-    group = await kafka_group(call, request["group_id"])
+async def group_for_offsets(call: KafkaCall, name: str) -> Group:
+    """Return the group that a request commits offsets to, creating it if necessary."""
+    group = await kafka_group(call, name)
     if not group.is_classic and not group.topics:  # a new group: make it a Kafka group
         empty = entry_pb2.SyncGroup(group_id=group.group_id, generation=group.classic)
-        await propose_one(raft_group, entry_pb2.Operation(sync_group=empty), PROPOSAL_S)
-    member_id, generation = await _committer(call, request)
-    operations = [
-        entry_pb2.Operation(
-            commit_offsets=entry_pb2.CommitOffsets(
-                group_id=group.group_id,
-                member_id=member_id,
-                generation=generation,
-                deletes=deletes,
-                topics=topics,
-            )
+        await propose_one(call.context.raft_group, entry_pb2.Operation(sync_group=empty), PROPOSAL_S)
+    return group
+
+
+def commits_of(
+    group: Group, member_id: int, generation: int, commits: list[Commit]
+) -> list[entry_pb2.CommitOffsets]:
+    """Return one operation for the offsets to set, and one for those to delete, if there are any."""
+    return [
+        entry_pb2.CommitOffsets(
+            group_id=group.group_id,
+            member_id=member_id,
+            generation=generation,
+            deletes=deletes,
+            topics=topics,
         )
         for deletes in (False, True)
         if (topics := offsets_of(each.offset for each in commits if each.deletes == deletes))
     ]
-    try:
-        await propose_all(raft_group, operations, PROPOSAL_S, call.owner)
-    except Refusal as refusal:
-        if METADATA_IS_FULL in refusal.refused.metadata:
-            raise KafkaError(ErrorCode.offset_metadata_too_large) from None
-        raise
 
 
 async def offset_fetch(call: KafkaCall, request: Fields) -> Fields:
     """Return committed offsets. An offset is -1 only if it is certain that none was committed."""
-    barrier = ReadBarrier(call)
+    barrier, is_stable = ReadBarrier(call), bool(request.get("require_stable"))
     groups = [
-        await outcome(_committed(call, each, barrier), GROUPS, group_id=each["group_id"])
+        await outcome(_committed(call, each, barrier, is_stable=is_stable), GROUPS, group_id=each["group_id"])
         for each in {each["group_id"]: each for each in request.get("groups", [request])}.values()
     ]
     if "groups" in request:
@@ -140,13 +149,19 @@ async def offset_fetch(call: KafkaCall, request: Fields) -> Fields:
     return groups[0]
 
 
-async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier) -> Fields:
+async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier, *, is_stable: bool) -> Fields:
     await coordinating(call, request["group_id"])
     await barrier()
     machine = call.context.raft_group.machine
     group = machine.groups.named(request["group_id"])
     ownerships = group.topics if group is not None else {}
     asked = request["topics"]
+
+    def is_pending(topic_id: int, number: int) -> bool:
+        return (
+            is_stable and group is not None and (group.group_id, topic_id, number) in machine.pending_offsets
+        )
+
     if asked is None:
         await call.grow_response(sum(map(len, ownerships.values())), len(ownerships) * MAX_NAME_BYTES)
         asked = [
@@ -154,7 +169,13 @@ async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier) -> 
             for topic_id, kept in ownerships.items()
             if (topic := machine.topics.with_id(topic_id)) is not None
             and call.sees(topic)
-            and (numbers := [number for number, stored in enumerate(kept.offsets) if stored])
+            and (
+                numbers := [
+                    number
+                    for number, stored in enumerate(kept.offsets)
+                    if stored or is_pending(topic_id, number)
+                ]
+            )
         ]
     topics = []
     for each in asked:
@@ -165,7 +186,9 @@ async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier) -> 
             continue
         for entry in topics[-1]["partitions"]:
             number = entry["partition_index"]
-            if 0 <= number < len(ownership) and (offset := ownership.offset(number)) is not None:
+            if is_pending(topic.topic_id, number):
+                entry["error_code"] = ErrorCode.unstable_offset_commit
+            elif 0 <= number < len(ownership) and (offset := ownership.offset(number)) is not None:
                 if group is not None and not group.is_classic:  # see Groups.wake
                     offset = max(offset, topic.partitions[number].start_offset)
                 entry |= {"committed_offset": offset, "metadata": ownership.metadata.get(number, "")}

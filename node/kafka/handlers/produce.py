@@ -1,4 +1,4 @@
-"""Handles Kafka's Produce and InitProducerId requests.
+"""Handles Kafka's Produce requests.
 
 Every write is fsynced by a majority, whatever its `acks`; acks=0 only suppresses the response. For speed, a
 Produce request that can be proposed immediately is handled by callbacks instead of an asyncio task.
@@ -14,7 +14,7 @@ from typing import Final, TypeAlias, TypeGuard
 from quorumlog.node.kafka.brokers import Broker
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec import writer
-from quorumlog.node.kafka.codec.errors import CLUSTER, PARTITIONS, ErrorCode, KafkaError, failure
+from quorumlog.node.kafka.codec.errors import PARTITIONS, TRANSACTIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL
@@ -30,13 +30,10 @@ from quorumlog.node.service.appending.append_request import (
     writable_topic,
 )
 from quorumlog.node.service.throttle import WRITING
-from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError
-from quorumlog.proto.methods import Method
+from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import NotConfirmed, NotLeader
 from quorumlog.raft.base.proposal import Committed
-
-NO_TRANSACTIONS: Final = "quorumlog does not support Kafka transactions: do not set transactional.id"
 
 _QUICK_BATCHES: Final = 64  # at most this many are validated without yielding to the event loop
 _CHECK_US: Final = 60
@@ -47,6 +44,7 @@ _INT32, _INT64, _PAIR = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(
 
 _Result: TypeAlias = tuple[int, int] | Fields  # the base offset and log append time, or the error's fields
 _PENDING: Final = -1, -1
+_TRANSACTIONAL: Final = {**PARTITIONS, Reason.UNKNOWN_PRODUCER: TRANSACTIONS[Reason.UNKNOWN_PRODUCER]}
 
 
 def check_partition_count(count: int) -> None:
@@ -159,13 +157,18 @@ class ProduceHandler:
         context = self._call.context
         if self._request["acks"] not in (-1, 0, 1):
             raise KafkaError(ErrorCode.invalid_required_acks)
-        if self._request["transactional_id"]:
-            raise KafkaError(ErrorCode.transactional_id_authorization_failed, NO_TRANSACTIONS)
+        if transactional_id := self._request["transactional_id"] or "":
+            self._call.require_transactional_id(transactional_id)
         if self._must_redirect():
             raise not_leader(self._raft_group.consensus)
         topic = writable_topic(self._call.caller, self._raft_group, name, partition)
         return AppendRequest.of_kafka(
-            topic, partition, batch, context.config.limits, validates=context.kafka.validate_records
+            topic,
+            partition,
+            batch,
+            context.config.limits,
+            validates=context.kafka.validate_records,
+            transactional_id=transactional_id,
         )
 
     def _propose(self, append: AppendRequest, batch: memoryview) -> None:
@@ -182,7 +185,7 @@ class ProduceHandler:
             if call.client.forwarder.is_busy:
                 raise not_leader(self._raft_group.consensus)
             proposal = append.proposal(self._raft_group, call.owner)
-            proposal.feature_level = KAFKA_LEVEL
+            proposal.feature_level = max(proposal.feature_level, KAFKA_LEVEL)
             self._raft_group.consensus.submit(proposal, timeout_s, resolve)
         except Exception as error:  # noqa: BLE001 - as above
             resolve(error)
@@ -215,7 +218,7 @@ class ProduceHandler:
         self._count_down()
 
     def _failure(self, error: Exception) -> Fields:
-        fields = failure(error, PARTITIONS)
+        fields = failure(error, _TRANSACTIONAL if self._request["transactional_id"] else PARTITIONS)
         if isinstance(error, MissingKeys):
             fields["invalid"] = error.positions[: _RECORD_ERRORS_MAX - self._record_errors]
             self._record_errors += len(fields["invalid"])
@@ -280,17 +283,3 @@ def endpoint_tags(leader: Broker) -> bytes:
 
 def _has(topic: Topic | None, partition: int) -> TypeGuard[Topic]:
     return topic is not None and partition < len(topic.partitions)
-
-
-async def init_producer_id(call: KafkaCall, request: Fields) -> Fields:
-    """Allocate a new producer id. As in Kafka, it is new even if the producer sends an existing id."""
-    refused = {"producer_id": -1, "producer_epoch": -1}
-    if request["transactional_id"] is not None:
-        return refused | {"error_code": ErrorCode.transactional_id_authorization_failed}
-    try:
-        opening = service_pb2.OpenProducerRequest(kafka=True)
-        opened = await call.native(Method.OPEN_PRODUCER, opening, service_pb2.OpenProducerResponse)
-    except Exception as error:  # noqa: BLE001 - the table knows it
-        code = failure(error, CLUSTER)["error_code"]
-        return refused | {"error_code": ErrorCode.coordinator_load_in_progress if code.retriable else code}
-    return {"producer_id": opened.producer_id, "producer_epoch": opened.epoch}

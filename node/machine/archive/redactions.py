@@ -7,7 +7,8 @@ marks the redaction as done.
 From feature level 3, a topic's older pending redactions can be marked as done before its newer ones, so that
 a steady stream of new redactions cannot keep them pending forever.
 
-Rotating the encryption key uses the same mechanism to rewrite topics, without hiding any record.
+Rotating the encryption key uses the same mechanism to rewrite topics, without hiding any record. So does the
+cleaner, to erase the batches of aborted Kafka transactions.
 """
 
 from __future__ import annotations
@@ -17,10 +18,11 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from quorumlog.node.machine.archive.archives import Archives
-from quorumlog.node.machine.feature_level import CLEANER_LEVEL, FeatureLevel
+from quorumlog.node.machine.feature_level import CLEANER_LEVEL, TRANSACTIONS_LEVEL, FeatureLevel
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import RecordsRedacted, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
+from quorumlog.node.machine.transaction_index import TransactionIndex
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
@@ -61,6 +63,7 @@ class Redactions(Part):
     def __init__(self, parts: Parts) -> None:
         self._topics = parts[Topics]
         self._archives = parts[Archives]
+        self._transaction_index = parts[TransactionIndex]
         self._level = parts[FeatureLevel]
         self.topics: dict[int, RedactedRecords] = {}
         self.deleted_before = self.deleted_ms = 0
@@ -68,7 +71,8 @@ class Redactions(Part):
         self._topics.on_deleted = self._purge
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        return {"redact": Handler(self._check, self._redact, level=2, field_levels={"through": 3})}
+        levels = {"through": 3, "rewrites": TRANSACTIONS_LEVEL}
+        return {"redact": Handler(self._check, self._redact, level=2, field_levels=levels)}
 
     @property
     def count(self) -> int:
@@ -97,9 +101,12 @@ class Redactions(Part):
     def rewrite_all(self, context: Context) -> None:
         """Make the cleaner rewrite all records with the current encryption key, and erase the old files."""
         for topic in self._topics:
-            hidden = self._next_round(topic.topic_id, context)
-            earlier = hidden.earlier and hidden.earlier._replace(changes_key=False)
-            self.topics[topic.topic_id] = hidden._replace(changes_key=True, earlier=earlier)
+            self._rewrite(topic.topic_id, context)
+
+    def _rewrite(self, topic_id: int, context: Context) -> None:
+        hidden = self._next_round(topic_id, context)
+        earlier = hidden.earlier and hidden.earlier._replace(changes_key=False)
+        self.topics[topic_id] = hidden._replace(changes_key=True, earlier=earlier)
 
     def log_starts_at(self, base: int) -> None:
         """Record that the log now starts at this entry, and earlier segments are deleted."""
@@ -152,6 +159,8 @@ class Redactions(Part):
             return self._check_done(change) or topic
         if topic is None:
             return unknown_id(change.topic_id)
+        if change.rewrites:
+            return topic
         if change.partition >= len(topic.partitions):
             return unknown_partition(topic, change.partition)
         archived = self._archives.topics.get(change.topic_id)
@@ -195,11 +204,16 @@ class Redactions(Part):
 
     def _redact(self, change: entry_pb2.Redact, topic: Topic | None, context: Context) -> RecordsRedacted:
         if change.done:
-            if self._finish(change.topic_id, change.through).changes_key and topic is not None:
+            done = self._finish(change.topic_id, change.through)
+            if done.changes_key and topic is not None:
+                self._transaction_index.rewritten(topic.topic_id, done.key_index)
                 # Backups must not reuse files of an older key.
                 self._topics.mark_filtered(topic.topic_id, context)
             return RecordsRedacted(change.topic_id)
         assert topic is not None, "a topic must still exist when a validated redaction is applied to it"
+        if change.rewrites:
+            self._rewrite(topic.topic_id, context)
+            return RecordsRedacted(topic.topic_id)
         hidden = self._next_round(topic.topic_id, context)
         offsets = tuple(sorted({*hidden.offsets.get(change.partition, ()), *change.offsets}))
         self.topics[topic.topic_id] = hidden._replace(offsets={**hidden.offsets, change.partition: offsets})

@@ -4,6 +4,7 @@
     memberships.py  Memberships: join_group, leave_group
     assignments.py  Assignments: assign_partitions, take_partitions
     offsets.py      GroupOffsets: commit_offsets, seek_group
+    pending.py      PendingOffsets: the offsets that open Kafka transactions will commit
     classic.py      Generations: sync_group, for Kafka consumers
     job_acks.py     JobAcks: settle, which acknowledges or fails a queue's jobs
 

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from quorumlog.node.machine.feature_level import CAPACITY_LEVEL, FeatureLevel
 from quorumlog.node.machine.group.group import FrozenGroup, Group, PatchedGroup, TopicChange
 from quorumlog.node.machine.group.ownership import Ownership
+from quorumlog.node.machine.group.pending import PendingOffsets
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import GroupConfigured, GroupCreated, GroupDeleted, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, has_controls, unknown_id
@@ -107,6 +108,7 @@ class Groups(Part):
 
     def __init__(self, parts: Parts) -> None:
         self._topics = parts[Topics]
+        self._pending = parts[PendingOffsets]
         self._by_id: dict[int, Group] = {}  # ascending: ids rise
         self._by_name: dict[str, Group] = {}
         self._readers: dict[int, dict[int, Group]] = {}  # by topic id, then by group id in any order
@@ -180,7 +182,9 @@ class Groups(Part):
                 self.drop_topic(group, topic_id)
 
     def drop_topic(self, group: Group, topic_id: int) -> None:
-        """Remove a topic and its offsets from a group."""
+        """Remove a topic without offsets from a group, unless an open transaction may yet commit some."""
+        if self._pending.has_group(group.group_id):
+            return
         del group.topics[topic_id]
         del self._readers[topic_id][group.group_id]
 
@@ -446,6 +450,9 @@ class Groups(Part):
             return group
         if group.members:
             problem = f"group {group.name} has {len(group.members)} members: stop them first"
+            return Refused(Reason.GROUP_NOT_EMPTY, problem)
+        if self._pending.has_group(group.group_id):
+            problem = f"group {group.name} has offsets in an open Kafka transaction: retry when it has ended"
             return Refused(Reason.GROUP_NOT_EMPTY, problem)
         if deletion.emptied_ms not in (0, group.emptied_ms):
             return Refused(Reason.STALE_EPOCH, f"group {group.name}: not expired, because it is in use again")

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.groups import Groups
+from quorumlog.node.machine.group.pending import PendingOffsets
 from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part, Parts
 from quorumlog.node.machine.result import MemberJoined, MembersLeft, Refused, table_full
 from quorumlog.node.machine.topics import Topics
@@ -37,6 +38,7 @@ class Memberships(Part):
     def __init__(self, parts: Parts) -> None:
         self._groups = parts[Groups]
         self._topics = parts[Topics]
+        self._pending = parts[PendingOffsets]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
@@ -51,6 +53,8 @@ class Memberships(Part):
         problem = "in use by Kafka consumers" if group.is_classic and group.members else _why_bad(join)
         if problem is not None:
             return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
+        if self._pending.has_group(group.group_id):
+            return Refused(Reason.BUSY, f"group {group.name} has offsets in an open Kafka transaction")
         if join.ByteSize() > FAIR_JOIN_BYTES:  # small joins always fit
             others = self._groups.usage.member_bytes
             if others + join.ByteSize() > MAX_ALL_JOINS:

@@ -4,20 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import repeat
+from itertools import groupby, repeat
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from quorumlog.node.machine.feature_level import KAFKA_LEVEL
+from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import MAX_EVENTS, Group
 from quorumlog.node.machine.group.groups import FAIR_METADATA_BYTES, MAX_ALL_METADATA, Groups
 from quorumlog.node.machine.group.memberships import unknown_member
+from quorumlog.node.machine.group.pending import PendingOffset, PendingOffsets
 from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part, Parts
-from quorumlog.node.machine.result import GroupSought, OffsetsCommitted, Refused
+from quorumlog.node.machine.result import GroupSought, OffsetsCommitted, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 
 MAX_METADATA_BYTES: Final = 4_096
+MAX_PENDING: Final = 65_536  # offsets in all open Kafka transactions
+MAX_PENDING_PER_TRANSACTION: Final = 4_096
 METADATA_IS_FULL: Final = ("full", "offset_metadata_bytes")  # in Refused.metadata
 _KAFKA_OFFSET_MAX: Final = 2**63 - 1
 _KAFKA_FIELDS: Final = {"generation": KAFKA_LEVEL, "deletes": KAFKA_LEVEL}
@@ -48,6 +52,7 @@ class GroupOffsets(Part):
     def __init__(self, parts: Parts) -> None:
         self._groups = parts[Groups]
         self._topics = parts[Topics]
+        self._pending = parts[PendingOffsets]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
@@ -79,6 +84,68 @@ class GroupOffsets(Part):
         owner = partial(_why_not_owner, group, commit.member_id)
         return self._check(group, commit.topics, context, owner)
 
+    def check_pending(
+        self, producer_id: int, commits: Sequence[entry_pb2.CommitOffsets], context: Context
+    ) -> Group | Refused:
+        """Validate offsets for a Kafka transaction. As in Kafka, a non-member may send them at any time."""
+        group = self._groups.find(commits[0].group_id)
+        if isinstance(group, Refused):
+            return group
+        if not is_open_to_kafka(group):
+            return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name} is in use by non-Kafka consumers")
+        if commits[0].member_id and (refused := _why_not_current(group, commits[0])) is not None:
+            return refused
+        topics, known = (
+            [each for commit in commits for each in commit.topics],
+            self._pending.keys_of(producer_id),
+        )
+        added = sum((group.group_id, step.topic_id, step.partition) not in known for step in _steps(topics))
+        if len(known) + added > MAX_PENDING_PER_TRANSACTION:
+            problem = f"a transaction can have at most {MAX_PENDING_PER_TRANSACTION} offsets"
+            return Refused(Reason.TRANSACTION_TOO_LARGE, problem)
+        if self._pending.count + added > MAX_PENDING:
+            problem = f"all open transactions together can have at most {MAX_PENDING} offsets"
+            return table_full("transaction_offsets", problem, Reason.BUSY)
+        return self._why_no_metadata(group, topics) or self._check(group, topics, context)
+
+    def add_pending(self, producer_id: int, group: Group, commits: Sequence[entry_pb2.CommitOffsets]) -> None:
+        """Store a transaction's offsets. Their topics join the group now, so no limit fails the commit."""
+        for commit in commits:
+            for topic_id, partition, offset, _, metadata in self._kept_steps(group, commit.topics):
+                self._pending.add(
+                    PendingOffset(
+                        group.group_id, topic_id, partition, producer_id, offset, metadata, commit.deletes
+                    )
+                )
+        self._groups.change(group, moves=False)
+
+    def end_pending(self, producer_id: int, context: Context, *, commits: bool) -> None:
+        """Commit or drop the offsets of a producer's transaction."""
+        taken = self._pending.take(producer_id, commits=commits)
+        for (group_id, deletes), offsets in groupby(taken, lambda each: (each.group_id, each.deletes)):
+            group = self._groups.find(group_id)
+            assert isinstance(group, Group), (
+                f"group {group_id} must not be deleted while it has pending offsets"
+            )
+            if commits:
+                commit = entry_pb2.CommitOffsets(deletes=deletes)
+                for each in offsets:
+                    commit.topics.add(
+                        topic_id=each.topic_id,
+                        partitions=[each.partition],
+                        offsets=[each.offset],
+                        metadata=[each.metadata],
+                    )
+                self._store(commit, group, context)
+            else:
+                self._groups.release_unused(group)
+                self._groups.change(group, moves=False)
+
+    def _supersede(self, group: Group, topics: _Offsets) -> None:
+        if self._pending.has_group(group.group_id):
+            for step in _steps(topics):
+                self._pending.supersede((group.group_id, step.topic_id, step.partition))
+
     def _check_seek(self, seek: entry_pb2.SeekGroup, context: Context) -> Group | Refused:
         group = self._groups.find(seek.group_id)
         if isinstance(group, Refused):
@@ -91,7 +158,7 @@ class GroupOffsets(Part):
     def _why_no_metadata(self, group: Group, topics: _Offsets) -> Refused | None:
         if not any(len(text.encode()) > FAIR_METADATA_BYTES for each in topics for text in each.metadata):
             return None
-        size = self._groups.usage.metadata
+        size = self._groups.usage.metadata + self._pending.metadata_bytes
         for step in _steps(topics):
             ownership = group.topics.get(step.topic_id)
             size += len(step.metadata.encode()) - len(
@@ -128,6 +195,11 @@ class GroupOffsets(Part):
         return self._groups.why_no_capacity(group, [each.topic_id for each in topics]) or group
 
     def _commit(self, commit: entry_pb2.CommitOffsets, group: Group, context: Context) -> OffsetsCommitted:
+        self._supersede(group, commit.topics)
+        self._store(commit, group, context)
+        return OffsetsCommitted()
+
+    def _store(self, commit: entry_pb2.CommitOffsets, group: Group, context: Context) -> None:
         if not group.members:
             self._groups.wake(group, context, [each.topic_id for each in commit.topics])
         steps = self._kept_steps(group, commit.topics)
@@ -150,9 +222,9 @@ class GroupOffsets(Part):
         if not group.members:
             group.emptied_ms = context.time_ms
         self._groups.change(group, moves=commit.release)
-        return OffsetsCommitted()
 
     def _seek(self, seek: entry_pb2.SeekGroup, group: Group, context: Context) -> GroupSought:
+        self._supersede(group, seek.topics)
         steps = self._kept_steps(group, seek.topics)
         for step in steps:
             ownership = group.topics[step.topic_id]

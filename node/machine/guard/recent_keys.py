@@ -66,6 +66,11 @@ class RecentKeys(Part):
         window.last_offsets.update(zip(hashes, range(offset, window.end), strict=True))
         self._count += len(window.last_offsets) - known
 
+    def skip(self, partition: PartitionKey, offset: int) -> None:
+        """Account for a transaction marker, which takes an offset but writes no key."""
+        if (window := self._windows.get(partition)) is not None and window.end == offset:
+            window.end += 1
+
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
         return self._clear
 

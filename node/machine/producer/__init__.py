@@ -4,4 +4,6 @@ producers.py     the table of all producers, and the operations that open and de
 producer.py      one producer: its recent batches, its last transaction, the last outbox row that it wrote
 transactions.py  deduplicates retried transactions
 kafka.py         the sequence rules for Kafka producers
+kafka_transactions.py  the table of Kafka's transactional ids, and the operations of their transactions
+transactional.py       one transactional id
 """

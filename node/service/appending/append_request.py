@@ -45,7 +45,7 @@ from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.entry import append_fragment
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.kafka import validation
-from quorumlog.proto.kafka.records import is_compressed
+from quorumlog.proto.kafka.records import is_compressed, is_transactional
 from quorumlog.proto.protocol import TRACE_BYTES_MAX
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.proposal import Proposal
@@ -89,6 +89,7 @@ class AppendRequest:
     key_id: int = 0  # of the encryption key that the hashes were made with
     needs_scan: bool = False  # of its records: for the largest timestamp and, in a Kafka batch, for validity
     append_time_ms: int = -1  # the timestamp that its records were given, in a topic with LogAppendTime
+    transactional_id: str = ""  # of the Kafka producer whose open transaction it belongs to
 
     @classmethod
     def checked(
@@ -136,7 +137,14 @@ class AppendRequest:
 
     @classmethod
     def of_kafka(
-        cls, topic: Topic, partition: int, batch: memoryview, limits: Limits, *, validates: bool = True
+        cls,
+        topic: Topic,
+        partition: int,
+        batch: memoryview,
+        limits: Limits,
+        *,
+        validates: bool = True,
+        transactional_id: str = "",
     ) -> AppendRequest:
         """Check a whole Kafka batch without decoding its records. Raises Refusal, BatchError."""
         if queue_id_of(topic) is not None:  # delayed jobs have no meaning for a Kafka client
@@ -144,6 +152,10 @@ class AppendRequest:
         max_bytes = min(topic.settings.kafka_batch_bytes or validation.BATCH_BYTES, limits.batch_bytes)
         header, body = validation.checked(batch, max_bytes)
         append = cls.checked(topic, partition, header, body, limits, is_compressed=is_compressed(body))
+        if is_transactional(body):
+            if not transactional_id:
+                raise BadBatch("the batch is transactional, but its request has no transactional id")
+            append.transactional_id = transactional_id
         append.requires_keys = topic.settings.is_compacted  # as in Kafka; native producers may omit the key
         # Some clients omit the largest timestamp, which lookups by time need.
         append.needs_scan = validates or header.last_timestamp_ms < header.first_timestamp_ms
@@ -234,6 +246,7 @@ class AppendRequest:
         append.topic_id = self.topic.topic_id
         append.partition = self.partition
         append.batch.CopyFrom(self.header)
+        append.transactional_id = self.transactional_id
         if self.key_hashes and self.key_id == raft_group.encryption.key_id:
             append.key_hashes.extend(self.key_hashes)
         return operation
@@ -241,7 +254,9 @@ class AppendRequest:
     def proposal(self, raft_group: RaftGroup, owner: str) -> Proposal:
         """Return the proposal of a command that appends only this batch. Raises Refusal, KeyMissing."""
         topic_id, expected_end = self.topic.topic_id, self.expected_end
-        if expected_end is None and not self.key_hashes:  # needs no feature level
+        if (
+            expected_end is None and not self.key_hashes and not self.transactional_id
+        ):  # needs no feature level
             body = raft_group.encryption.encrypt(self.header, self.body)
             header = self.packed_header
             if body is not self.body:  # encryption changed the header; a retry parses the request again

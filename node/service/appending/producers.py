@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from quorumlog.node.machine.producer.transactional import TransactionalProducer
 from quorumlog.node.machine.result import ProducerOpened
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session_tokens import RAFT_GROUP, raft_index_after, token_at
+from quorumlog.node.raft_group.yield_budget import sliced
 from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.proto import entry_pb2, service_pb2
@@ -69,9 +71,10 @@ class ProducerService:
         await self._raft_group.freshness.ensure_current(request, deadline)
         await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)
         response = service_pb2.ListProducersResponse()
-        for producer in self._machine.producers.named():
+        named = [*self._machine.producers.named(), *self._machine.kafka_transactions]
+        async for producer in sliced(sorted(named, key=lambda each: each.name), each_us=3):
             last_ms = producer.last.time_ms if producer.last is not None else 0
-            response.producers.add(
+            listed = response.producers.add(
                 name=producer.name,
                 producer_id=producer.producer_id,
                 epoch=producer.epoch,
@@ -79,11 +82,14 @@ class ProducerService:
                 identity=producer.identity,
                 last_ms=last_ms,
             )
+            if isinstance(producer, TransactionalProducer):
+                listed.is_kafka, listed.last_ms = True, producer.active_ms
+                listed.open_since_ms = 0 if producer.transaction is None else producer.transaction.began_ms
         return response.SerializeToString()
 
     @handles(Method.FORGET_PRODUCER)
     async def forget(self, raw: bytes, call: Call) -> bytes:
-        """Delete a named producer, including its record of the last outbox row that it published."""
+        """Delete a named producer with its mark, or a transactional id whose transaction aborts."""
         request = parse(service_pb2.ForgetProducerRequest, raw)
         audit_request(call.caller, request)
 
@@ -91,10 +97,14 @@ class ProducerService:
             found = next(
                 (each for each in self._machine.producers.named() if each.name == request.name), None
             )
-            if found is None:
+            if found is not None:
+                forgetting = entry_pb2.ForgetProducers(producer_ids=[found.producer_id])
+                operation = entry_pb2.Operation(forget_producers=forgetting)
+            elif self._machine.kafka_transactions.named(request.name) is not None:
+                abort = entry_pb2.AbortTransaction(name=request.name, forgets=True)
+                operation = entry_pb2.Operation(abort_transaction=abort)
+            else:
                 raise Refusal(Reason.UNKNOWN_PRODUCER, f"producer {request.name[:249]!r} does not exist")
-            forgetting = entry_pb2.ForgetProducers(producer_ids=[found.producer_id])
-            operation = entry_pb2.Operation(forget_producers=forgetting)
             committed, _ = await propose_one(self._raft_group, operation, left_s)
             token = token_at(self._machine, committed.index)
             return service_pb2.ForgetProducerResponse(token=token).SerializeToString()

@@ -431,7 +431,16 @@ class AsyncClusterAdmin(Surface):
             service_pb2.ListProducersRequest(**freshness(self._connection, consistency))
         )
         return [
-            NamedProducer(each.name, each.mark, each.last_ms, each.identity, each.producer_id, each.epoch)
+            NamedProducer(
+                each.name,
+                each.mark,
+                each.last_ms,
+                each.identity,
+                each.producer_id,
+                each.epoch,
+                each.is_kafka,
+                each.open_since_ms,
+            )
             for each in answer.producers
         ]
 

@@ -127,6 +127,8 @@ class NamedProducer:
     identity: str  #: The client that may open the name; empty allows any client.
     producer_id: int
     epoch: int
+    is_kafka: bool = False  #: The name is a transactional id, and `last_ms` is the time of its last request.
+    open_since_ms: int = 0  #: When its open Kafka transaction began; 0 if none is open.
 
 
 @dataclass(frozen=True, slots=True)

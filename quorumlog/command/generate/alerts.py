@@ -271,6 +271,14 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
         "The background checksum scan is 20% overdue (log.scrub_period), so corruption may go unnoticed.",
     ),
     Alert(
+        "QuorumlogTransactionOpen",
+        "warning",
+        "max by (cluster) (quorumlog_kafka_oldest_transaction_seconds) > 300",
+        "1m",
+        "A Kafka transaction has been open for more than five minutes",
+        "Consumers of its partitions wait until it ends. `quorumlog producer ls` shows its transactional id.",
+    ),
+    Alert(
         "QuorumlogOverloaded",
         "warning",
         'quorumlog_alarm{alarm="overloaded"} == 1',

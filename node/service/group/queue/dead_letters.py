@@ -13,7 +13,7 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import MAX_BYTES, TopicPartition
+from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.proto import entry_pb2, service_pb2
@@ -75,7 +75,7 @@ class DeadLetters:
         reader = self._raft_group.reader
         problem = "the record was redacted, or removed by compaction"
         try:
-            message = await reader.message(await reader.select(place, offset, 1))
+            message = await reader.message(await reader.select(place, offset, 1, Isolation.COMMITTED))
             for fetched in service_pb2.FetchResponse.FromString(message).batches:
                 check_batch(fetched.header, fetched.body)
                 batch = ParsedBatch(fetched.header, fetched.body, max_batch_bytes=MAX_BYTES)

@@ -399,7 +399,7 @@ class Dispatcher:
 
     def _end(self, place: PartitionKey) -> int:
         topic = self._topics.with_id(place[0])
-        return topic.partitions[place[1]].next_offset if topic is not None else 0
+        return topic.partitions[place[1]].stable_offset if topic is not None else 0
 
     def _next(self, member_id: int, most: int, now_s: float) -> Job | None:
         """Take up to `most` ready jobs for a worker, choosing the topic by weighted fair scheduling."""

@@ -1,4 +1,4 @@
-"""Finds the offsets in a queue's topics whose records were removed by redaction or compaction.
+"""Finds the offsets in a queue's topics without a job: redacted, compacted or aborted records, and markers.
 
 No worker can acknowledge such an offset, so the leader marks it as done. Records that are deleted by
 retention or a trim are not handled here: the state machine advances the queue's committed offset past them.
@@ -12,7 +12,7 @@ from typing import Final
 
 from quorumlog.node.machine.group.settled import Settled
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import MAX_BYTES, Selection, TopicPartition
+from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Selection, TopicPartition
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import decode_batch
 from quorumlog.proto.delays import PREFIX
@@ -29,10 +29,11 @@ class Gaps:
         self._deltas: dict[tuple[int, ...], Sequence[int]] = {}  # by place, base offset and checksum
 
     def are_possible(self, place: TopicPartition, first: int, end: int) -> bool:
-        """Return whether compaction or redaction may have removed records in this range, without I/O."""
+        """Return whether some offsets in this range may have no record, without I/O."""
         hidden = self._machine.redactions.hidden(*place.key)
         return (
             bisect_left(hidden, first) < bisect_left(hidden, end)
+            or place.topic.has_transactions
             or not self._reader.look_up_now(
                 lambda: not self._machine.offset_indexes.is_archived(*place.key, first)
             )
@@ -46,7 +47,7 @@ class Gaps:
         """
         gaps, offset = Settled(), first
         while offset < end:
-            selected = await self._reader.select(place, offset, 1)
+            selected = await self._reader.select(place, offset, 1, Isolation.COMMITTED)
             row = selected.located[0][1] if selected.located else None
             if row is None or row.base_offset > offset:
                 present = following = selected.gap_end if row is None else row.base_offset

@@ -69,7 +69,7 @@ class QueueInspection:
         in_flight = 0
         for place, partition in dispatcher.partitions.items():
             topic = self._machine.topics.with_id(place[0])
-            end = topic.partitions[place[1]].next_offset if topic is not None else 0
+            end = topic.partitions[place[1]].stable_offset if topic is not None else 0
             if dispatcher.is_source(place):
                 ready += partition.ready(end, now_s)
                 delayed += len(partition.waiting)
@@ -113,13 +113,13 @@ def _partition_of(
     described = pb.QueuePartition(
         topic=topic.name,
         partition=number,
-        ready=partition.ready(topic.partitions[number].next_offset, now_s),
+        ready=partition.ready(topic.partitions[number].stable_offset, now_s),
         delayed=len(waiting),
         in_hand=len(partition.in_flight),
     )
     until_s = {offset: partition.in_flight[offset].until_s for offset in sorted(partition.in_flight)[:most]}
     until_s |= {offset: waiting[offset] for offset in sorted(waiting)[:most]}
-    until_s |= dict.fromkeys(partition.first_ready(topic.partitions[number].next_offset, most), now_s)
+    until_s |= dict.fromkeys(partition.first_ready(topic.partitions[number].stable_offset, most), now_s)
     for offset in sorted(until_s):
         held = partition.in_flight.get(offset)
         member = members.get(held.member_id) if held is not None else None

@@ -16,7 +16,7 @@ from typing import Any
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import DEFAULT_BYTES, TopicPartition
+from quorumlog.node.raft_group.reader import DEFAULT_BYTES, Isolation, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
@@ -91,7 +91,9 @@ class Lanes:
         Raises Refusal, Corrupt, raft.errors.
         """
         reader = self._raft_group.reader
-        selected = await reader.select(TopicPartition(topic, where.place[1]), offset, DEFAULT_BYTES)
+        selected = await reader.select(
+            TopicPartition(topic, where.place[1]), offset, DEFAULT_BYTES, Isolation.COMMITTED
+        )
         message = await reader.message(selected)
         fetched = {each.base_offset: each for each in service_pb2.FetchResponse.FromString(message).batches}
         moves, gaps = [], [(offset, selected.gap_end)]  # gaps: of redacted jobs
