@@ -693,18 +693,20 @@ class CommitOffsets(_message.Message):
     def __init__(self, group_id: _Optional[int] = ..., member_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicOffsets, _Mapping]]] = ..., release: bool = ..., keep: bool = ..., generation: _Optional[int] = ..., deletes: bool = ...) -> None: ...
 
 class TopicOffsets(_message.Message):
-    __slots__ = ("topic_id", "partitions", "offsets", "granted_at", "metadata")
+    __slots__ = ("topic_id", "partitions", "offsets", "granted_at", "metadata", "leader_epochs")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     OFFSETS_FIELD_NUMBER: _ClassVar[int]
     GRANTED_AT_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
+    LEADER_EPOCHS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     partitions: _containers.RepeatedScalarFieldContainer[int]
     offsets: _containers.RepeatedScalarFieldContainer[int]
     granted_at: _containers.RepeatedScalarFieldContainer[int]
     metadata: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Iterable[str]] = ...) -> None: ...
+    leader_epochs: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_id: _Optional[int] = ..., partitions: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Iterable[str]] = ..., leader_epochs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Settle(_message.Message):
     __slots__ = ("group_id", "topic_id", "partition", "granted_at", "first", "runs", "failed", "require_open", "given_up", "reason")
@@ -1003,7 +1005,7 @@ class AbortedRange(_message.Message):
     def __init__(self, producer_id: _Optional[int] = ..., first: _Optional[int] = ..., end: _Optional[int] = ..., raft_index: _Optional[int] = ...) -> None: ...
 
 class PendingOffset(_message.Message):
-    __slots__ = ("group_id", "topic_id", "partition", "producer_id", "offset", "metadata", "deletes")
+    __slots__ = ("group_id", "topic_id", "partition", "producer_id", "offset", "metadata", "deletes", "leader_epoch")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -1011,6 +1013,7 @@ class PendingOffset(_message.Message):
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
     DELETES_FIELD_NUMBER: _ClassVar[int]
+    LEADER_EPOCH_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     topic_id: int
     partition: int
@@ -1018,7 +1021,8 @@ class PendingOffset(_message.Message):
     offset: int
     metadata: str
     deletes: bool
-    def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., producer_id: _Optional[int] = ..., offset: _Optional[int] = ..., metadata: _Optional[str] = ..., deletes: bool = ...) -> None: ...
+    leader_epoch: int
+    def __init__(self, group_id: _Optional[int] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., producer_id: _Optional[int] = ..., offset: _Optional[int] = ..., metadata: _Optional[str] = ..., deletes: bool = ..., leader_epoch: _Optional[int] = ...) -> None: ...
 
 class EpochStart(_message.Message):
     __slots__ = ("raft_index", "term", "epoch")
@@ -1273,7 +1277,7 @@ class GroupMember(_message.Message):
     def __init__(self, member_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., joined_ms: _Optional[int] = ..., kafka_id: _Optional[str] = ..., rebalance_ms: _Optional[int] = ..., metadata: _Optional[bytes] = ..., assignment: _Optional[bytes] = ...) -> None: ...
 
 class GroupPartitions(_message.Message):
-    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired")
+    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1306,6 +1310,7 @@ class GroupPartitions(_message.Message):
     SETTLED_FIELD_NUMBER: _ClassVar[int]
     DEAD_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_FIELD_NUMBER: _ClassVar[int]
+    LEADER_EPOCHS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     offsets: _containers.RepeatedScalarFieldContainer[int]
     commit_ms: _containers.RepeatedScalarFieldContainer[int]
@@ -1317,7 +1322,8 @@ class GroupPartitions(_message.Message):
     settled: _containers.MessageMap[int, SettledRecords]
     dead: int
     expired: int
-    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ...) -> None: ...
+    leader_epochs: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SettledRecords(_message.Message):
     __slots__ = ("runs", "failed")

@@ -36,7 +36,7 @@ class Framing(NamedTuple):
     version: int  # of the request
     uses_append_time: bool
     epoch_of: Callable[[int], int]  # the leader epoch of a Raft index
-    last_index: int  # the Raft index of the last batch, even if it is redacted; without one, of the log
+    last_index: int  # the Raft index of the last batch or marker, even if hidden; without one, of the log
 
 
 def can_run_inline(batches: Batches) -> bool:

@@ -11,7 +11,7 @@ from quorumlog.local.addresses import free_ports
 from quorumlog.node.raft_group.reader import MAX_BATCHES
 from tests.cluster.test_disk_faults import SMALL_SEGMENTS, small_disk
 from tests.kafka.transactional import TRANSACTIONAL, Transactional, read
-from tests.kafka.wire import LATEST, Closed, Record, Wire, batch, eventually, roles, values_of
+from tests.kafka.wire import LATEST, Closed, Record, Wire, batch, batches_of, eventually, roles, values_of
 
 pytestmark = pytest.mark.cluster
 
@@ -206,6 +206,25 @@ def test_offsets_are_unstable_until_the_transaction_ends(quorumlog_kafka, wire, 
     assert committed(wire) == -1
 
 
+def test_a_committed_offset_keeps_its_leader_epoch_until_a_reset(quorumlog_kafka, wire, producer):
+    def epoch():
+        response = wire.call("OffsetFetch", 7, group_id="g", topics=[{"name": "t", "partition_indexes": [1]}])
+        return response.topics[0].partitions[0].committed_leader_epoch
+
+    def offsets(leader_epoch):
+        partition = {"partition_index": 1, "committed_offset": 0, "committed_leader_epoch": leader_epoch}
+        return {"group_id": "g", "topics": [{"name": "t", "partitions": [partition]}]}
+
+    wire.call("OffsetCommit", 8, generation_id_or_member_epoch=-1, **offsets(0))
+    assert epoch() == 0
+    producer.add_group("g")
+    wire.call("TxnOffsetCommit", 3, **producer.ids, **offsets(7))
+    producer.commit()
+    assert epoch() == 7
+    quorumlog_kafka.client().seek_group("g", "earliest")
+    assert epoch() == -1
+
+
 def test_the_offset_that_was_sent_last_wins(wire, producer):
     other = Transactional(wire, "other")
     stage(producer, 1)
@@ -287,6 +306,8 @@ def test_a_transaction_survives_a_failover(quorumlog_kafka_cluster):
         producer.wire = wire
         eventually(lambda: producer.end(True) == 0)
         assert (read(wire, "t")[0], committed(wire)) == ([b"a"], 1)
+        record, marker = batches_of(wire.fetch("t"))
+        assert record.epoch < marker.epoch, "or a consumer would detect a truncation"
 
 
 def test_a_transaction_ends_although_its_topic_was_deleted_or_trimmed(quorumlog_kafka, wire, producer):

@@ -296,7 +296,7 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
 
 def _framing(call: KafkaCall, selected: Selection) -> batches.Framing:
     machine = call.context.raft_group.machine
-    last_index = selected.located[-1][1].raft_index if selected.located else machine.applied_index
+    last_index = selected.last_index or machine.applied_index
     uses_append_time = selected.place.topic.settings.uses_append_time
     return batches.Framing(call.version, uses_append_time, machine.leader_epochs.of_entry, last_index)
 

@@ -15,10 +15,12 @@ from quorumlog.node.kafka.handlers.membership import (
     current_member,
     kafka_group,
 )
+from quorumlog.node.machine.feature_level import EPOCHS_LEVEL
 from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
 from quorumlog.node.machine.group.offsets import MAX_METADATA_BYTES
+from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_all, propose_one
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
@@ -39,6 +41,7 @@ class Commit(NamedTuple):
 
     offset: service_pb2.GroupOffset
     deletes: bool  # the offset is negative, which Kafka treats as no committed offset
+    leader_epoch: int  # plus one; 0: none
 
 
 async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
@@ -81,7 +84,9 @@ async def commit_offsets(
         given = service_pb2.GroupOffset(
             topic_id=place.topic.topic_id, partition=place.number, offset=max(0, offset), metadata=metadata
         )
-        commits[place.key] = Commit(given, deletes=offset < 0)
+        has_epochs = call.context.raft_group.machine.feature_level >= EPOCHS_LEVEL
+        epoch = max(0, each.get("committed_leader_epoch", NO_EPOCH) + 1) if has_epochs else 0
+        commits[place.key] = Commit(given, offset < 0, epoch)
         return None
 
     refused = await outcome(admit(), area)
@@ -121,17 +126,24 @@ def commits_of(
     group: Group, member_id: int, generation: int, commits: list[Commit]
 ) -> list[entry_pb2.CommitOffsets]:
     """Return one operation for the offsets to set, and one for those to delete, if there are any."""
-    return [
-        entry_pb2.CommitOffsets(
-            group_id=group.group_id,
-            member_id=member_id,
-            generation=generation,
-            deletes=deletes,
-            topics=topics,
-        )
-        for deletes in (False, True)
-        if (topics := offsets_of(each.offset for each in commits if each.deletes == deletes))
-    ]
+    operations = []
+    for deletes in (False, True):
+        chosen = [each for each in commits if each.deletes == deletes]
+        epochs = {(each.offset.topic_id, each.offset.partition): each.leader_epoch for each in chosen}
+        topics = offsets_of(each.offset for each in chosen)
+        for topic in topics if any(epochs.values()) else ():
+            topic.leader_epochs.extend([epochs[topic.topic_id, number] for number in topic.partitions])
+        if topics:
+            operations.append(
+                entry_pb2.CommitOffsets(
+                    group_id=group.group_id,
+                    member_id=member_id,
+                    generation=generation,
+                    deletes=deletes,
+                    topics=topics,
+                )
+            )
+    return operations
 
 
 async def offset_fetch(call: KafkaCall, request: Fields) -> Fields:
@@ -189,9 +201,11 @@ async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier, *, 
             if is_pending(topic.topic_id, number):
                 entry["error_code"] = ErrorCode.unstable_offset_commit
             elif 0 <= number < len(ownership) and (offset := ownership.offset(number)) is not None:
+                epoch = ownership.leader_epoch(number)
                 if group is not None and not group.is_classic:  # see Groups.wake
-                    offset = max(offset, topic.partitions[number].start_offset)
+                    offset, epoch = max(offset, topic.partitions[number].start_offset), NO_EPOCH
                 entry |= {"committed_offset": offset, "metadata": ownership.metadata.get(number, "")}
+                entry["committed_leader_epoch"] = epoch
                 await call.grow_response(0, len(entry["metadata"].encode()))
         await yield_now()
     return {"topics": topics}

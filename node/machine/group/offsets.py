@@ -37,6 +37,7 @@ class _Step(NamedTuple):
     offset: int
     granted_at: int
     metadata: str
+    leader_epoch: int  # plus one
 
 
 class GroupOffsets(Part):
@@ -111,10 +112,17 @@ class GroupOffsets(Part):
     def add_pending(self, producer_id: int, group: Group, commits: Sequence[entry_pb2.CommitOffsets]) -> None:
         """Store a transaction's offsets. Their topics join the group now, so no limit fails the commit."""
         for commit in commits:
-            for topic_id, partition, offset, _, metadata in self._kept_steps(group, commit.topics):
+            for topic_id, partition, offset, _, metadata, epoch in self._kept_steps(group, commit.topics):
                 self._pending.add(
                     PendingOffset(
-                        group.group_id, topic_id, partition, producer_id, offset, metadata, commit.deletes
+                        group.group_id,
+                        topic_id,
+                        partition,
+                        producer_id,
+                        offset,
+                        metadata,
+                        commit.deletes,
+                        epoch,
                     )
                 )
         self._groups.change(group, moves=False)
@@ -135,6 +143,7 @@ class GroupOffsets(Part):
                         partitions=[each.partition],
                         offsets=[each.offset],
                         metadata=[each.metadata],
+                        leader_epochs=[each.leader_epoch],
                     )
                 self._store(commit, group, context)
             else:
@@ -209,7 +218,7 @@ class GroupOffsets(Part):
                 ownership.offsets[step.partition] = 0
             elif not commit.keep:
                 offset = step.offset if group.is_classic else self._readable(step)
-                ownership.set_offset(step.partition, offset, context.time_ms)
+                ownership.set_offset(step.partition, offset, context.time_ms, step.leader_epoch)
             if commit.release and commit.member_id:
                 ownership.release(step.partition, context.stamp)
         if not commit.keep:
@@ -266,7 +275,10 @@ def _steps(topics: _Offsets) -> Iterator[_Step]:
     for each in topics:
         granted = each.granted_at or repeat(0)
         metadata = each.metadata or repeat("")
-        rows = zip(repeat(each.topic_id), each.partitions, each.offsets, granted, metadata, strict=False)
+        epochs = each.leader_epochs or repeat(0)
+        rows = zip(
+            repeat(each.topic_id), each.partitions, each.offsets, granted, metadata, epochs, strict=False
+        )
         yield from map(tuple.__new__, repeat(_Step), rows)  # as _Step._make, without a Python call for each
 
 

@@ -26,7 +26,7 @@ class Ownership:
     reset. All jobs before the committed offset are done; `settled` holds the outcomes of later ones.
     """
 
-    __slots__ = (*_COLUMNS, "dead", "expired", "metadata", "settled", "stopped_at")
+    __slots__ = (*_COLUMNS, "dead", "expired", "leader_epochs", "metadata", "settled", "stopped_at")
 
     offsets: array[int]
     commit_ms: array[int]
@@ -38,6 +38,8 @@ class Ownership:
         for name in _COLUMNS:
             setattr(self, name, array("Q", bytes(8 * partitions)))
         self.metadata: dict[int, str] = {}  # commit metadata by partition
+        # Of the record before a Kafka consumer's offset, plus one. It grows only as far as it is needed.
+        self.leader_epochs = array("I")
         self.stopped_at: dict[int, int] = {}  # the offset whose record was deleted, until a seek
         self.settled: dict[int, Settled] = {}  # of a queue, by partition; empty ones are left out
         self.dead = 0  # a queue's records that were given up
@@ -57,8 +59,15 @@ class Ownership:
         stored = self.offsets[partition]
         return stored - 1 if stored else None
 
-    def set_offset(self, partition: int, offset: int, time_ms: int) -> None:
-        """Set the offset at which the group resumes."""
+    def leader_epoch(self, partition: int) -> int:
+        """Return the leader epoch that was committed with the offset, or -1."""
+        return self.leader_epochs[partition] - 1 if partition < len(self.leader_epochs) else -1
+
+    def set_offset(self, partition: int, offset: int, time_ms: int, leader_epoch: int = 0) -> None:
+        """Set the offset at which the group resumes. `leader_epoch` is the epoch plus one, or 0."""
+        if leader_epoch or partition < len(self.leader_epochs):
+            self.leader_epochs.extend([0] * (partition + 1 - len(self.leader_epochs)))
+            self.leader_epochs[partition] = leader_epoch
         self.offsets[partition] = offset + 1
         self.commit_ms[partition] = time_ms
 
@@ -83,6 +92,7 @@ class Ownership:
             setattr(copied, name, getattr(self, name)[:])
         copied.metadata, copied.stopped_at = dict(self.metadata), dict(self.stopped_at)
         copied.settled = {partition: settled.copy() for partition, settled in self.settled.items()}
+        copied.leader_epochs = self.leader_epochs[:]
         copied.dead, copied.expired = self.dead, self.expired
         return copied
 
@@ -97,6 +107,7 @@ class Ownership:
                 partition: settled.to_state(self.offset(partition) or 0)
                 for partition, settled in self.settled.items()
             },
+            leader_epochs=self.leader_epochs.tolist(),
             dead=self.dead,
             expired=self.expired,
             **columns,
@@ -113,5 +124,6 @@ class Ownership:
             partition: Settled.of(settled, made.offset(partition) or 0)
             for partition, settled in state.settled.items()
         }
+        made.leader_epochs = array("I", state.leader_epochs)
         made.dead, made.expired = state.dead, state.expired
         return made

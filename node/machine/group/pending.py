@@ -24,6 +24,7 @@ class PendingOffset(NamedTuple):
     offset: int
     metadata: str
     deletes: bool  # the partition has no offset afterwards
+    leader_epoch: int = 0  # plus one
 
     @property
     def key(self) -> OffsetKey:
