@@ -15,12 +15,14 @@ The parts, from the ground up; those without I/O take randomness and time as arg
 
     history.py    the recorded calls and faults                                    no I/O
     checker.py    which promises a history breaks                                  no I/O
+    transaction_checker.py   the same for Kafka transactions                       no I/O
     gaps.py       how long no write was acknowledged after a fault                 no I/O
     plan.py       which fault comes next                                           no I/O
     reasons.py    why an election took long, from the logs of the nodes            no I/O
     proxy.py      a process between peers that delays, holds and cuts what they say
     netns.py      the same for containers: iptables and tc in their network namespaces
     processes.py  a target of local processes; containers.py: of deploy/compose.yaml
+    transactional_clients.py   a Kafka producer whose requests are delayed, and readers of its records
     worker.py     a process of clients
     nemesis.py    does the faults and undoes them
     run.py        a whole run: start, load, faults, heal, read all, judge, report

@@ -12,6 +12,8 @@ The kinds of violations (with the numbers of the test catalogue's global invaria
     duplicated   I8  a record is there more than once
     reordered        a producer's records of one partition are not in the order of sending
 
+transaction_checker.py adds the kinds for Kafka transactions.
+
 I7 (equal bytes) is judged on files: files.py. I11 (recovery in time) by the run, while it waits.
 """
 
@@ -21,7 +23,9 @@ import bisect
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import starmap
 
+from tests.chaos import transaction_checker
 from tests.chaos.history import Fault, Held, History, Outcome, Place, Read, Run, Sample, Write
 
 KINDS = (
@@ -116,6 +120,7 @@ def check(history: History) -> Verdict:
     violations += _stale(history.reads, history.writes)
     violations += _linearizable(history.reads, history.writes)
     violations += _elections(history.samples, history.writes, history.faults)
+    violations += starmap(Violation, transaction_checker.check(history.transactions, history.committed_reads))
     return Verdict(violations)
 
 

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, get_args
 
 Place: TypeAlias = tuple[str, int]  # topic, partition
 
@@ -129,6 +130,43 @@ class Held:
 
 
 @dataclass(slots=True)
+class Transaction:
+    """One Kafka transaction, as its producer saw it."""
+
+    transactional_id: str
+    number: int
+    position: int  # the committed consumer offset before it began
+    records: dict[str, list[Any]] = field(
+        default_factory=dict
+    )  # by value: topic, partition, offset or -1, key
+    has_offset: bool = False  # it sets the consumer offset to its number
+    commit_s: float = math.inf  # when its commit was first requested, unless it was already fenced
+    outcome: Outcome = Outcome.FAIL
+    problem: str = ""
+
+    @property
+    def name(self) -> str:
+        return f"{self.transactional_id}/{self.number}"
+
+
+@dataclass(frozen=True, slots=True)
+class CommittedRead:
+    """All that a reader of committed records received from offset `start` until before `end`."""
+
+    reader: str
+    topic: str
+    partition: int
+    start: int
+    end: float
+    ended_s: float
+    records: dict[int, str]
+
+    @property
+    def place(self) -> Place:
+        return self.topic, self.partition
+
+
+@dataclass(slots=True)
 class History:
     """Everything of one run."""
 
@@ -137,6 +175,8 @@ class History:
     samples: list[Sample] = field(default_factory=list)
     faults: list[Fault] = field(default_factory=list)
     held: list[Held] = field(default_factory=list)
+    transactions: list[Transaction] = field(default_factory=list)
+    committed_reads: list[CommittedRead] = field(default_factory=list)
 
     def add(self, event: Event) -> None:
         """Take one event of any kind."""
@@ -146,17 +186,20 @@ class History:
             Sample: self.samples,
             Fault: self.faults,
             Held: self.held,
+            Transaction: self.transactions,
+            CommittedRead: self.committed_reads,
         }
         lists[type(event)].append(event)
 
     def __iter__(self) -> Iterator[Event]:
         for events in (self.writes, self.reads, self.samples, self.faults, self.held):
             yield from events
+        yield from (*self.transactions, *self.committed_reads)
 
 
-Event: TypeAlias = Write | Read | Sample | Fault | Held
+Event: TypeAlias = Write | Read | Sample | Fault | Held | Transaction | CommittedRead
 
-_KINDS: dict[str, type] = {kind.__name__.lower(): kind for kind in (Write, Read, Sample, Fault, Held)}
+_KINDS: dict[str, type] = {kind.__name__.lower(): kind for kind in get_args(Event)}
 
 
 def value_of(producer: str, number: int, size: int = 0) -> bytes:
@@ -207,6 +250,8 @@ def from_json(line: str) -> Event:
         fields["runs"] = tuple(Run(*run) for run in fields["runs"])
     if "outcome" in fields:
         fields["outcome"] = Outcome(fields["outcome"])
+    if kind is CommittedRead:
+        fields["records"] = {int(offset): value for offset, value in fields["records"].items()}
     if "alarms" in fields:
         fields["alarms"] = tuple(fields["alarms"])
     event: Event = kind(**fields)

@@ -1,12 +1,14 @@
 """Kafka clients in a run: an idempotent producer and a consumer group, on the partitions of the native ones.
 
 Their writes and reads join the history, so the checker compares what both protocols saw. confluent-kafka
-blocks, so each role has a thread.
+blocks, so each role has a thread. Its transactional producer and consumer use topics of their own.
 """
 
 from __future__ import annotations
 
 import asyncio
+import copy
+import itertools
 import random
 import sys
 import time
@@ -17,11 +19,14 @@ from functools import partial
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
-from tests.chaos.history import Held, Outcome, Read, Write, runs_of, value_of
+from tests.chaos.history import CommittedRead, Held, Outcome, Read, Transaction, Write, runs_of, value_of
+from tests.chaos.transaction_checker import COMPACTED, PLACES
+from tests.chaos.transactional_clients import acknowledge, name_of, new_record
 from tests.support.waiting import UNIT_S
 
 GROUP = "kafka"
 _END_S = 60 * UNIT_S
+_CALL_S = 5.0
 
 
 def _config(servers):
@@ -124,3 +129,81 @@ def group_problems(servers, places, reads):
             covered = max(covered, first + count) if first <= covered else covered
         if covered < each.offset:
             yield f"the group {GROUP} has committed {each}, and never read offset {covered}"
+
+
+def transact(worker, role, note, dice):
+    """Commit and abort transactions with offsets. Sometimes a new instance starts in the middle of one."""
+    name, producer, numbers = role["name"], None, itertools.count()
+    with closing(Consumer(_config(worker.kafka) | {"group.id": name})) as group:
+        while not worker.stopping.is_set():
+            transaction = None
+            try:
+                producer = current = producer or _transactional(worker, name)
+                position = group.committed([TopicPartition(COMPACTED, 0)], _CALL_S)[0]
+                if position.error:
+                    continue
+                transaction = Transaction(name, next(numbers), max(-1, position.offset), has_offset=True)
+                _write(current, transaction, group, dice)
+                if dice.random() < 0.05:
+                    producer = _transactional(worker, name)
+                if dice.random() < 0.6:
+                    if producer is current:
+                        transaction.commit_s, transaction.outcome = time.monotonic(), Outcome.INFO
+                    _retrying(worker, current.commit_transaction)
+                    transaction.outcome = Outcome.OK
+                else:
+                    _retrying(worker, current.abort_transaction)
+            except KafkaException as error:
+                print(f"{time.monotonic():.3f} {name}: {error}", file=sys.stderr, flush=True)
+                if transaction and error.args[0].txn_requires_abort():
+                    transaction.outcome = Outcome.FAIL
+                producer = None  # the next instance aborts what is open
+            if transaction:
+                note(copy.deepcopy(transaction))  # delivery reports may still arrive
+            time.sleep(dice.expovariate(role["rate"]))
+
+
+def _transactional(worker, name):
+    options = {"transactional.id": name, "transaction.timeout.ms": 10_000, "linger.ms": 2}
+    producer = Producer(_config(worker.kafka) | options)
+    _retrying(worker, producer.init_transactions)
+    return producer
+
+
+def _write(producer, transaction, group, dice):
+    def delivered(error, message):
+        if not error:
+            acknowledge(transaction, message.value(), message.offset())
+
+    producer.begin_transaction()
+    for place in dice.choices(PLACES, k=dice.randint(1, 20)):
+        key, value = new_record(transaction, place, dice)
+        producer.produce(place[0], value, key, place[1], on_delivery=delivered)
+    offsets = [TopicPartition(COMPACTED, 0, transaction.number)]
+    producer.send_offsets_to_transaction(offsets, group.consumer_group_metadata(), _CALL_S)
+    producer.flush(_CALL_S)  # or an abort would discard the records before they are sent
+
+
+def _retrying(worker, call):
+    while True:
+        try:
+            return call(_CALL_S)
+        except KafkaException as error:
+            if not error.args[0].retriable() or worker.stopping.is_set():
+                raise
+
+
+def read_committed(worker, role, note, dice):
+    """Follow the transactions with librdkafka's default isolation level."""
+    positions = dict.fromkeys(PLACES, 0)
+    config = _config(worker.kafka) | {"group.id": "none", "enable.auto.commit": False}
+    with closing(Consumer(config | {"auto.offset.reset": "error"})) as consumer:
+        consumer.assign([TopicPartition(*place, 0) for place in PLACES])
+        while not worker.stopping.is_set():
+            found = defaultdict(dict)
+            for message in consumer.consume(5000, 0.1):
+                if not message.error():
+                    found[message.topic(), message.partition()][message.offset()] = name_of(message.value())
+            for place, records in found.items():
+                start, positions[place] = positions[place], max(records) + 1
+                note(CommittedRead("librdkafka", *place, start, positions[place], time.monotonic(), records))

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import math
+import random
 import subprocess
 import sys
 import time
@@ -13,9 +15,19 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from quorumlog.client import Client, QuorumlogError
-from tests.chaos import checker, compaction, files, gaps, kafka_clients, plan, teams
-from tests.chaos.history import Held, History, Outcome, Place, Sample, load, runs_of, to_json
+from quorumlog.client import AsyncClient, Client, QuorumlogError
+from tests.chaos import (
+    checker,
+    compaction,
+    files,
+    gaps,
+    kafka_clients,
+    plan,
+    teams,
+    transaction_checker,
+    transactional_clients,
+)
+from tests.chaos.history import Event, Held, History, Outcome, Place, Sample, load, runs_of, to_json
 from tests.chaos.nemesis import Nemesis
 from tests.chaos.target import Target
 from tests.support.replica import Replica
@@ -25,6 +37,7 @@ TOPICS: Final = {"chaos-probe": 1, "chaos-many": 2, "chaos-few": 1}
 PLACES: Final[list[Place]] = [(topic, number) for topic, count in TOPICS.items() for number in range(count)]
 PROBE: Final = "probe"
 LITTER: Final = "chaos-litter"
+TRANSACTIONAL_IDS: Final = "librdkafka", "delayed"
 
 RECOVERY_UNITS: Final = 15  # I11: how long writes may take to resume once a fault is undone
 FINISH_S: Final = 30.0  # for calls that are under way at the end
@@ -66,9 +79,12 @@ class Report:
         return {
             "operations": len(self.history.writes) + len(self.history.reads),
             "acknowledged": outcomes[Outcome.OK],
-            **{kind: self.verdict.count(kind) for kind in checker.KINDS},
+            **{kind: self.verdict.count(kind) for kind in checker.KINDS + transaction_checker.KINDS},
             "unknown": outcomes[Outcome.INFO],
             "failed": outcomes[Outcome.FAIL],
+            "transactions": dict(
+                Counter(each.outcome.value for each in self.history.transactions if each.records)
+            ),
             "compacted": self.compacted,
             "problems": len(self.problems),
             "faults": dict(sorted(Counter(fault.kind for fault in self.history.faults).items())),
@@ -121,6 +137,11 @@ def roles(load: float) -> list[list[dict[str, Any]]]:
             {"role": "kafka-produce", "name": "packedkafka", "rate": 5 * load, "compression": "snappy"},
             *({"role": "kafka-member", "name": f"{kafka_clients.GROUP}-{number}"} for number in range(2)),
         ],
+        [
+            {"role": "kafka-transact", "name": TRANSACTIONAL_IDS[0], "rate": 5 * load},
+            {"role": "kafka-read-committed"},
+            {"role": "transactions", "name": TRANSACTIONAL_IDS[1], "rate": 10 * load},
+        ],
     ]
 
 
@@ -159,7 +180,7 @@ class Load:
         for number, ones in enumerate(roles(options.load)):
             config = {
                 "servers": dict(target.servers),
-                "kafka": list(target.kafka.values()),
+                "kafka": dict(target.kafka),
                 "places": PLACES if number else PLACES[:1],
                 "finish_s": FINISH_S * UNIT_S,
                 "seed": options.seed * 100 + number,
@@ -202,7 +223,7 @@ class Load:
         for tail in self._tails:
             for line in tail.lines():
                 self.operations += 1
-                if b'"outcome":"ok"' in line:
+                if line.startswith(b'{"event":"write"') and b'"outcome":"ok"' in line:
                     self.acknowledged += int(json.loads(line)["count"])
                     if b'"producer":"%s"' % PROBE.encode() in line:
                         acked = json.loads(line)
@@ -234,6 +255,7 @@ class Run:
         self._directory = directory
         self._history = History()
         self._problems: list[str] = []
+        self._audited: list[Event] = []  # the final reads of Kafka transactions
         self._load: Load | None = None
         self._began_s = time.monotonic()
         self._sampled_s = 0.0
@@ -267,6 +289,7 @@ class Run:
                 for event in load(lines):
                     self._history.add(event)
         self._read_as_kafka()
+        asyncio.run(self._audit_transactions())
         self._compare_files()
         report = Report(self._history, checker.check(self._history), self._problems, compacted)
         if not report.good:
@@ -385,6 +408,24 @@ class Run:
         self._history.held += kafka_clients.held(servers, ends)
         self._problems += kafka_clients.group_problems(servers, PLACES, self._history.reads)
 
+    async def _audit_transactions(self) -> None:
+        target, history = self._target, self._history
+        for name in TRANSACTIONAL_IDS:
+            if not any(
+                each.outcome is Outcome.OK and each.transactional_id == name for each in history.transactions
+            ):
+                self._problems.append(f"the Kafka producer {name} has committed no transaction")
+        clients = transactional_clients.over_tcp(
+            target.kafka, random.Random(self._options.seed), self._audited.append
+        )
+        try:
+            async with asyncio.timeout(120 * UNIT_S), AsyncClient(list(target.servers.values())) as client:
+                await clients.audit(client, TRANSACTIONAL_IDS, target.nodes)
+        except TimeoutError:
+            self._problems.append("a read_committed consumer does not reach the end")
+        for event in self._audited:
+            history.add(event)
+
     def _compare_files(self) -> None:
         """I7, when all have the same commit index, and there can be no more elections."""
 
@@ -403,7 +444,7 @@ class Run:
     def _keep(self) -> Path:
         """Save the events that are not in the clients' files, and the logs of the nodes."""
         with (self._directory / "run.jsonl").open("w", encoding="utf-8") as file:
-            for events in (self._history.samples, self._history.faults, self._history.held):
+            for events in (self._history.samples, self._history.faults, self._history.held, self._audited):
                 file.writelines(to_json(event) + "\n" for event in events)
         for node in self._target.nodes:
             (self._directory / f"{node}.log").write_text(self._target.log_text(node))
@@ -418,10 +459,16 @@ def create_topics(target: Target) -> None:
     """Create what the clients use, and wait until every node knows it."""
     leader = target.wait_for_leader()
     compaction.create_topics(target.servers.values())
+    asyncio.run(_create_transactional_topics(target))
     created = [
         target.replica(leader).create_topic(topic, count) for topic, count in (TOPICS | teams.TOPICS).items()
     ]
     target.observer.wait_until_applied(max(created), target.nodes)
+
+
+async def _create_transactional_topics(target: Target) -> None:
+    async with asyncio.timeout(30 * UNIT_S), AsyncClient(list(target.servers.values())) as client:
+        await transactional_clients.create_topics(client)
 
 
 def held(replica: Replica, node: str, topic: str, partition: int, raft_index: int) -> Held:

@@ -26,7 +26,7 @@ import grpc.aio
 from quorumlog.client import AsyncClient
 from quorumlog.client.base.errors import ConnectionFailed, QuorumlogError
 from quorumlog.proto import batch, service_pb2, service_pb2_grpc
-from tests.chaos import compaction, kafka_clients, teams
+from tests.chaos import compaction, kafka_clients, teams, transaction_checker, transactional_clients
 from tests.chaos.history import Event, Outcome, Place, Read, Write, runs_of, to_json, value_of
 from tests.support.tokens import raft_index_of, token_of
 
@@ -47,7 +47,8 @@ class Worker:
 
     def __init__(self, config: dict[str, Any], notes: TextIO) -> None:
         self.servers: dict[str, str] = config["servers"]  # node id -> address for clients
-        self.kafka: list[str] = config["kafka"]
+        self.kafka_by_node: dict[str, str] = config["kafka"]
+        self.kafka = list(self.kafka_by_node.values())
         self.places: list[Place] = [(topic, partition) for topic, partition in config["places"]]
         self.finish_s: float = config["finish_s"]
         self.directory = Path(config["history"]).parent
@@ -427,6 +428,18 @@ async def table(worker: Worker, role: dict[str, Any]) -> None:
             await worker.pause(worker.dice.uniform(0.0, 30.0))
 
 
+async def transactions(worker: Worker, role: dict[str, Any]) -> None:
+    """A Kafka producer whose requests are delayed, and readers of both protocols."""
+    clients = transactional_clients.over_tcp(worker.kafka_by_node, worker.dice, worker.note)
+    async with worker.client("any") as client, asyncio.TaskGroup() as group:
+        work = [clients.produce(role["name"], role["rate"]), clients.follow_kafka(0.1)]
+        work += [clients.follow_natively(client, place) for place in transaction_checker.PLACES]
+        running = [group.create_task(each) for each in work]
+        await worker.stopping.wait()
+        for task in running:
+            task.cancel()
+
+
 ROLES: dict[str, Callable[[Worker, dict[str, Any]], Awaitable[None]]] = {
     "produce": produce,
     "probe": probe,
@@ -438,6 +451,9 @@ ROLES: dict[str, Callable[[Worker, dict[str, Any]], Awaitable[None]]] = {
     "table": table,
     "kafka-produce": kafka_clients.in_thread(kafka_clients.produce),
     "kafka-member": kafka_clients.in_thread(kafka_clients.member),
+    "kafka-transact": kafka_clients.in_thread(kafka_clients.transact),
+    "kafka-read-committed": kafka_clients.in_thread(kafka_clients.read_committed),
+    "transactions": transactions,
 }
 
 
