@@ -3,6 +3,7 @@
     seed -> Run        draws a mix of faults, rates, sizes and delays, and lets it go for some simulated time
               Cluster    events.py (time), network.py (TCP), node.py (processes, disks), api.py (calls)
               clients    producers that retry and change nodes, consumers           clients.py
+              Kafka      transactional producers and their readers                  kafka.py
               Nemesis    what goes wrong, and when                                  nemesis.py
               History    writes, responses, applied entries, reads, checked at once  history.py
               Protocol   rules for each message, sync and install       protocol.py, observed_log.py

@@ -9,7 +9,7 @@ import itertools
 import random
 import traceback
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.storage.keyring import NO_KEYS
@@ -60,6 +60,8 @@ class Cluster:
         self.retention = RetentionLimits()
         self.on_ended: Callable[[Node], None] = lambda node: None
         self.on_linearizable_read: list[Callable[[str, float], None]] = []  # the reader, and when it began
+        self.on_end_txn: list[Callable[[Node], None]] = []  # one is called when EndTxn reaches the leader
+        self.make_listener: Callable[..., Any] | None = None  # for Kafka clients
         self.log_class = Log
         self.batch_bytes = 1 << 20  # of producers; only full batches are pipelined
         self.burst_count = 5  # the most records that a producer sends at once

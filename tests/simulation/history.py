@@ -39,6 +39,7 @@ from quorumlog.proto.protocol import SOUGHT
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.offset_index import BatchRow
+from tests.chaos.transaction_checker import TOPICS as KAFKA_TOPICS
 from tests.simulation.groups import GROUPS, PROCESSORS, GroupHistory
 from tests.simulation.queues import DEAD, QUEUE, QueueHistory
 from tests.simulation.transactions import TransactionHistory
@@ -208,6 +209,7 @@ class History:
                     size = operation.append.batch.body_size
                     if isinstance(result, tuple):
                         self._check_key(operation.append, result[number], frame.index)
+                    if isinstance(result, tuple) and not self._is_kafka(operation.append.topic_id):
                         body = self._decrypt(operation.append, bytes(payload[position : position + size]))
                         if self._is_copied(operation.append.topic_id):
                             copied += self._take_copies(operation.append, body, result[number])
@@ -274,6 +276,10 @@ class History:
         if not result.duplicate and self._key_id not in (None, append.batch.key_id):
             self.fail(f"entry {index}: a batch has another key than the current one")
 
+    def _is_kafka(self, topic_id: int) -> bool:
+        """Say whether a topic has Kafka transactions, whose records kafka.py checks."""
+        return self._topic_names().get(topic_id) in KAFKA_TOPICS
+
     def _is_copied(self, topic_id: int) -> bool:
         """Say whether the cluster itself writes to a topic: dead letters, and jobs that wait."""
         name = self._topic_names().get(topic_id, "")
@@ -308,6 +314,8 @@ class History:
     def _take_starts(self, topics: Iterable[entry_pb2.TopicStart], index: int, kept: int = 0) -> None:
         """`kept`: so many of the newest records must stay."""
         for topic in topics:
+            if self._is_kafka(topic.topic_id):
+                continue
             for number, start in enumerate(topic.start_offsets):
                 partition = self.partitions.setdefault((topic.topic_id, number), Partition())
                 if start > max(0, len(partition.values) - kept):

@@ -121,6 +121,14 @@ MIXES: Final[Mapping[str, Weights]] = {
         "transfer": 2,
     },  # and bit_rot.py
     "retries": {"lose-responses": 4, "client-reset": 1, "kill": 1},
+    "transactions": {
+        "lose-leader-at-end-txn": 4,
+        "transfer": 3,
+        "lose-responses": 1,
+        "pause": 1,
+        "exile-node": 1,
+        "kill": 1,
+    },
     "everything": {**PROCESS, **NETWORK, **POWER, **DISK, **CLIENTS, **MEMBERS, "clock-jump": 1},
 }
 
@@ -536,6 +544,21 @@ class Nemesis:
             self.cluster.calls.muted.add(node.name)
             self._later(self._while(), lambda: self.cluster.calls.muted.discard(node.name))
         return node is not None
+
+    def _do_lose_leader_at_end_txn(self) -> bool:
+        """The leader is killed or cut off after it has received a Kafka EndTxn, mostly before it responds."""
+
+        def lose(node: Node) -> None:
+            if self.random.random() < 0.5:
+                self._isolate_leader(self._while())
+            elif node.running:
+                node.kill()
+
+        if self.cluster.on_end_txn:
+            return False
+        delay_s = self.random.uniform(0, 2 * self.cluster.conditions.network_delay[1])
+        self.cluster.on_end_txn.append(lambda node: self._later(delay_s, lambda: lose(node)))
+        return True
 
     def _do_client_cut(self) -> bool:
         name = self._node().name

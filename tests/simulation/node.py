@@ -111,6 +111,7 @@ class Process:
 
     def __init__(self, node: Node, loop: NodeLoop) -> None:
         self.loop = loop
+        self.kafka: Any = None
         directory = open_directory(DATA, node.name, "simulated", node.disk, node.draw_directory_id)
         node.directory_id = directory.directory_id
         identity = directory.log_identity(IDENTITY.cluster_id)
@@ -143,6 +144,8 @@ class Process:
         await self.consensus.start()
         if isinstance(self.machine, LogMachine):
             self.readiness.start()
+        if self.kafka is not None:
+            await self.kafka.serve()
 
     def _serve(self, cluster: Cluster) -> None:
         channels: Any = Channels(cluster.calls, self.loop)
@@ -169,6 +172,8 @@ class Process:
         )
         statuses = StatusCollector(raft_group, channels, config, f"{self.consensus.node_id}:{CLIENT_PORT}")
         self.services = Services(config, raft_group, self.router, statuses)
+        if cluster.make_listener is not None:
+            self.kafka = cluster.make_listener(config, raft_group, self.services, statuses)
 
 
 class Node:

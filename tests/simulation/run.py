@@ -15,6 +15,7 @@ from typing import Final
 from quorumlog.client.base.errors import NotCaughtUp, OffsetOutOfRange, QuorumlogError, TopicExists
 from quorumlog.node.cleaner import cleaner, compaction_steps, planner
 from quorumlog.node.config.retention_limits import RetentionLimits
+from quorumlog.node.raft_group import reader
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.raft import proposals, snapshot
 from quorumlog.raft.config import DAY_S
@@ -24,6 +25,7 @@ from tests.simulation.clients import ATTEMPT_TIMEOUT_S, Censor, Client, Consumer
 from tests.simulation.cluster import Cluster
 from tests.simulation.groups import RESULTS, Processors, Workers
 from tests.simulation.history import Violation
+from tests.simulation.kafka import KafkaClients, has_kafka
 from tests.simulation.keys import KeyRotator, is_encrypted
 from tests.simulation.mixed_builds import MixedBuilds
 from tests.simulation.nemesis import MIXES, Nemesis
@@ -40,6 +42,7 @@ LEAST_BYTES: Final = planner.COMPACT_BYTES
 STEP_SIZES: Final = compaction_steps.GROUP_BYTES, planner.STEP_S
 FRONT_BYTES: Final = planner.FREED_BYTES
 CHUNK_BYTES: Final = snapshot.CHUNK_BYTES
+MAX_BATCHES: Final = reader.MAX_BATCHES
 CALM_COUNT: Final = proposals.CALM_COUNT
 # Once everything heals: until a node leads and a write is acknowledged; until all nodes are level.
 SERVES_WITHIN_S: Final = 10.0
@@ -96,6 +99,8 @@ class Run:
         self._mixed: MixedBuilds | None = None
         self._rotator = KeyRotator(self.cluster) if is_encrypted(seed) else None
         self._bit_rot = BitRot(self.cluster, self.mix) if has_bit_rot(seed, self.mix) else None
+        is_kafka = has_kafka(seed, mix) or self.mix == "transactions"
+        self._kafka = KafkaClients(self.cluster) if is_kafka else None
         self.rolls_back = False  # the nodes go through an upgrade, a rollback and another upgrade
 
     def _draw_world(self) -> None:
@@ -130,6 +135,12 @@ class Run:
         if self.mix == "snapshots":
             cluster.retention = RetentionLimits(draw.choice((1, 20_000)))
             snapshot.CHUNK_BYTES = draw.choice((32, 128))
+        if self.mix == "transactions":  # aborts exceed one response, and the cleaner removes their records
+            reader.MAX_BATCHES = draw.choice((4, MAX_BATCHES))
+            cleaner.PAUSE_S, planner.COMPACT_BYTES = 0.5, 1
+            cluster.retention = replace(
+                cluster.retention, replay_bytes=20_000, clean_undo_s=draw.choice((0.0, 3.0))
+            )
         if self.mix == "retries":  # bursts fill a producer's window
             cluster.batch_bytes, cluster.burst_count = 1, 8
         if self.mix == "clocks":  # the limit is the log's for even seeds, and the topic's for odd ones
@@ -149,11 +160,15 @@ class Run:
             self._heal()
             if self.mix == "clocks":
                 self._rewind()
+            if self._kafka is not None:
+                self._kafka.audit(LEVEL_WITHIN_S)
+                self.nemesis.faults.update({f"kafka-{name}": n for name, n in self._kafka.counts.items()})
             Audit(self.cluster, TOPIC).check()
         except Violation as violation:
             self.outcome.violation = str(violation)
         finally:
             snapshot.CHUNK_BYTES, proposals.CALM_COUNT = CHUNK_BYTES, CALM_COUNT
+            reader.MAX_BATCHES = MAX_BATCHES
         self._sum_up(time.process_time() - began)
         return self.outcome
 
@@ -246,7 +261,7 @@ class Run:
             client.finish()
         for workers in self._workers:
             workers.finish()
-        for actor in filter(None, (self._rotator, self._bit_rot)):
+        for actor in filter(None, (self._rotator, self._bit_rot, self._kafka)):
             actor.finish()
         self.nemesis.stop()
         cluster.run(max(0.0, self.nemesis.pauses_end - cluster.events.now))
