@@ -67,6 +67,13 @@ def rewritten(facts):
     return [(each.topic.topic_id, each.compaction is not None) for each in planner.plan(facts).rewrites]
 
 
+def test_the_topics_with_half_of_the_aborted_ranges_are_rewritten_once():
+    facts = log_of(RetentionLimits(), *map(topic_of, (1, 2, 3)), aborted_ranges={1: 3, 2: 4, 3: 2})
+    assert planner.plan(facts).erasures == [2, 1]
+    facts.topics[2] = topic_of(2, hidden=RedactedRecords(50, {}, changes_key=True))
+    assert planner.plan(facts).erasures == [1]
+
+
 @pytest.mark.parametrize(
     ("limits", "expected"),
     [
