@@ -111,8 +111,9 @@ class _Term:
         """Run one cleaning pass, and return the problems that block the cleaner."""
         if self._config.clean_bytes_per_s and not self._busy:
             await self._rewriter.abandon_unpublished()
+        rewinds = tuple(self._machine.clock_changes.rewinds)
         facts = await self._collect()
-        if self._is_outdated(facts):
+        if self._is_outdated(facts) or rewinds != tuple(self._machine.clock_changes.rewinds):
             return []
         began_s = self._loop.time()
         plan = planner.plan(facts)

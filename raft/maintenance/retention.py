@@ -84,11 +84,16 @@ class Retention:
         self._alarms = context.alarms
         self._leader = leader
         self.clock = RetentionClock(host.clock, cluster_clock.now_ms, cluster_clock.reached_ms)
-        self.time_ms = 0  # of the retention clock, at the last check
+        self._time_ms = 0  # of the retention clock, at the last check
         self._log_time_ms = 0  # at the last check
         self._next_check = host.clock()
         self._waiting_since: float | None = None
         self._drop: Drop | None = None
+
+    @property
+    def time_ms(self) -> int:
+        """The time by which records expire. It is 0 from a rewind of the log's time until the next check."""
+        return 0 if self._machine.time_ms < self._log_time_ms else self._time_ms
 
     @property
     def busy(self) -> bool:
@@ -105,7 +110,7 @@ class Retention:
         if self._machine.time_ms < self._log_time_ms:
             self.clock.rewind()
         self._log_time_ms = self._machine.time_ms
-        self.time_ms = self.clock.now_ms()
+        self._time_ms = self.clock.now_ms()
         self._follow()
 
     def may_start_at(self, base: int) -> bool:

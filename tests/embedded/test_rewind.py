@@ -46,6 +46,22 @@ async def rewind(log, clock):
     await log.set_setting("log.time", "now")
 
 
+async def test_records_do_not_expire_by_the_time_before_a_rewind(tmp_path, clock, monkeypatch):
+    clock.ahead_ms = YEAR_MS
+    async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
+        await log.create_topic("orders", config={"retention": "1h"})
+        await write(log, 2)
+        await until(lambda: group_of(log).consensus.retention_time_ms)
+        monkeypatch.setattr(retention.Retention, "tick", postpone)
+        await rewind(log, clock)
+        await passes(log)
+        await check_times(log, 2)
+
+
+def postpone(self, now):
+    self._next_check = now + retention.CHECK_S
+
+
 async def check_times(log, count):
     """Append times ascend and are not in the future, and each of them is found."""
     reader = group_of(log).reader
