@@ -1,6 +1,7 @@
 """The cleaner: enforces retention, compacts topics and erases redacted records. Only the leader runs it.
 
     survey.py            reads the log and the replicated state into Facts
+    record_counts.py     counts the committed records of topics with Kafka transactions, for the survey
     facts.py             the planner's input
     planner.py           decides, without I/O: trim, drop, move or compact
     layout.py            chooses which archive files to retain and which to rewrite

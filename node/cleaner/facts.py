@@ -81,6 +81,7 @@ class TopicFacts:
     young_from: Sequence[int] = ()
     log_young_from: Sequence[int] = ()
     sized_from: Sequence[int] = ()
+    counted_from: Sequence[int] = ()  # likewise for its record limit; empty: every offset counts as a record
 
     def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
         """Return whether a range of records in segment `base` is neither fully trimmed nor archived yet."""

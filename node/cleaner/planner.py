@@ -230,7 +230,8 @@ def _start_by_own_limits(topic: TopicFacts, partition: int) -> int:
     settings, end = topic.settings, topic.ends[partition]
     start = topic.starts[partition]
     if settings.retention_records:
-        start = max(start, end - settings.retention_records)
+        counted = topic.counted_from[partition] if topic.counted_from else end - settings.retention_records
+        start = max(start, counted)
     if topic.young_from:
         start = max(start, topic.young_from[partition])
     if topic.sized_from:

@@ -17,6 +17,7 @@ from typing import Final, TypeAlias
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import Backlog, Facts, File, Run, Segment, TopicFacts, Usage
 from quorumlog.node.cleaner.layout import highest
+from quorumlog.node.cleaner.record_counts import CountedRange
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.feature_level import CLEANER_LEVEL
 from quorumlog.node.machine.topics import UNLIMITED, Topic, TopicSettings
@@ -377,17 +378,22 @@ class LimitSurvey:
         self._reader = raft_group.reader
         self._lookups = raft_group.lookups
         self._unexpired: _Unexpired = {}
+        self._counted: dict[tuple[int, ...], CountedRange] = {}  # by all that a partition's count depends on
         self._now_ms = 0
 
     async def add_to(self, facts: Facts) -> list[str]:
         """Store each partition's retention cutoff offsets in `facts`. Return an error per failed topic."""
         known = self._unexpired if facts.now_ms >= self._now_ms else {}
         self._unexpired, self._now_ms, problems = {}, facts.now_ms, []
+        counted, self._counted = self._counted, {}
         log_age_ms = int((facts.limits.age_s or 0) * 1000)
         for each in facts.topics.values():
             if (topic := self._machine.topics.with_id(each.topic_id)) is None:
                 continue
             try:
+                if each.settings.retention_records and topic.has_transactions:
+                    each.counted_from = each.starts  # in case counting fails
+                    each.counted_from = await self._counted_from(topic, each, counted)
                 if each.settings.retention_bytes:
                     each.sized_from = await self._sized_from(each)
                 if each.settings.retention_ms:
@@ -397,6 +403,20 @@ class LimitSurvey:
             except (StorageError, Refusal) as error:
                 problems.append(f"topic {each.name}: retention is not applied: {error}")
         return problems
+
+    async def _counted_from(
+        self, topic: Topic, facts: TopicFacts, known: dict[tuple[int, ...], CountedRange]
+    ) -> Sequence[int]:
+        limit, offsets, archives = facts.settings.retention_records, [], self._machine.archives
+        version = topic.thinned_at, archives.topics.get(topic.topic_id, NOT_ARCHIVED).raft_index
+        for number, (start, end) in enumerate(zip(facts.starts, facts.ends, strict=True)):
+            key = topic.topic_id, number, limit, *version
+            counted = self._counted[key] = known.get(key) or CountedRange(start, start)
+            offsets.append(
+                min(end, await counted.start_keeping(self._reader, TopicPartition(topic, number), limit))
+            )
+        is_same = version == (topic.thinned_at, archives.topics.get(topic.topic_id, NOT_ARCHIVED).raft_index)
+        return offsets if is_same else facts.starts
 
     async def _sized_from(self, facts: TopicFacts) -> Sequence[int]:
         offset_indexes, size, offsets = self._machine.offset_indexes, facts.settings.retention_bytes, []

@@ -120,7 +120,7 @@ class Topic:
     restores: tuple[entry_pb2.RestoredEnds, ...] = ()  # only a restore writes them, into the first snapshot
     # Raft index of the last entry with a batch for it, even a refused one; from level 4 on.
     written_at: int = 0
-    has_transactions: bool = False  # it may have markers and aborted batches
+    has_transactions: bool = False  # it may have batches and markers of Kafka transactions
 
 
 class FrozenTopic(NamedTuple):

@@ -107,6 +107,7 @@ class TransactionIndex(Part):
         if row.producer_id not in self._at((topic.topic_id, number)).open:
             known = self._by_topic.setdefault(topic.topic_id, {}).setdefault(number, PartitionTransactions())
             known.open[row.producer_id] = FirstBatch(row.base_offset, row.append_time_ms)
+            topic.has_transactions = True
             _set_first_open(topic, number, known)
 
     def end(self, key: PartitionKey, producer_id: int, context: Context, *, commits: bool) -> None:

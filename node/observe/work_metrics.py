@@ -69,7 +69,7 @@ class WorkMetrics:
         yield gauge("kafka_open_transactions", "Kafka transactions that are open.", [({}, len(opened))])
         yield gauge(
             "kafka_oldest_transaction_seconds",
-            "Age of the oldest open Kafka transaction; 0 if none is open.",
+            "Age of the oldest open Kafka transaction; only the leader reports it.",
             [({}, age_ms / 1000)],
         )
 

@@ -165,9 +165,7 @@ def abort_open_transactions(state: entry_pb2.StateSnapshot) -> None:
     """
     topics = {topic.topic_id: topic for topic in state.topics}
     for each in state.partition_transactions:
-        topic = topics[each.topic_id]
-        topic.has_transactions = True
-        end = topic.partitions[each.partition].next_offset
+        end = topics[each.topic_id].partitions[each.partition].next_offset
         for first in each.open:
             each.aborted.add(
                 producer_id=first.producer_id, first=first.offset, end=end, raft_index=state.raft_index

@@ -15,6 +15,7 @@ from quorumlog.client import Client
 from quorumlog.node.kafka.apis import APIS
 from quorumlog.proto.identity import DESCRIBE, ROLES
 from tests.kafka.test_versions import ERRORS, NAMED, values_for, versions
+from tests.kafka.transactional import Transactional
 from tests.kafka.wire import (
     BROKER_RESOURCE,
     Wire,
@@ -176,7 +177,7 @@ def test_a_topic_id_does_not_reveal_the_name(node, topic, api):
 def test_each_documented_role_suffices(node, api):
     for role in sorted(roles_for(api)):
         topic = node.fill(uuid4().hex)
-        with node.wire(role) as wire:
+        with node.wire("observer" if api in ("AddOffsetsToTxn", "TxnOffsetCommit") else role) as wire:
             response = ask(wire, api, topic)
         assert errors_of(response) == ERRORS.get(api, set()) - {"group_id_not_found"}, (role, response)
         assert (SECRET in str(response)) == (api == "Fetch")
@@ -204,6 +205,26 @@ def test_describe_does_not_extend_a_consumers_grant_to_other_topics(node, topic,
     node.admin.grant("both", ["consume"], topics=["other"], groups=[topic.name])
     with node.wire("both") as wire:
         assert errors_of(ask(wire, api, topic)) == {"topic_authorization_failed"}
+
+
+def test_a_transaction_needs_its_id_its_topics_and_its_group(node, topic):
+    name, denied = topic.name, "transactional_id_authorization_failed"
+    node.admin.grant("job", ["produce"], topics=[name], producers=[name])
+    with node.wire("job") as wire, node.wire("produce") as stranger:
+        assert errors_of(wire.call("InitProducerId", 4, transactional_id="other")) == {denied}
+        producer = Transactional(wire, name)
+        assert producer.add("other")[0].name == "topic_authorization_failed"
+        assert producer.add_group(name).name == "group_authorization_failed"
+        node.admin.grant("job", ["consume"], topics=["other"], groups=[name])
+        assert producer.add_group(name) == 0
+        assert producer.send_offset(name, name, 1).name == "topic_authorization_failed"
+        producer.write(name, b"a")
+        producer.wire = stranger  # it may write to the topic, but the id belongs to another client
+        assert {
+            code.name for code in (producer.produce(name, b"b"), producer.end(True), producer.init())
+        } == {denied}
+        producer.wire = wire
+        producer.commit()
 
 
 def test_a_commit_is_authorized_before_it_reaches_a_member(node, topic):

@@ -111,6 +111,27 @@ async def test_log_append_time_needs_feature_level_4(start_node, address, monkey
     )
 
 
+async def test_transactions_are_advertised_from_feature_level_4(start_node, address, monkeypatch):  # noqa: F811
+    def offered(wire):
+        keys = {each.api_key for each in wire.call("ApiVersions", 3).api_keys}
+        init = wire.call("InitProducerId", 4, transactional_id="tx", transaction_timeout=1_000)
+        return 26 in keys, init.error_code
+
+    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", 3)
+    node = await start_node(kafka__listen=address)
+    await ask(address, lambda wire: wire.create("first"))
+    with Wire(address) as wire:
+        assert await asyncio.to_thread(offered, wire) == (
+            False,
+            ErrorCode.transactional_id_authorization_failed,
+        )
+        node.raft_group.machine.parts[feature_level.FeatureLevel].newest = 4
+        async with AsyncClient(node.address) as client:
+            await client.upgrade()
+        assert await asyncio.to_thread(wire.is_closed), "clients cache the versions"
+    assert await ask(address, offered) == (True, ErrorCode.none)
+
+
 async def test_a_lookup_skips_a_malformed_batch(start_node, address):  # noqa: F811
     def look_up(wire):
         wire.create("t")

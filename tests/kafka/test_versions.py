@@ -31,8 +31,13 @@ pytestmark = pytest.mark.cluster
 
 NAMED = {api.name: api for api in APIS.values()}
 
-# The errors for a request of `values_for`. No member has joined its group, and the listener has no SASL.
+TRANSACTIONAL = "AddPartitionsToTxn", "AddOffsetsToTxn", "TxnOffsetCommit", "EndTxn"
+
+# The errors for a request of `values_for`. No member has joined its group, no producer has its transactional
+# id, and the listener has no SASL.
 ERRORS = {
+    **{api: {"invalid_producer_id_mapping"} for api in TRANSACTIONAL},
+    "DescribeTransactions": {"transactional_id_not_found"},
     "DescribeAcls": {"security_disabled"},
     "Heartbeat": {"unknown_member_id"},
     "JoinGroup": {"invalid_session_timeout"},
@@ -63,6 +68,8 @@ def values_for(api, topic):
     values |= {"coordinator_keys": [group], "groups_names": [group], "protocol_type": "consumer"}
     values |= {"states_filter": [], "types_filter": [], "configuration_keys": None, "transactional_id": None}
     values |= {"configs": [{"name": "retention.ms", "value": "60000"}], "assignments": []}
+    if api in TRANSACTIONAL:
+        values |= {"transactional_id": "tx", "v3_and_below_transactional_id": "tx", "member_id": ""}
     return values | {
         "CreateTopics": {"name": f"new-{name}", "num_partitions": 1, "replication_factor": 1},
         "CreatePartitions": {"count": 2},
