@@ -61,6 +61,7 @@ IMPORTED = {
     "prometheus-client": "prometheus_client",
     "kio": "kio.serial",
     "crc32c": "crc32c",
+    "google-re2": "re2",
 }
 
 

@@ -192,6 +192,14 @@ tests:
     promql_expr_test:
       - {eval_time: 60m, expr: *firing}
       - {eval_time: 70m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogScrubBehind", cluster="orders", instance="n1"}', value: 1}]}
+  - name: QuorumlogTransactionOpen
+    interval: 1m
+    input_series:
+      - {series: 'quorumlog_kafka_oldest_transaction_seconds{cluster="orders", instance="n1"}', values: '0+60x9 0x5'}
+    promql_expr_test:
+      - {eval_time: 6m, expr: *firing}
+      - {eval_time: 8m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogTransactionOpen", cluster="orders"}', value: 1}]}
+      - {eval_time: 12m, expr: *firing}
   - name: QuorumlogOverloaded
     interval: 1m
     input_series:
