@@ -5,6 +5,7 @@ import subprocess
 import sys
 from xml.etree import ElementTree
 
+from quorumlog.local.addresses import free_ports
 from tests.kafka.suites.downloads import kafka_python_source, on_request
 
 pytestmark = on_request
@@ -14,10 +15,8 @@ NOT_SERVED = {
     "test_elect_leaders",
     "test_alter_replica_log_dirs",
     "test_alter_partition_reassignments",
-    "test_transactional_producer_messages",
-    "test_transactional_producer_offsets",
 }
-PASSING_MIN = 47
+PASSING_MIN = 49
 # The sdist lacks the module that starts brokers. With an external broker, nothing has to be started.
 SERVICE = """
 class ExternalService:
@@ -27,14 +26,17 @@ SpawnedService = None
 """
 
 
-def test_all_that_apply_pass(quorumlog_kafka, tmp_path):
+def test_all_that_apply_pass(start_cluster, tmp_path):
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    like_its_broker = {"kafka.auto_create_topics": True, "kafka.default_partitions": 4}
+    start_cluster(1, {"kafka.listen": address, **like_its_broker})
     source, report = kafka_python_source(), tmp_path / "report.xml"
     (source / "test" / "__init__.py").touch()
     (source / "test" / "service.py").write_text(SERVICE)
     files = [f"test/integration/test_{area}_integration.py" for area in ("admin", "consumer", "producer")]
-    broker = {"KAFKA_URI": f"kafka://{quorumlog_kafka.bootstrap_servers}", "KAFKA_VERSION": "4.3.0"}
+    broker = {"KAFKA_URI": f"kafka://{address}", "KAFKA_VERSION": "4.3.0"}
     subprocess.run(
-        [sys.executable, "-m", "pytest", "--timeout=60", f"--junitxml={report}", "--tb=short", *files],
+        [sys.executable, "-m", "pytest", "--timeout=60", f"--junitxml={report}", "--tb=short", "-rs", *files],
         env=os.environ | broker | {"KAFKA_ROOT": str(tmp_path)},
         cwd=source,
     )
