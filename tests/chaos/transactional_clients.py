@@ -26,7 +26,14 @@ _REQUEST_S = 2.0
 _BACKOFF_S = 0.05
 _DELAYED_MAX = 8
 _KEYS = 12
-_DELAYABLE = "Produce", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn", "TxnOffsetCommit"
+# The share of requests that are delayed, or whose response is lost.
+_DELAYED = {
+    "Produce": 0.06,
+    "AddPartitionsToTxn": 0.08,
+    "AddOffsetsToTxn": 0.1,
+    "TxnOffsetCommit": 0.3,
+    "EndTxn": 0.25,
+}
 _FENCED = {"producer_fenced", "invalid_producer_epoch"}
 # librdkafka reports any other error of EndTxn as a failed commit, even if the code is retriable.
 _END_RETRIED = {"not_coordinator", "coordinator_not_available", "coordinator_load_in_progress"}
@@ -215,11 +222,13 @@ class _Session:
         if self._connection is None:
             node, self._node = self._node, self._dice.choice(self._clients.nodes())
             self._connection, self._node = await self._clients.connect(node), node
-        draw = self._dice.random() if request[0] in _DELAYABLE else 1
+        if request[0] not in _DELAYED:
+            return await self._connection.call(*request)
+        draw = self._dice.random()
         if draw < 0.03:  # the response is lost
             self._connection.send(*request)
             raise TimeoutError
-        if draw < (0.25 if request[0] == "EndTxn" else 0.1):
+        if draw < _DELAYED[request[0]]:
             self._delayed.append((self._connection, request))
             self._connection = None
             self._delayed.append(
@@ -230,12 +239,12 @@ class _Session:
             raise TimeoutError
         return await self._connection.call(*request)
 
-    async def deliver_delayed(self):
-        """Let some of the requests arrive that are on their way to the current leader."""
-        for each in [each for each in self._delayed if each[0].node == self._node]:
-            if self._dice.random() < 0.25:
+    async def deliver_delayed(self, *apis, except_for=()):
+        """Let some of these requests arrive, if they are on their way to the current leader."""
+        for each in [each for each in self._delayed if each[0].node == self._node and each[1][0] in apis]:
+            connection, request = each
+            if request[2].get("topics") is not except_for and self._dice.random() < 0.6:
                 self._delayed.remove(each)
-                connection, request = each
                 self._clients.counts[f"delayed-{request[0]}"] += 1
                 with suppress(*_UNREACHABLE), closing(connection):
                     await connection.call(*request)
@@ -291,19 +300,21 @@ class _Instance(_Session):
         dice = self._dice
         commits = dice.random() < 0.6
         is_large = not commits and dice.random() < 0.15
+        await self.deliver_delayed("Produce", "AddPartitionsToTxn", "AddOffsetsToTxn")
         for place in dice.sample(PLACES, dice.randint(1, len(PLACES))):
             fields = self._ids | {"topics": [{"name": place[0], "partitions": [place[1]]}]}
             await self.call("AddPartitionsToTxn", 3, **{f"v3_and_below_{k}": v for k, v in fields.items()})
+            await self.deliver_delayed("Produce")
             for _ in range(6 if is_large else dice.randint(1, 2)):
                 await self._produce(transaction, place, 2_000 if is_large else 0)
-            await self.deliver_delayed()
+            await self.deliver_delayed("EndTxn")
         if dice.random() < 0.7:
             transaction.has_offset = True
             offsets = [{"partition_index": 0, "committed_offset": transaction.number}]
             topics = [{"name": COMPACTED, "partitions": offsets}]
             await self.call("AddOffsetsToTxn", 3, group_id=self._name, **self._ids)
             await self.call("TxnOffsetCommit", 3, group_id=self._name, topics=topics, **self._ids)
-            await self.deliver_delayed()
+            await self.deliver_delayed("TxnOffsetCommit", except_for=topics)
         if dice.random() < 0.05:  # it races with the timeout
             await asyncio.sleep(self._timeout_s + dice.uniform(-0.5, 1))
         if commits and self._started[-1] == self._producer:
