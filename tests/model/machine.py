@@ -9,6 +9,7 @@ import tempfile
 from contextlib import suppress
 from copy import deepcopy
 from datetime import timedelta
+from functools import partial
 from itertools import count
 from logging.handlers import BufferingHandler
 from pathlib import Path
@@ -20,17 +21,34 @@ import quorumlog
 from quorumlog.backup.catalogue import backup_ids
 from quorumlog.backup.checker import check
 from quorumlog.backup.cluster_reader import ClusterReader
+from quorumlog.backup.directory_reader import read_directory
 from quorumlog.backup.index import time_of
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.pruner import prune
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
+from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import InvalidRequest, OffsetOutOfRange, ProducerRecord
+from quorumlog.node.cleaner import planner
+from quorumlog.node.raft_group.reader import Isolation
+from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.token import Token
+from quorumlog.raft.maintenance.retention import CHECK_S
+from quorumlog.storage.keyring import Keyring
 from tests.model.disk import KEYS, PLAIN, copies_in
-from tests.model.kafka import send_as_kafka
-from tests.model.oracle import DAY_MS, SETTLE_S, Oracle, Record
-from tests.model.readers import READERS
+from tests.model.kafka import add_partitions, end_transaction, fetch_as_kafka, raft_group_of, send_as_kafka
+from tests.model.oracle import (
+    ABORTED,
+    COMMITTED,
+    DAY_MS,
+    MARKER,
+    OPEN,
+    SETTLE_S,
+    Oracle,
+    Record,
+    check_stable,
+)
+from tests.model.readers import READERS, WAITING
 from tests.model.world import BATCH_S, World
 from tests.support.keys import write_keys
 
@@ -38,6 +56,7 @@ MINUTE_MS, HOUR_MS, KIB = 60_000, 3_600_000, 1024
 NAMES = ("a", "b", "c")
 RECORD_KEYS = (b"ada", b"bob", b"cy", None)
 MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
+KEYRING = Keyring(KEYS.values())
 
 one_of = lambda *values: st.sampled_from(values)  # noqa: E731
 ANY = st.integers(0, 11)  # picks among the topics, partitions, records or backups that there are
@@ -51,7 +70,13 @@ SEGMENTS = one_of(
 )
 # The cleaner's defaults; a file per partition; and also a step per partition, or per segment and file too.
 STEPS = one_of((), ("GROUP_BYTES",), ("GROUP_BYTES", "STEP_S"), ("GROUP_BYTES", "STEP_BYTES"))
-BATCHES = st.lists(st.tuples(one_of(*RECORD_KEYS), one_of(10, 10, None, 40 * KIB)), min_size=1, max_size=4)
+RECORDS = st.lists(st.tuples(one_of(*RECORD_KEYS), one_of(10, 10, None, 40 * KIB)), min_size=1, max_size=4)
+# At how many aborted ranges the cleaner rewrites a topic. 0: the run has no Kafka transactions.
+MANY_RANGES = one_of(1, 2, 3, planner.MANY_RANGES, planner.MANY_RANGES, 0, 0)
+ENDINGS = one_of("abort", "commit", "commit", "fence", "forget")
+# A transactional id; whether it adds all partitions, and whether it writes; and how its transaction ends.
+TRANSACTIONAL = st.tuples(one_of("x", "y", "z"), st.booleans(), one_of(1, 1, 1, 0), st.none() | ENDINGS)
+BATCHES = st.tuples(RECORDS, TRANSACTIONAL | st.none())
 COMPACTED = (
     {"cleanup": "compact"},
     {"cleanup": "compact", "max_compaction_lag": 1000},
@@ -71,7 +96,9 @@ TOPICS = st.tuples(
     one_of(1, 2, 3),
     st.one_of(st.just([]), st.tuples(one_of(*COMPACTED)), st.lists(TOPIC_CHANGES, max_size=2)),
     st.one_of(
-        st.just([[(None, 10)]]), st.lists(BATCHES, max_size=3), st.lists(BATCHES, min_size=3, max_size=5)
+        st.just([([(None, 10)], None)]),
+        st.lists(BATCHES, max_size=3),
+        st.lists(BATCHES, min_size=3, max_size=5),
     ),
 )
 LOG_CHANGES = one_of(
@@ -115,7 +142,7 @@ def has_backups(machine):
 class LogModel(RuleBasedStateMachine):
     def __init__(self):
         super().__init__()
-        self.backups = []  # each with the oracle of its moment
+        self.backups = []  # each with the oracle of its moment, and the records that it may hold
         self.world = None
         self._numbers = count()
 
@@ -124,19 +151,20 @@ class LogModel(RuleBasedStateMachine):
         file_bytes=one_of(1 << 20, 1),
         has_keys=st.booleans(),
         steps=STEPS,
+        many_ranges=MANY_RANGES,
         limits=st.lists(LOG_CHANGES, max_size=2),
         topics=st.lists(TOPICS, min_size=1, max_size=3),
     )
-    def begin(self, segments, file_bytes, has_keys, limits, topics, steps=()):
+    def begin(self, segments, file_bytes, has_keys, limits, topics, steps=(), many_ranges=0):
         self._directory = tempfile.TemporaryDirectory(prefix="quorumlog-model-", dir=MEMORY)
         self.root = Path(self._directory.name)
         self.data, self.place = self.root / "data", self.root / "backups"
-        self.segments, self.has_keys = segments, has_keys
+        self.segments, self.has_keys, self.many_ranges = segments, has_keys, many_ranges
         self.oracle = Oracle(64 * KIB if segments else 64 * KIB * KIB)
         self._errors = BufferingHandler(1000)
         self._errors.addFilter(lambda record: record.levelno >= logging.ERROR or record.exc_info)
         logging.getLogger("quorumlog").addHandler(self._errors)
-        self.world = World(file_bytes, steps)
+        self.world = World(file_bytes, steps, many_ranges or 1)
         self.world.run(self._open())
         for change in limits:
             self.limit_log(change=change)
@@ -167,6 +195,10 @@ class LogModel(RuleBasedStateMachine):
     async def produce(self, which, batches):
         await self._send(self._topic(which), batches)
 
+    @step(lambda self: self.oracle.transactions, which=ANY, ending=ENDINGS)
+    async def end(self, which, ending):
+        await self._end(_pick(self.oracle.transactions, which), ending)
+
     @step(has_topics, which=ANY, change=TOPIC_CHANGES)
     async def alter(self, which, change):
         await self._alter(self._topic(which), change)
@@ -186,17 +218,29 @@ class LogModel(RuleBasedStateMachine):
     @step(has_records, which=ANY, redactions=st.lists(st.tuples(ANY, PAUSES_S), min_size=1, max_size=3))
     async def redact(self, which, redactions):
         topic = _pick([each for each in self.oracle.topics.values() if each.records], which)
-        places = [(number, p, each) for number, p in enumerate(topic.partitions) for each in p.records]
+        places = [(number, each.offset) for number, p in enumerate(topic.partitions) for each in p.records]
         for what, pause_s in redactions:
-            number, partition, record = _pick(places, what)
-            await self.log.redact(topic.name, number, record.offset)
-            self.oracle.redact(topic, partition, record)
+            await self._redact(topic, *_pick(places, what))
             await self.wait(pause_s)
+
+    async def _redact(self, topic, number, offset):
+        partition = topic.partitions[number]
+        record = partition.records[offset]
+        is_undecided = topic.is_compacted and record.state == OPEN
+        try:
+            await self.log.redact(topic.name, number, record.offset)
+        except InvalidRequest:
+            assert is_undecided, f"{record} cannot be redacted"
+        else:
+            assert not (is_undecided and record.is_present), f"{record} was redacted"
+            self.oracle.redact(topic, partition, record)
 
     @step(has_topics, which=ANY)
     async def undo(self, which):
         undoable = [
-            each for each in self.oracle.topics.values() if not all(x.is_present for x in each.records)
+            each
+            for each in self.oracle.topics.values()
+            if not all(x.is_present or x.state == MARKER for x in each.records)
         ]
         topic = _pick(undoable or self.oracle.topics.values(), which)
         expected = self.oracle.undoable(topic, self.world.now_ms)
@@ -213,13 +257,21 @@ class LogModel(RuleBasedStateMachine):
         await self.log.delete_topic(topic.name)
         self.oracle.delete(topic, self.world.now_ms)
 
-    @step(has_topics, which=ANY, readers=st.lists(one_of(*READERS), min_size=1, max_size=3, unique=True))
-    async def read(self, which, readers):
+    @step(
+        has_topics,
+        which=ANY,
+        readers=st.lists(one_of(*READERS), min_size=1, max_size=3, unique=True),
+        ending=ENDINGS,
+    )
+    async def read(self, which, readers, ending):
         topic = self._topic(which)
         for reader in readers:
             starts = [partition.start for partition in topic.partitions]
             try:
-                check_reader = await reader(self.log, topic, self.root)
+                reading = asyncio.create_task(reader(self.log, topic, self.root))
+                if reader in WAITING:
+                    await self._unblock(reading, ending)
+                check_reader = await reading
             except OffsetOutOfRange:
                 await self.wait(0)
                 assert starts != [each.start for each in topic.partitions], "out of range, but no start moved"
@@ -262,7 +314,8 @@ class LogModel(RuleBasedStateMachine):
         """Kill the node after each of a compaction's first steps, then change the topic before the next."""
         topics = self.oracle.topics.values()
         topic = _pick([each for each in topics if len(each.partitions) > 1] or topics, which)
-        await self._send(topic, [*batches, [(key, 10) for key in RECORD_KEYS], *[[(b"ada", 40 * KIB)]] * 2])
+        plain = [(key, 10) for key in RECORD_KEYS], *[[(b"ada", 40 * KIB)]] * 2
+        await self._send(topic, [*batches, *((each, None) for each in plain)])
         await self._alter(topic, {"cleanup": "compact", "max_compaction_lag": 1000})
         for number in range(kills + 1):
             archives = self.log._node._parts.raft_group.machine.archives
@@ -273,6 +326,22 @@ class LogModel(RuleBasedStateMachine):
                 await self._restart(is_killed=True)
             await self.wait(0)
         await self._alter(topic, then)
+
+    @step(
+        has_topics,
+        which=ANY,
+        batches=st.lists(BATCHES, min_size=2, max_size=5),
+        then=one_of(*COMPACTED[1:3], None),
+    )
+    async def seal(self, which, batches, then):
+        """Put batches into a sealed segment, and let the cleaner compact or move them."""
+        topic = self._topic(which)
+        await self._send(topic, [*batches, *[([(None, 40 * KIB)], None)] * 2])
+        if then:
+            await self._alter(topic, then)
+        else:
+            await self._redact(topic, RECORD_KEYS.index(None) % len(topic.partitions), -1)
+        await self.wait(2)
 
     async def _restart(self, is_killed):
         before = self.data
@@ -287,6 +356,18 @@ class LogModel(RuleBasedStateMachine):
     async def jump(self, jump_ms):
         await self.world.jump(jump_ms / 1000)
 
+    @step(back_ms=one_of(500, 5000) | JUMPS_MS)
+    async def rewind(self, back_ms):
+        """Set the clock back, but not to before a backup: its id is its time."""
+        for backup, *_ in self.backups[-1:]:
+            back_ms = min(back_ms, max(0, 1000 * (self.world.wall_s() - time_of(backup.id).timestamp()) - 2))
+        self.world.behind_s += back_ms / 1000
+        await asyncio.sleep(CHECK_S)  # the retention clock follows the wall clock this late
+        await self.log.set_setting("log.time", "now")
+        self._errors.buffer = [x for x in self._errors.buffer if "LOG_TIME_AHEAD" not in x.getMessage()]
+        for oracle in (self.oracle, *(oracle for _, oracle, _ in self.backups)):
+            oracle.rewinds.append((self.world.now_ms, back_ms))
+
     @step(jump_ms=st.just(0) | JUMPS_MS)
     async def settle(self, jump_ms):
         await self.world.jump(jump_ms / 1000)
@@ -299,37 +380,65 @@ class LogModel(RuleBasedStateMachine):
         assert (node.alarms, node.topics_to_rewrite) == ((), 0)
         stale = unlisted & archive.differences.unlisted
         assert not stale, f"the archive files {stale} were neither published nor deleted"
-        self.oracle.check_settled(since_ms, node, copies_in(self.data))
+        self.oracle.check_settled(since_ms, node, copies := copies_in(self.data))
+        self._check_ranges(copies)
+
+    def _check_ranges(self, copies):
+        """Aborted ranges are few, and one is removed only when no file has its records."""
+        machine = raft_group_of(self.log).machine
+        assert machine.transaction_index.range_count < planner.MANY_RANGES, "aborted ranges are not removed"
+        for topic in self.oracle.topics.values():
+            for number, partition in enumerate(topic.partitions):
+                aborted = machine.transaction_index.aborted(
+                    (machine.topics.named(topic.name).topic_id, number)
+                )
+                ranges = [range(each.first, each.end) for own in aborted.values() for each in own]
+                assert all(each.stop > partition.start for each in ranges), f"{ranges} outlast a trim"
+                for record in partition.records[partition.start :]:
+                    if record.state == ABORTED and not any(record.offset in each for each in ranges):
+                        assert not copies[record.number], f"{record} has no range: {copies[record.number]}"
 
     # Backups
 
-    @step(is_full=st.booleans())
-    async def back_up(self, is_full):
+    @step(kind=one_of("incremental", "full", "offline"), ending=ENDINGS, which=ANY)
+    async def back_up(self, kind, ending, which):
         await self.wait(0.002)  # its id is its millisecond, and here a whole backup takes less
-        oracle, target = deepcopy(self.oracle), open_target(str(self.place))
-        backup = await BackupMaker(ClusterReader(self.log), target, 0, _ignore, is_full=is_full).make()
-        oracle.end_undo()
-        self.backups.append((backup, oracle))
-        await self._read_backup(backup, oracle)
+        moments, target = {0: deepcopy(self.oracle)}, open_target(str(self.place))
+        maker = partial(BackupMaker, target=target, bytes_per_s=0, report=_ignore, is_full=kind == "full")
+        if kind == "offline":
+            await self.log.close()
+            with read_directory(self.data, KEYRING) as stopped:
+                backup = await maker(stopped).make()
+            await self._open()
+        else:
+            making = asyncio.create_task(maker(ClusterReader(self.log)).make())
+            moments |= await self._unblock(making, ending)
+            backup = await making
+        oracle = moments[max(index for index in moments if index <= backup.raft_index)]
+        self.backups.append((backup, oracle, oracle.back_up(is_offline=kind == "offline")))
+        seen = await self._read_backup(backup, oracle)
+        if oracle.topics:
+            name = _pick(oracle.topics, which)
+            await self._restore_topic(backup, seen.topics[name], oracle.topics[name])
 
     @step(has_backups, keep_last=one_of(1, 2), keep_within=one_of(None, timedelta(hours=1)))
     async def prune(self, keep_last, keep_within):
         target, newest = open_target(str(self.place)), time_of(self.backups[-1][0].id)
         prune(target, keep_last=keep_last, keep_within=keep_within)
         self.backups = [
-            (backup, oracle)
-            for age, (backup, oracle) in zip(range(len(self.backups))[::-1], self.backups, strict=True)
-            if age < keep_last or (keep_within and newest - time_of(backup.id) <= keep_within)
+            each
+            for age, each in zip(range(len(self.backups))[::-1], self.backups, strict=True)
+            if age < keep_last or (keep_within and newest - time_of(each[0].id) <= keep_within)
         ]
-        assert backup_ids(target) == [backup.id for backup, _ in self.backups]
-        for backup, oracle in self.backups:
+        assert backup_ids(target) == [backup.id for backup, *_ in self.backups]
+        for backup, oracle, _ in self.backups:
             await self._read_backup(backup, oracle)
-        left = copies_in(self.place).keys() - set().union(*(oracle.kept for _, oracle in self.backups))
+        left = copies_in(self.place).keys() - set().union(*(held for *_, held in self.backups))
         assert not left, f"records {left} are left in the backups' place, and no backup has them"
 
     @step(has_backups, which=ANY)
     async def restore(self, which):
-        backup, oracle = _pick(self.backups, which)
+        backup, oracle, _ = _pick(self.backups, which)
         await self.log.close()
         shutil.rmtree(self.data)
         restore(backup, open_target(str(self.place)), self.data, "n1", backup.cluster, _ignore)
@@ -341,7 +450,19 @@ class LogModel(RuleBasedStateMachine):
         check(backup, open_target(str(self.place)), _ignore)
         settings = {**self._settings(), "log.clean_mb_per_s": 0}
         async with quorumlog.open_async(f"backup:{self.place}@{backup.id}", settings=settings) as fork:
-            await self.observe(fork, deepcopy(oracle))
+            await self.observe(fork, seen := deepcopy(oracle))
+        return seen
+
+    async def _restore_topic(self, backup, least, most):
+        """The backup has a topic as it was at some time between two observations."""
+        async with quorumlog.open_async(self.root / f"copy-{backup.id}") as log:
+            log._node.services.leader_tasks.stop()  # the copy has the topic's limits
+            restorer = TopicRestorer(log, _ignore, KEYRING)
+            await restorer.restore(backup, open_target(str(self.place)), most.name, "copy", resumes=False)
+            got = [each.headers for each in sorted(await _consume(log, "copy"), key=lambda x: x.partition)]
+        needed = [each.headers for each in least.records if each.is_present]
+        expected = [each.headers for each in most.records if each.is_present and each.headers in got + needed]
+        assert got == expected, f"{most.name}: {got} were restored, expected {expected}"
 
     # Observing
 
@@ -356,18 +477,22 @@ class LogModel(RuleBasedStateMachine):
         read = described = None
         while (now := await log.list_topics()) != described:
             described = now
+            assert [each.name for each in described] == sorted(oracle.topics)
             try:
-                read = {each.name: await _consume(log, each.name) for each in described}
-            except OffsetOutOfRange:
+                read = {each.name: await _read_all(log, oracle.topics[each.name], each) for each in described}
+            except (OffsetOutOfRange, Refusal):
                 assert described != await log.list_topics()
-        assert [each.name for each in described] == sorted(oracle.topics)
         (node,), now_ms = (await log.status()).nodes, self.world.now_ms
         for shown in described:
             topic = oracle.topics[shown.name]
             for each in shown.partitions:
-                records = [record for record in read[shown.name] if record.partition == each.partition]
+                (stored, end), (committed, stable_end), native = read[shown.name][each.partition]
                 extent = each.partition, each.start_offset, each.high_watermark
-                oracle.observe(topic, *extent, records, node, now_ms, is_undone=topic is undone)
+                oracle.observe(topic, *extent, stored, node, now_ms, is_undone=topic is undone)
+                partition, place = topic.partitions[each.partition], f"{topic.name}/{each.partition}"
+                check_stable(partition, native, f"{place}: a native consumer")
+                check_stable(partition, committed, f"{place}: a read_committed consumer")
+                assert (stable_end, end) == (partition.stable_end, each.high_watermark), f"{place}: ends"
             if not (shown.archived and shown.archived.may_be_undone):
                 topic.no_undo_ms = now_ms
         oracle.observed(now_ms)
@@ -389,30 +514,82 @@ class LogModel(RuleBasedStateMachine):
 
     async def _send(self, topic, batches):
         async with self.log.producer() as producer:
-            for batch in batches:
+            for batch, transactional in batches:
                 if self.has_keys and self.oracle.key_id is None:
                     self.oracle.use_key(next(iter(KEYS)))
-                records = [Record(next(self._numbers), key, size) for key, size in batch]
-                places = [RECORD_KEYS.index(each.key) % len(topic.partitions) for each in records]
-                now_ms = self.world.now_ms
-                outgoing = [
-                    ProducerRecord(each.value, each.key, each.headers, number)
-                    for each, number in zip(records, places, strict=True)
-                ]
-                is_kafka = records[0].number % 2 == 1
-                if is_kafka:
-                    stored = await send_as_kafka(self.log, topic.name, outgoing, now_ms)
-                else:
-                    sent = await producer.send_records(topic.name, outgoing)
-                    stored = [(each.offset, int(Token(each.token))) for each in sent]
-                for record, number, (offset, raft_index) in zip(records, places, stored, strict=True):
-                    record.offset, record.raft_index, record.is_kafka = offset, raft_index, is_kafka
-                    record.append_ms = record.seen_ms = now_ms
-                    self.oracle.append(topic.partitions[number], record)
+                name, adds_all, writes, ending = (self.many_ranges and transactional) or ("", False, 1, None)
+                places = [RECORD_KEYS.index(key) % len(topic.partitions) for key, _ in batch]
+                if name:
+                    await self._add(name, topic, range(len(topic.partitions)) if adds_all else places)
+                if writes:
+                    await self._write(producer, topic, batch, places, name)
+                if ending:
+                    await self._end(name, ending)
+
+    async def _write(self, producer, topic, batch, places, name):
+        records = [Record(next(self._numbers), key, size) for key, size in batch]
+        now_ms = self.world.now_ms
+        outgoing = [
+            ProducerRecord(each.value, each.key, each.headers, number)
+            for each, number in zip(records, places, strict=True)
+        ]
+        is_kafka = bool(name) or records[0].number % 2 == 1
+        if is_kafka:
+            stored = await send_as_kafka(self.log, topic.name, outgoing, now_ms, name)
+        else:
+            sent = await producer.send_records(topic.name, outgoing)
+            stored = [(each.offset, int(Token(each.token))) for each in sent]
+        for record, number, (offset, raft_index) in zip(records, places, stored, strict=True):
+            record.offset, record.raft_index, record.is_kafka = offset, raft_index, is_kafka
+            record.append_ms = record.seen_ms = now_ms
+            self.oracle.append(topic.partitions[number], record)
+            if name:
+                record.state = OPEN
+                self.oracle.transactions[name][topic.name, number].append(record)
+
+    async def _add(self, name, topic, numbers):
+        await add_partitions(self.log, name, topic.name, numbers)
+        topic.has_transactions = True
+        for number in numbers:
+            self.oracle.transactions.setdefault(name, {}).setdefault((topic.name, number), [])
+
+    async def _end(self, name, ending):
+        now_ms = self.world.now_ms
+        index = await end_transaction(self.log, name, ending)
+        fields = {"raft_index": index, "state": MARKER, "append_ms": now_ms, "is_present": False}
+        marker = lambda offset: Record(next(self._numbers), None, None, offset, **fields)  # noqa: E731
+        self.oracle.end_transaction(name, COMMITTED if ending == "commit" else ABORTED, marker)
+        return index
+
+    async def _unblock(self, task, ending):
+        """End transactions while a task waits for them. Return the oracle after each, by Raft index."""
+        moments = {}
+        for name in list(self.oracle.transactions):
+            if (await asyncio.wait([task], timeout=0.5))[0]:
+                break
+            index = await self._end(name, ending)
+            moments[index] = deepcopy(self.oracle)
+        return moments
 
 
-async def _consume(log, name):
-    async with log.consumer(name, end="latest") as consumer:
+async def _read_all(log, topic, shown):
+    """Return, by partition, what read_uncommitted, read_committed and native consumers get."""
+    native, found = [] if topic.has_open_records else await _consume(log, topic.name), []
+    for each in shown.partitions:
+        number = each.partition
+        own = [record for record in native if record.partition == number]
+        stored = committed = own, each.high_watermark
+        if topic.has_transactions:
+            stored = await fetch_as_kafka(log, topic.name, number, Isolation.UNCOMMITTED, KIB * KIB)
+            committed = await fetch_as_kafka(log, topic.name, number, Isolation.COMMITTED, 200)
+        if topic.has_open_records:
+            own = await _consume(log, topic.name, end=committed[1], partitions=[number])
+        found.append((stored, committed, own))
+    return found
+
+
+async def _consume(log, name, end="latest", partitions=None):
+    async with log.consumer(name, end=end, partitions=partitions) as consumer:
         return [record async for record in consumer]
 
 

@@ -5,6 +5,9 @@ It does not predict the cleaner. It is shown what a consumer reads after each st
     may    a record that is missing needs a reason from "When a record may disappear" in docs/guarantees.md
     must   after SETTLE_S without a change, what has to go is no longer readable, or no longer on disk
 
+Of a topic with Kafka transactions it is shown what a read_uncommitted consumer reads, so that it also misses
+a record after the last stable offset. Every other reader must get exactly the `stable` records.
+
 Where the public API does not show a fact, such as the end of a segment, the oracle assumes what lets the log
 pass.
 """
@@ -22,6 +25,8 @@ GRACE_MS = 10_000  # work that began under earlier settings may end so much late
 OVERHEAD_BYTES = 300  # at most, that the log stores for a record beside its value
 ENTRY_BYTES = SEGMENT_HEADER_BYTES // 2 + 300  # the same for an entry: a segment may end after two
 DERIVED_BYTES = 1024  # an entry's share of its segment's index, view and snapshot
+
+COMMITTED, OPEN, ABORTED, MARKER = "committed", "open", "aborted", "marker"
 
 TOPIC_DEFAULTS = {
     "cleanup": "delete",
@@ -68,16 +73,17 @@ class Record:
     offset: int = 0
     raft_index: int = 0
     is_kafka: bool = False  # it is in a Kafka batch
+    state: str = COMMITTED  # also without a transaction
     append_ms: int = 0
     seen_ms: int = 0  # when it was last readable
-    is_present: bool = True
+    is_present: bool = True  # never a marker or an aborted record
     is_redacted: bool = False
     is_key_redacted: bool = False  # by a redaction in a compacted topic
     undo_ms: int = 0  # a compaction took it out, in an undo window that began no earlier; 0: no undo is owed
     keys: set[str] = field(default_factory=set)  # under which a disk may hold it
 
     def __repr__(self):
-        return f"record {self.number} (offset {self.offset}, key {self.key}, size {self.size})"
+        return f"record {self.number} (offset {self.offset}, key {self.key}, size {self.size}, {self.state})"
 
     @property
     def value(self):
@@ -102,6 +108,16 @@ class Partition:
     def present(self):
         return [each for each in self.records if each.is_present]
 
+    @property
+    def stable_end(self):
+        """The last stable offset."""
+        first_open = next((each.offset for each in self.records if each.state == OPEN), len(self.records))
+        return max(first_open, self.start)
+
+    @property
+    def stable(self):
+        return [each for each in self.records[: self.stable_end] if each.is_present]
+
     def same_key(self, record):
         """Return the older and the newer records of its key."""
         others = [each for each in self.records if record.key is not None and each.key == record.key]
@@ -118,6 +134,7 @@ class Topic:
     partitions: list[Partition]
     deleted_ms: int = 0
     no_undo_ms: int = 0  # when it last had nothing to undo: a window begins with its first compaction
+    has_transactions: bool = False
     progress: dict = field(default_factory=dict)  # of its group and its queue: see readers.py
 
     @property
@@ -129,8 +146,16 @@ class Topic:
         return [record for partition in self.partitions for record in partition.records]
 
     @property
-    def readable(self):
+    def has_open_records(self):
+        return any(record.state == OPEN for record in self.records)
+
+    @property
+    def present(self):
         return {(number, each.offset) for number, p in enumerate(self.partitions) for each in p.present}
+
+    @property
+    def readable(self):
+        return {(number, each.offset) for number, p in enumerate(self.partitions) for each in p.stable}
 
     def end_undo(self):
         for record in self.records:
@@ -146,6 +171,8 @@ class Oracle:
         self.deleted = []
         self.settings = Settings(LOG_DEFAULTS)
         self.key_id = None  # None: no key was chosen yet
+        self.transactions = {}  # the open ones: by transactional id, topic name and partition, their records
+        self.rewinds = []  # when the clock was set back, and how far
         self._rewriting = None  # the last rewrite: its topics, and the keys that were in use since
         self._all = []
 
@@ -161,6 +188,21 @@ class Oracle:
         record.keys = {self.key_id or PLAIN}
         partition.records.append(record)
         self._all.append(record)
+
+    def end_transaction(self, name, state, new_marker):
+        for (topic, number), records in self.transactions.pop(name).items():
+            _conclude(records, state)
+            partition = self.topics[topic].partitions[number]
+            self.append(partition, new_marker(offset=len(partition.records)))
+
+    def back_up(self, *, is_offline):
+        """Become the oracle of a backup. Return the numbers of the records that its files may hold."""
+        records = [record for topic in self.topics.values() for record in topic.records]
+        held = {x.number for x in records if x.is_present or (is_offline and x.state == ABORTED)}
+        _conclude([each for each in records if each.state == OPEN], ABORTED)
+        self.transactions = {}
+        self.end_undo()
+        return held - {each.number for each in records if each.is_redacted}
 
     def redact(self, topic, partition, record):
         record.is_redacted = True
@@ -180,6 +222,8 @@ class Oracle:
     def delete(self, topic, now_ms):
         topic.deleted_ms = now_ms
         self.deleted.append(self.topics.pop(topic.name))
+        for name, places in self.transactions.items():
+            self.transactions[name] = {key: each for key, each in places.items() if key[0] != topic.name}
 
     def use_key(self, key_id, *, rewrite=False):
         self.key_id = key_id
@@ -197,11 +241,6 @@ class Oracle:
     def restored(self, log_start):
         for record in self._all:
             record.raft_index = log_start - 1
-
-    @property
-    def kept(self):
-        """The numbers of the readable records."""
-        return {each.number for topic in self.topics.values() for each in topic.records if each.is_present}
 
     def undoable(self, topic, now_ms):
         """Return the records that an undo has to bring back."""
@@ -224,7 +263,9 @@ class Oracle:
         assert offsets == sorted({*offsets} & {*range(start, end)}), f"{place}: offsets {offsets}"
         for each in read:
             record = partition.records[each.offset]
-            check_content(record, each)
+            check_content(record, each, (COMMITTED, OPEN, ABORTED))
+            if record.state == ABORTED:
+                continue
             assert record.is_present or is_undone, f"{place}: {record} is back"
             record.is_present, record.undo_ms, record.seen_ms = True, 0, now_ms
         gone = [record for record in partition.present if record.offset not in offsets]
@@ -269,9 +310,11 @@ class Oracle:
         )
 
     def _is_compactable(self, topic, partition, record, now_ms):
-        if record.is_kafka and record is partition.records[-1]:
+        stable_end = partition.stable_end
+        if record.offset >= stable_end or (record.is_kafka and record is partition.records[-1]):
             return False
         older, newer = partition.same_key(record)
+        newer = [each for each in newer if each.state == COMMITTED and each.offset < stable_end]
         for limits in topic.settings.recent:
             old_ms = now_ms - limits["min_compaction_lag"]
             if limits["cleanup"] != "compact" or record.key is None or record.append_ms > old_ms:
@@ -300,7 +343,7 @@ class Oracle:
                 f"{record} was redacted, and is in {copies[record.number]}"
             )
         for topic in self.deleted:
-            if topic.deleted_ms + self.settings.now["log.reclaim_within"] <= since_ms:
+            if self.settings.now["log.reclaim_within"] <= self._age_ms(topic.deleted_ms, since_ms):
                 left = {place for record in topic.records for place in copies[record.number]}
                 assert not left, f"{topic.name} was deleted, and is in {left}"
 
@@ -313,6 +356,12 @@ class Oracle:
             unseen = [each for each in topic.records if each.is_present and not copies[each.number]]
             assert not unseen, f"{topic.name}: {unseen} can be read, but the search finds no copy"
 
+    def _age_ms(self, of_ms, now_ms):
+        """Return the age that the log sees: a rewind takes some of it away."""
+        for at_ms, back_ms in self.rewinds:
+            of_ms = max(of_ms, min(of_ms + back_ms, at_ms))
+        return now_ms - of_ms
+
     def _end_rewrite(self):
         if self._rewriting:
             (numbers, keys), self._rewriting = self._rewriting, None
@@ -323,7 +372,7 @@ class Oracle:
     def _why_overdue(self, topic, partition, record, node, since_ms):
         limits, log_limits = topic.settings.now, self.settings.now
         newer = len(partition.records) - record.offset - 1
-        if 0 < limits["retention"] <= since_ms - record.append_ms:
+        if 0 < limits["retention"] <= self._age_ms(record.append_ms, since_ms):
             return "retention"
         if 0 < limits["retention_records"] <= newer - len(partition.records) // 100:
             return "retention_records"
@@ -337,12 +386,14 @@ class Oracle:
             <= sum(x.size or 0 for x in partition.present if x.number in numbers)
         ):
             return "retention_bytes"
-        quiet_ms = since_ms - self._all[-1].append_ms
+        quiet_ms = self._age_ms(self._all[-1].append_ms, since_ms)
         if topic.is_compacted:
             is_due = quiet_ms >= max(limits["min_compaction_lag"], limits["max_compaction_lag"])
+            is_due = is_due and not topic.has_open_records
             return self._why_compacted(limits, partition, record, node) if is_due else ""
         if record.raft_index < node.log_start:  # an archive file holds no other topic
-            quiet_ms = since_ms - max(x.append_ms for x in topic.records if x.number not in numbers)
+            last_ms = max(x.append_ms for x in topic.records if x.number not in numbers)
+            quiet_ms = self._age_ms(last_ms, since_ms)
         if 0 < log_limits["log.retention_age"] <= quiet_ms:
             return "log.retention_age"
         if 0 < log_limits["log.retention_bytes"] <= sum(each.size or 0 for each in later):
@@ -372,7 +423,21 @@ class Oracle:
         return [each for each in logged if each.raft_index >= after[1]] if len(after) > 1 else None
 
 
-def check_content(record, read):
+def _conclude(records, state):
+    for record in records:
+        record.state, record.is_present = state, record.is_present and state == COMMITTED
+
+
+def check_stable(partition, read, reader):
+    """A native or read_committed reader gets all committed records before the last stable offset."""
+    for each in read:
+        check_content(partition.records[each.offset], each)
+    offsets = [each.offset for each in read]
+    assert offsets == [each.offset for each in partition.stable], f"{reader}: {offsets} of {partition.stable}"
+
+
+def check_content(record, read, states=(COMMITTED,)):
+    assert record.state in states, f"{record} can be read"
     assert not record.is_redacted, f"{record} was redacted, and can be read"
     assert (read.key, read.value, read.headers) == (record.key, record.value, record.headers), (
         f"{record} has changed"

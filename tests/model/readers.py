@@ -1,14 +1,14 @@
 """The ways to read a topic. Each reads, and returns a check for when the topic has been observed again.
 
 The cleaner works meanwhile, so a reader has to give all that is readable afterwards, and nothing that was not
-readable before.
+readable before. Those in WAITING read to the topic's end, so they wait for its open Kafka transactions.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from tests.model.oracle import check_content
+from tests.model.oracle import COMMITTED, check_content
 
 IDLE_MS = 300
 
@@ -22,7 +22,7 @@ class Progress:
 
 
 async def read_backwards(log, topic, _directory):
-    before = topic.readable
+    before = topic.present
     async with log.consumer(topic.name, reverse=True) as consumer:
         records = [record async for record in consumer]
     _check_order(records[::-1])
@@ -50,12 +50,13 @@ async def read_as_queue(log, topic, _directory):
 
 
 async def read_new_table(log, topic, _directory):
-    before = _newest(topic)
+    present = [each for each in topic.records if each.is_present]
     async with log.table(topic.name) as table:
         items = dict(await table.items())
+    before = _newest(present)
 
     def check():
-        after = _newest(topic)
+        after = _newest(each for each in topic.records if each.is_present)
         for key in {*items, *before}:
             assert items.get(key) in (before.get(key), after.get(key)), f"a new table is wrong about {key}"
 
@@ -64,16 +65,17 @@ async def read_new_table(log, topic, _directory):
 
 async def read_stored_table(log, topic, directory):
     """It keeps values that limits have deleted, or that were redacted, but it misses no write or deletion."""
-    before = topic.readable
+    before = topic.present
     async with log.table(topic.name, store=directory / f"{topic.name}.db") as table:
         items = dict(await table.items())
 
     def check():
         assert items.keys() <= {record.key for record in topic.records}, f"a table has {list(items)}"
         for number, partition in enumerate(topic.partitions):
+            committed = [each for each in partition.records if each.state == COMMITTED]
             for key in {record.key for record in partition.records} - {None}:
                 allowed = set()
-                for record in reversed([each for each in partition.records if each.key == key]):
+                for record in reversed([each for each in committed if each.key == key]):
                     allowed.add(record.value)
                     is_deletion = record.size is None and (record.is_key_redacted or not record.is_redacted)
                     if is_deletion or (record.is_present and (number, record.offset) in before):
@@ -86,10 +88,11 @@ async def read_stored_table(log, topic, directory):
 
 
 READERS = (read_backwards, read_in_group, read_as_queue, read_new_table, read_stored_table)
+WAITING = (read_backwards, read_new_table, read_stored_table)
 
 
-def _newest(topic):
-    return {each.key: each.value for each in topic.records if each.is_present and each.key is not None}
+def _newest(records):
+    return {each.key: each.value for each in records if each.state == COMMITTED and each.key is not None}
 
 
 def _check_order(records):
@@ -110,6 +113,6 @@ def _between(topic, before, records, progress):
         assert not missed, f"{topic.name}: {sorted(missed)} were left out"
         progress.given.update(got)
         for number, partition in enumerate(topic.partitions):
-            progress.passed.update((number, record.offset) for record in partition.records)
+            progress.passed.update((number, offset) for offset in range(partition.stable_end))
 
     return check

@@ -29,13 +29,14 @@ class Stuck(AssertionError):
 class World(asyncio.BaseEventLoop):
     """When nothing is ready, the clock moves to the next timer. Code on other loops sees the real clocks."""
 
-    def __init__(self, file_bytes=1 << 20, smallest=()):
+    def __init__(self, file_bytes=1 << 20, smallest=(), many_ranges=planner.MANY_RANGES):
         """`file_bytes`: the size at which the condenser begins another archive file.
 
         `smallest`: the constants of the cleaner that get their lowest value.
         """
         super().__init__()
         self.problems = []  # exceptions that no one has received
+        self.behind_s = 0  # how far the wall clock was set back; `now_ms` ignores that
         self._now_s = 1.0
         self._turns = self._condensing = 0
         self._file_bytes = file_bytes
@@ -46,13 +47,14 @@ class World(asyncio.BaseEventLoop):
         monotonic = _either(time.monotonic, self.time)
         for owner, name, stand_in in (
             (time, "monotonic", monotonic),
-            (time, "time", _either(time.time, lambda: EPOCH_S + self._now_s)),
-            (time, "time_ns", _either(time.time_ns, lambda: int((EPOCH_S + self._now_s) * 1e9))),
+            (time, "time", _either(time.time, self.wall_s)),
+            (time, "time_ns", _either(time.time_ns, lambda: int(self.wall_s() * 1e9))),
             (Deadline.after.__func__, "__defaults__", (monotonic,)),
             (Deadline.__init__, "__defaults__", (monotonic,)),
             (engine.syncobj_module, "monotonicTime", monotonic),
             (consensus, "ThreadWorker", _Worker),
             (rewrite_process, "run_rewrites", self._condense),
+            (planner, "MANY_RANGES", many_ranges),
             *(each for each in SMALLEST if each[1] in smallest),
         ):
             self._patches.enter_context(patch.object(owner, name, stand_in))
@@ -60,6 +62,9 @@ class World(asyncio.BaseEventLoop):
     @property
     def now_ms(self):
         return int((EPOCH_S + self._now_s) * 1000)
+
+    def wall_s(self):
+        return EPOCH_S + self._now_s - self.behind_s
 
     def run(self, coroutine):
         self._turns = 0
