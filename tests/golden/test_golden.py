@@ -18,7 +18,7 @@ from quorumlog.storage.files import OsFiles
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.log import Log
 from quorumlog.storage.offset_index import ActiveOffsetIndex
-from tests.golden import make, make_archive, make_cleaned
+from tests.golden import make, make_archive, make_cleaned, make_transactions
 from tests.previous import records
 
 HERE = Path(__file__).parent
@@ -138,3 +138,13 @@ def test_a_directory_with_archive_files_of_each_kind_opens(tmp_path: Path) -> No
             with log.consumer(topic, end="latest") as consumer:
                 found = {record.offset: (record.key, record.value) for record in consumer}
             assert found == {offset: make_cleaned.RECORDS[offset] for offset in offsets}
+
+
+def test_a_directory_with_kafka_transactions_opens(tmp_path: Path) -> None:
+    unpack("transactions.tar.gz", tmp_path)
+    assert verify.main([str(tmp_path / "data")]) == 0
+    with quorumlog.open(tmp_path / "data", settings=make_transactions.SETTINGS) as log:
+        log.forget_producer("open")  # aborts its transaction
+        with log.consumer("orders", end="latest") as consumer:
+            found = {record.offset: record.value for record in consumer}
+        assert found == {2: b"commit"} | dict.fromkeys((5, 6, 7), make_transactions.LATER)
