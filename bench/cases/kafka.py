@@ -31,7 +31,7 @@ _NATIVE = "native client"
 
 
 @asynccontextmanager
-async def _cluster(run: Run, *, validates: bool = True) -> AsyncIterator[tuple[Ours, dict[str, Any]]]:
+async def kafka_cluster(run: Run, *, validates: bool = True) -> AsyncIterator[tuple[Ours, dict[str, Any]]]:
     """Yield the nodes, and the configuration of a Kafka client."""
     settings = {"limits.connections": "4096", "kafka.validate_records": str(validates).lower()}
     with run.new_directory() as directory:
@@ -40,7 +40,7 @@ async def _cluster(run: Run, *, validates: bool = True) -> AsyncIterator[tuple[O
             yield ours, {"bootstrap.servers": servers, "log_level": 0}
 
 
-def _send(producer: Producer, topic: str) -> float:
+def send(producer: Producer, topic: str) -> float:
     """Write one record, and return how long that took."""
     errors: list[object] = []
     began_s = time.perf_counter()
@@ -53,11 +53,11 @@ def _send(producer: Producer, topic: str) -> float:
 
 async def awaited(run: Run) -> Sequence[Result]:
     """Measure one write at a time."""
-    async with _cluster(run) as (ours, config), ours.client.producer() as native:
+    async with kafka_cluster(run) as (ours, config), ours.client.producer() as native:
         topic, producer = await ours.target(), Producer(config | {"enable.idempotence": True, "linger.ms": 0})
 
         async def by_kafka() -> Sample:
-            times_s = [_send(producer, topic) for _ in range(_COUNT)]
+            times_s = [send(producer, topic) for _ in range(_COUNT)]
             return Sample(statistics.median(times_s) * 1000, times_s)
 
         async def natively() -> Sample:
@@ -72,7 +72,7 @@ async def awaited(run: Run) -> Sequence[Result]:
 async def bulk(run: Run) -> Sequence[Result]:
     """Measure the CPU time of all nodes for a record, with batches of equal size."""
     results = []
-    async with _cluster(run) as (ours, config):
+    async with kafka_cluster(run) as (ours, config):
         for name, size in (("100", 100), ("1k", 1024)):
             work = _Bulk(ours, config, size)
             what = (
@@ -95,7 +95,7 @@ async def bulk(run: Run) -> Sequence[Result]:
 async def validation(run: Run) -> Sequence[Result]:
     """Measure the cost of `kafka.validate_records`, with the same writes to two clusters in turn."""
     results = []
-    async with _cluster(run) as default, _cluster(run, validates=False) as trusting:
+    async with kafka_cluster(run) as default, kafka_cluster(run, validates=False) as trusting:
         ours = default[0]
         for name, size in (("100", 100), ("1k", 1024)):
             sides = {ours.name: _Bulk(*default, size), "without validation": _Bulk(*trusting, size)}
@@ -169,7 +169,7 @@ class _Bulk:
 
 async def failover(run: Run) -> Sequence[Result]:
     """Kill the leader under a producer and a consumer group with default settings."""
-    async with _cluster(run) as (ours, config):
+    async with kafka_cluster(run) as (ours, config):
         topic, series = await ours.target(), Series()
         assignments: list[object] = []
         with closing(Consumer(config | {"group.id": "bench", "auto.offset.reset": "earliest"})) as consumer:
@@ -178,12 +178,12 @@ async def failover(run: Run) -> Sequence[Result]:
                 await ours.settled()
                 producer = Producer(config)  # one that has seen earlier kills backs off for up to 10 s
                 for _ in range(_AFTER):
-                    _send(producer, topic)
+                    send(producer, topic)
                     assert consumer.poll(60) is not None
                 await asyncio.sleep(number / _KILLS)  # librdkafka looks for lost leaders once a second
                 leader, began_s = await ours.leader(), time.perf_counter()
                 await ours.kill(leader)
-                _send(producer, topic)
+                send(producer, topic)
                 gap_s = time.perf_counter() - began_s
                 series.add(Sample(gap_s * 1000, [gap_s]))
                 assert consumer.poll(60) is not None
@@ -202,7 +202,7 @@ async def idle(run: Run) -> Sequence[Result]:
     """Measure the leader while consumers wait for records, each at its own partition."""
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    async with _cluster(run) as (ours, config):
+    async with kafka_cluster(run) as (ours, config):
         topics = [await ours.target(_IDLE // _IDLE_GROUPS) for _ in range(_IDLE_GROUPS)]
         pid = ours.nodes[await ours.leader()].pid
         before_mb = machine.anonymous_mb(pid)
