@@ -1,9 +1,9 @@
 """`make compare BASE=COMMIT [ROUNDS=9] [ONLY=case,...]`: this checkout beside another commit, in turns.
 
 Each side has three nodes and one client, in an environment with only its runtime dependencies: the
-developers' packages would hold back the version of protobuf. Each round runs every case on both sides, in
-alternating order, so that other load affects both alike. The processes restart every few rounds, since two
-clusters of the same code can differ by 5% for as long as they run.
+developers' packages would hold back the version of protobuf. Both get the same confluent-kafka. Each round
+runs every case on both sides, in alternating order, so that other load affects both alike. The processes
+restart every few rounds, since two clusters of the same code can differ by 5% for as long as they run.
 
 Prints the median rates and the median of the ratios; the last line is JSON.
 """
@@ -20,6 +20,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
+from importlib.metadata import version
 from pathlib import Path
 
 from quorumlog.local.addresses import free_ports
@@ -47,6 +48,10 @@ _WIRE = """
 [wire]
 listen = "127.0.0.1:{wire_port}"
 """
+_KAFKA = """
+[kafka]
+listen = "127.0.0.1:{kafka_port}"
+"""
 
 
 class Side:
@@ -56,13 +61,14 @@ class Side:
         self.name = name
         self._python = python
         self._has_wire = (python.parents[2] / "node" / "wire").exists()
+        self._has_kafka = _has_kafka(python.parents[2])
         self._directory = directory
         self._nodes: list[asyncio.subprocess.Process] = []
         self._client: asyncio.subprocess.Process | None = None
         self.cases: list[str] = []
 
     async def __aenter__(self) -> Side:
-        ports = free_ports(9)
+        ports = free_ports(12)
         peers = ", ".join(f'"n{number}=127.0.0.1:{port}"' for number, port in enumerate(ports[3:6], 1))
         try:
             for number in range(1, 4):
@@ -71,10 +77,12 @@ class Side:
                 for port in ports[:3]:
                     await _listening(port)
             addresses = ",".join(f"127.0.0.1:{port}" for port in ports[:3])
+            kafka_addresses = ",".join(f"127.0.0.1:{port}" for port in ports[9:] if self._has_kafka)
             self._client = await asyncio.create_subprocess_exec(
                 self._python,
                 WORK,
                 addresses,
+                kafka_addresses,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 env=_environment(),
@@ -103,9 +111,11 @@ class Side:
     async def _start_node(self, number: int, ports: Sequence[int], peers: str) -> None:
         config = self._directory / f"n{number}.toml"
         data = self._directory / f"n{number}"
-        port, peer_port, wire_port = ports
+        port, peer_port, wire_port, kafka_port = ports
         text = _CONFIG.format(number=number, data=data, peers=peers, port=port, peer_port=peer_port)
-        config.write_text(text + (_WIRE.format(wire_port=wire_port) if self._has_wire else ""))
+        text += _WIRE.format(wire_port=wire_port) if self._has_wire else ""
+        text += _KAFKA.format(kafka_port=kafka_port) if self._has_kafka else ""
+        config.write_text(text)
         with config.with_suffix(".log").open("wb") as log:
             self._nodes.append(
                 await asyncio.create_subprocess_exec(
@@ -155,7 +165,16 @@ def _runtime_python(directory: Path, venv: str) -> Path:
     """Install a checkout's runtime dependencies in its directory `venv`, and return that interpreter."""
     command = ["make", "--silent", "-C", str(directory), f"VENV={venv}", f"{venv}/.runs"]
     subprocess.run(command, check=True, env=_environment())
-    return directory / venv / "bin" / "python"
+    python = directory / venv / "bin" / "python"
+    if _has_kafka(directory):
+        wanted = ["--editable", ".[kafka]", f"confluent-kafka=={version('confluent-kafka')}"]
+        command = [str(python), "tools/install.py", "installing the packages for Kafka", *wanted]
+        subprocess.run(command, check=True, cwd=directory, env=_environment())
+    return python
+
+
+def _has_kafka(checkout: Path) -> bool:
+    return (checkout / "node" / "kafka").exists()
 
 
 def _git(*arguments: str) -> str:
@@ -207,14 +226,14 @@ async def compare(base: str, rounds: int, only: list[str]) -> dict[str, float]:
         await _measure(pythons, range(first, last + 1), only, rates)
         print(f"round {last} of {rounds}", file=sys.stderr, flush=True)
     ratios = {}
-    print(f"{'case':<12}{'base/s':>12}{'this/s':>12}{'ratio':>8}   quartiles")
+    print(f"{'case':<16}{'base/s':>12}{'this/s':>12}{'ratio':>8}   quartiles")
     for case, found in rates.items():
         each = [this / other for this, other in zip(found["this"], found["base"], strict=True)]
         ratios[case] = round(statistics.median(each), 3)
         low, _, high = statistics.quantiles(each, n=4)
         medians = {name: statistics.median(each) for name, each in found.items()}
         print(
-            f"{case:<12}{medians['base']:>12,.0f}{medians['this']:>12,.0f}{ratios[case]:>8.3f}"
+            f"{case:<16}{medians['base']:>12,.0f}{medians['this']:>12,.0f}{ratios[case]:>8.3f}"
             f"   {low:.3f} to {high:.3f}"
         )
     return ratios

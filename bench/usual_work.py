@@ -1,9 +1,10 @@
 """The usual work of a client, timed: run by bench/compare.py with the code of one commit.
 
-    python usual_work.py ADDRESSES      each line of stdin: the name of a case; each line of stdout: its rate
+    python usual_work.py ADDRESSES KAFKA-ADDRESSES
 
-It uses only the public API of the client, so that it runs on old and new commits alike. Rates are per second.
-The first line of stdout names the cases that this commit can run.
+Each line of stdin names a case, and each line of stdout its rate per second. The first line of stdout
+names the cases that this commit can run. KAFKA-ADDRESSES is empty for a commit without a Kafka listener.
+It uses only the public API of the client, so that it runs on old and new commits alike.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import tempfile
 import time
 import uuid
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 
 import uvloop
@@ -162,18 +163,94 @@ class UsualWork:
         return count
 
 
+class KafkaWork:
+    """Cases for confluent-kafka without transactions: idempotent writes, and its default `read_committed`."""
+
+    def __init__(self, addresses: str, work: UsualWork) -> None:
+        import confluent_kafka  # installed only for commits with a Kafka listener
+
+        self._kafka, self._work = confluent_kafka, work
+        self._config: dict[str, Any] = {"bootstrap.servers": addresses, "log_level": 0}
+        self._single = confluent_kafka.Producer(self._config | {"enable.idempotence": True, "linger.ms": 0})
+        self._bulk = confluent_kafka.Producer(
+            self._config | {"enable.idempotence": True, "queue.buffering.max.messages": 0}
+        )
+        self._produce_many("kafka-consumed")
+        self.cases: dict[str, Callable[[], Awaitable[int]]] = {
+            "kafka-awaited": self._awaited,
+            "kafka-pipelined": self._pipelined,
+            "kafka-consume": self._consume,
+            "kafka-tail": self._tail,
+        }
+
+    async def _awaited(self) -> int:
+        for _ in range(AWAITED):
+            self._send("single")
+        return AWAITED
+
+    async def _pipelined(self) -> int:
+        self._produce_many("bulk")
+        return PIPELINED
+
+    async def _consume(self) -> int:
+        with closing(self._consumer("kafka-consumed", 0)) as consumer:
+            assert consumer.poll(60) is not None
+            self._work.began_s, left = time.perf_counter(), PIPELINED - 1
+            while left:
+                messages = consumer.consume(min(left, 10_000), 60)
+                assert messages, f"{left} records are missing"
+                left -= len(messages)
+            elapsed_s = time.perf_counter() - self._work.began_s
+        self._work.began_s = time.perf_counter() - elapsed_s  # without the close
+        return PIPELINED - 1
+
+    async def _tail(self) -> int:
+        """Write one record and wait until a consumer has it: one Produce and one Fetch request each."""
+        with closing(self._consumer("single", self._send("single"))) as consumer:
+            assert consumer.poll(60) is not None
+            self._work.began_s = time.perf_counter()
+            for _ in range(AWAITED):
+                self._send("single")
+                assert consumer.poll(60) is not None
+            elapsed_s = time.perf_counter() - self._work.began_s
+        self._work.began_s = time.perf_counter() - elapsed_s
+        return AWAITED
+
+    def _send(self, topic: str) -> int:
+        """Write one record, and return its offset."""
+        delivered: list[Any] = []
+        self._single.produce(topic, VALUE, on_delivery=lambda _, message: delivered.append(message))
+        while not delivered:
+            self._single.poll(1)
+        assert delivered[0].error() is None, delivered[0].error()
+        return int(delivered[0].offset())
+
+    def _produce_many(self, topic: str) -> None:
+        assert self._bulk.produce_batch(topic, [{"value": VALUE}] * PIPELINED, partition=0) == PIPELINED
+        assert self._bulk.flush(60) == 0
+
+    def _consumer(self, topic: str, offset: int) -> Any:
+        # By default it pauses for a second whenever it has prefetched 100,000 records.
+        settings = {"group.id": "none", "enable.auto.commit": False, "queued.min.messages": 2 * PIPELINED}
+        consumer = self._kafka.Consumer(self._config | settings)
+        consumer.assign([self._kafka.TopicPartition(topic, 0, offset)])
+        return consumer
+
+
 def _new_group() -> str:
     return uuid.uuid4().hex
 
 
-async def main(addresses: str) -> None:
+async def main(addresses: str, kafka_addresses: str) -> None:
     """Serve until stdin ends."""
     async with AsyncClient(addresses) as client:
-        for topic in ("single", "bulk", "consumed"):
+        for topic in ("single", "bulk", "consumed", "kafka-consumed"):
             await client.ensure_topic(topic)
         async with client.producer() as producer:
             await producer.send_many("consumed", [VALUE] * PIPELINED)
             work = UsualWork(client, producer)
+            if kafka_addresses:
+                work.cases |= KafkaWork(kafka_addresses, work).cases
             print(" ".join(work.cases), flush=True)
             while line := await asyncio.to_thread(sys.stdin.readline):
                 work.began_s = time.perf_counter()
@@ -182,4 +259,4 @@ async def main(addresses: str) -> None:
 
 
 if __name__ == "__main__":
-    uvloop.run(main(sys.argv[1]))
+    uvloop.run(main(*sys.argv[1:]))
