@@ -33,7 +33,6 @@ from quorumlog.node.cleaner import planner
 from quorumlog.node.raft_group.reader import Isolation
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.token import Token
-from quorumlog.raft.maintenance.retention import CHECK_S
 from quorumlog.storage.keyring import Keyring
 from tests.model.disk import KEYS, PLAIN, copies_in
 from tests.model.kafka import add_partitions, end_transaction, fetch_as_kafka, raft_group_of, send_as_kafka
@@ -331,11 +330,20 @@ class LogModel(RuleBasedStateMachine):
         has_topics,
         which=ANY,
         batches=st.lists(BATCHES, min_size=2, max_size=5),
+        is_narrow=st.booleans(),
         then=one_of(*COMPACTED[1:3], None),
     )
-    async def seal(self, which, batches, then):
+    async def seal(self, which, batches, is_narrow, then):
         """Put batches into a sealed segment, and let the cleaner compact or move them."""
         topic = self._topic(which)
+        if is_narrow:  # all records have one key, so the other partitions get only markers
+            batches = [
+                (
+                    [(b"ada", size) for _, size in records],
+                    transactional and (transactional[0], True, *transactional[2:]),
+                )
+                for records, transactional in batches
+            ]
         await self._send(topic, [*batches, *[([(None, 40 * KIB)], None)] * 2])
         if then:
             await self._alter(topic, then)
@@ -362,7 +370,6 @@ class LogModel(RuleBasedStateMachine):
         for backup, *_ in self.backups[-1:]:
             back_ms = min(back_ms, max(0, 1000 * (self.world.wall_s() - time_of(backup.id).timestamp()) - 2))
         self.world.behind_s += back_ms / 1000
-        await asyncio.sleep(CHECK_S)  # the retention clock follows the wall clock this late
         await self.log.set_setting("log.time", "now")
         self._errors.buffer = [x for x in self._errors.buffer if "LOG_TIME_AHEAD" not in x.getMessage()]
         for oracle in (self.oracle, *(oracle for _, oracle, _ in self.backups)):

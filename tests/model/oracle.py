@@ -290,10 +290,11 @@ class Oracle:
 
     def _is_beyond_limits(self, topic, partition, record, node, now_ms):
         newer = partition.records[record.offset + 1 :]
-        age_ms = now_ms - record.append_ms
+        age_ms, stable_end = now_ms - record.append_ms, partition.stable_end
+        committed = [each for each in newer if each.state == COMMITTED and each.offset < stable_end]
         if record.offset < partition.trimmed or any(
             0 < limits["retention"] <= age_ms
-            or 0 < limits["retention_records"] <= len(newer)
+            or 0 < limits["retention_records"] <= len(committed)
             or 0 < limits["retention_bytes"] <= sum(each.stored_bytes_max for each in newer)
             for limits in topic.settings.recent
         ):
@@ -372,6 +373,10 @@ class Oracle:
     def _why_overdue(self, topic, partition, record, node, since_ms):
         limits, log_limits = topic.settings.now, self.settings.now
         newer = len(partition.records) - record.offset - 1
+        if topic.has_transactions:  # only records count, and a batch with gaps is deleted as a whole
+            batch = [each for each in partition.records if each.raft_index == record.raft_index]
+            is_whole = record.is_kafka and all(each.is_present for each in batch)
+            newer = sum(each.offset > record.offset for each in partition.stable) if is_whole else 0
         if 0 < limits["retention"] <= self._age_ms(record.append_ms, since_ms):
             return "retention"
         if 0 < limits["retention_records"] <= newer - len(partition.records) // 100:
