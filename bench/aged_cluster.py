@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -40,16 +40,21 @@ class Aged(NamedTuple):
 
 
 @asynccontextmanager
-async def aged_cluster(directory: Path, files: int, nodes: int = 1) -> AsyncIterator[Aged]:
-    """Start a cluster with so many segments and archive files, and twice as many producers and groups."""
+async def aged_cluster(
+    directory: Path, files: int, nodes: int = 1, each_round: Callable[[Ours], None] | None = None
+) -> AsyncIterator[Aged]:
+    """Start a cluster with so many segments and archive files, and twice as many producers and groups.
+
+    `each_round` may write more: it runs in a thread, about once for each segment.
+    """
     async with our_side(directory, nodes, kafka=True) as ours:
         client = ours.client
         await client.create_topic(HISTORY, PARTITIONS, retention="365d", retention_bytes=1 << 40)
         await client.create_topic(SPARSE)
-        archived_ms = await _write_rounds(client, -(-files // _WRITTEN), _SEGMENT_BYTES)
+        archived_ms = await _write_rounds(ours, -(-files // _WRITTEN), _SEGMENT_BYTES)
         await _archive(ours, directory)
         await _restart(ours, environment_of({**SETTINGS, "log.segment_bytes": str(_SEGMENT_BYTES)}))
-        logged_ms = await _write_rounds(client, files, _SEGMENT_BYTES // _WRITTEN)
+        logged_ms = await _write_rounds(ours, files, _SEGMENT_BYTES // _WRITTEN, each_round)
         await _restart(ours, environment_of(SETTINGS))
         for number in range(TOPICS):
             await client.create_topic(f"topic-{number}", **_LIMITS[number % len(_LIMITS)])
@@ -59,15 +64,19 @@ async def aged_cluster(directory: Path, files: int, nodes: int = 1) -> AsyncIter
         yield Aged(ours, archived_ms, logged_ms)
 
 
-async def _write_rounds(client: AsyncClient, rounds: int, size: int) -> int:
+async def _write_rounds(
+    ours: Ours, rounds: int, size: int, each_round: Callable[[Ours], None] | None = None
+) -> int:
     """Write a record to each partition in turn. Return the time of the middle round."""
     value, times_ms = os.urandom(size), []
-    async with client.producer() as producer:
+    async with ours.client.producer() as producer:
         for first in range(0, rounds * _WRITTEN, _WRITTEN):
             numbers = range(first, first + _WRITTEN)
             records = [ProducerRecord[bytes, bytes](value, partition=each % PARTITIONS) for each in numbers]
             times_ms.append(int(time.time() * 1000))
             await asyncio.gather(producer.send_records(HISTORY, records), producer.send(SPARSE, bytes(100)))
+            if each_round is not None:
+                await asyncio.to_thread(each_round, ours)
     return times_ms[rounds // 2]
 
 

@@ -22,9 +22,9 @@ from quorumlog.node.assembly import assemble
 from quorumlog.node.config import node_config
 from quorumlog.node.http.listener import HttpListener
 from quorumlog.storage.files import OsFile
-from tests.aged.requests import requests
+from tests.aged.requests import requests, transact
 
-COUNTED = re.compile("storage/(view|catalogue|archive|sealed|derived)|node/cleaner/")
+COUNTED = re.compile("storage/(view|catalogue|archive|sealed|derived)|node/cleaner/|aborted|transaction")
 DUTY_S = 1.2  # each duty works at least once a second
 
 
@@ -61,7 +61,7 @@ def counted(log):
 
 
 async def costs_with(directory, files):
-    async with aged_cluster(directory, files) as aged:
+    async with aged_cluster(directory, files, each_round=transact) as aged:
         process = aged.ours.nodes["n1"]
     assert min(len(list(process.data.rglob(each))) for each in ("*.log", "*.data")) >= files
     given = node_config._from_file(process.config) | node_config.known(SETTINGS, "test")

@@ -13,13 +13,26 @@ from quorumlog.node.kafka.apis import APIS
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method, Streaming
 from tests.kafka.test_versions import ERRORS, ERRORS_OF_VERSIONS, values_for
+from tests.kafka.transactional import Transactional
 from tests.kafka.wire import Wire, errors_of, fetching, filled, message_class
 from tests.support import web
 from tests.support.local_node import batch_of
 
 _OLDEST = [{"topic": HISTORY, "partition": each, "offset": 1} for each in range(PARTITIONS)]
+_TRANSACTED = 0, 1, 7  # the partitions that most requests read
 # They need a second node or a key.
 _REFUSED = {Method.ADD_MEMBER, Method.REMOVE_MEMBER, Method.SET_MEMBER_ADDRESS, Method.USE_KEY}
+
+
+def transact(ours):
+    """Under a new transactional id, leave an aborted range and two markers in each of three partitions."""
+    with Wire(ours.nodes["n1"].addresses.kafka) as wire:
+        producer = Transactional(wire, str(uuid4()))
+        for commits in (False, True):
+            assert producer.add(HISTORY, *_TRANSACTED) == [0] * len(_TRANSACTED)
+            for partition in _TRANSACTED[: 1 if commits else None]:
+                assert producer.produce(HISTORY, b"value", partition=partition) == 0
+            assert producer.end(commits) == 0
 
 
 def requests(addresses, routes, times_ms):
@@ -29,8 +42,30 @@ def requests(addresses, routes, times_ms):
     return {
         **{f"HTTP {each}": partial(_get, addresses.http, each, times_ms) for each in routes},
         **{f"Kafka {each.name}": partial(_kafka, addresses.kafka, each, times_ms) for each in APIS.values()},
+        **_transaction(addresses.kafka),
         **{f"RPC {each.short_name}": partial(_call, addresses.client, each, fields) for each in methods},
     }
+
+
+def _transaction(address):
+    """The requests above name no producer, and are refused. These succeed, each on a new connection."""
+    made = []
+
+    def send(request):
+        with Wire(address) as wire:
+            made[:] = made or [Transactional(wire)]
+            made[0].wire = wire
+            assert request(made[0]) in (None, 0)
+
+    steps = {
+        "InitProducerId": Transactional.init,
+        "Produce": lambda producer: producer.write(HISTORY, b"value"),
+        "AddOffsetsToTxn": lambda producer: producer.add_group("transacted"),
+        "TxnOffsetCommit": lambda producer: producer.send_offset("transacted", HISTORY, 1),
+        "commit": Transactional.commit,
+        "abort": lambda producer: producer.write(HISTORY, b"value") or producer.abort(),
+    }
+    return {f"Kafka transaction: {name}": partial(send, request) for name, request in steps.items()}
 
 
 def _fields(times_ms):
@@ -103,6 +138,9 @@ def _kafka(address, api, times_ms):
         fields = filled(message_class(api.name, api.highest, "Request"), values)
         if api.name == "Fetch":
             fields = fetching(HISTORY, {0: 1, 1: 22}, 5_000, values["topic_id"]) | {"max_bytes": 1 << 20}
+            fields["isolation_level"] = 1
+        elif api.name == "ListTransactions":
+            fields = {"state_filters": [], "producer_id_filters": []}
         elif api.name == "OffsetForLeaderEpoch":  # the oldest epoch takes the longest search
             fields = {"topics": [{"topic": HISTORY, "partitions": [{"partition": 7, "leader_epoch": 0}]}]}
         elif api.name == "ListOffsets":
