@@ -11,7 +11,15 @@ from quorumlog.command.shell.parser import Group, Options, command
 from quorumlog.command.terminal.output import print_info, print_result, print_structured, print_table
 
 
-@command("ls", "", OUTPUT, CONSISTENCY, CONNECTION, aliases=("list",), example="quorumlog producer ls")
+@command(
+    "ls",
+    "list named producers and Kafka's transactional ids",
+    OUTPUT,
+    CONSISTENCY,
+    CONNECTION,
+    aliases=("list",),
+    example="quorumlog producer ls",
+)
 async def list_producers(options: Options) -> int:
     """List named producers and Kafka's transactional ids.
 
