@@ -33,17 +33,20 @@ class Variant:
     age: str  # old: started before the fault; new: during it
     addresses: str  # one: the sick node's; all: with the sick node's first
     api: str  # sync, async, or cli
-    wire: str  # fast, or grpc
+    wire: str  # fast, grpc, or kafka
 
     def __str__(self) -> str:
         return f"{self.age}-{self.addresses}-{self.api}-{self.wire}"
 
 
 class Probe:
-    def __init__(self, kind: str, variant: Variant, servers: list[str], records: Feed, names: Feed) -> None:
+    def __init__(
+        self, kind: str, variant: Variant, servers: list[str], kafka: list[str], records: Feed, names: Feed
+    ) -> None:
         self.result = Result(kind, str(variant))
         self.name = f"{kind}-{variant}"
         self.servers = servers[0] if variant.addresses == "one" else ",".join(servers)
+        self.kafka_servers = kafka[0] if variant.addresses == "one" else ",".join(kafka)
         self.records = records
         self.names = names
         self._variant = variant
@@ -54,7 +57,7 @@ class Probe:
 
     def client(self) -> Any:
         """Open a client with default settings."""
-        if self._variant.api == "cli":
+        if self._variant.api == "cli" or self._variant.wire == "kafka":
             return nullcontext()
         connect = Client if self._variant.api == "sync" else AsyncClient
         return self.opened(connect(self.servers, fast_wire=self._variant.wire != "grpc"))

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
+import logging
 import re
 import subprocess
 import sys
@@ -12,6 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+
 from quorumlog.client import OutcomeUnknown
 from tests.sick_nodes.probe import Probe
 
@@ -20,6 +24,8 @@ KEY = b"count"
 OUTPUT = "output"
 MARKER = "marker-"  # the prefix of the topics and groups whose names count up
 INTERVAL_S = 0.5
+# As docs/kafka.md recommends. With its defaults, librdkafka waits for a frozen node for over a minute.
+_KAFKA_TIMEOUTS = {"socket.timeout.ms": 3000, "topic.metadata.refresh.interval.ms": 3000}
 
 Steps = AsyncGenerator[int | None, None]
 
@@ -131,6 +137,37 @@ async def cli(probe: Probe, _client: Any) -> Steps:
         yield None
 
 
+async def kafka(probe: Probe, _client: Any) -> Steps:
+    """librdkafka aborts one transaction and commits one. A read_committed consumer gets only the second."""
+    topic = probe.name  # the producer creates it
+    config = {"bootstrap.servers": probe.kafka_servers, "logger": logging.getLogger(probe.name)}
+    config |= _KAFKA_TIMEOUTS
+    writer = Producer(config | {"transactional.id": probe.name})
+    reader = Consumer(config | {"group.id": probe.name, "enable.auto.commit": False})
+
+    def transact(value: bytes, end: Any) -> None:
+        writer.begin_transaction()
+        writer.produce(topic, value, partition=0)
+        writer.flush()
+        end()
+
+    try:
+        await probe.call(writer.init_transactions)
+        await probe.call(writer.list_topics, topic)
+        reader.assign([TopicPartition(topic, 0, 0)])
+        for number in itertools.count():
+            await probe.call(transact, b"aborted", writer.abort_transaction)
+            await probe.call(transact, b"%d" % number, writer.commit_transaction)
+            if (message := await probe.call(reader.poll)).error():
+                raise KafkaException(message.error())
+            if message.value() != b"%d" % number:
+                probe.fail("wrong record", f"expected {number}, got {message.value()!r}")
+            yield None
+            await asyncio.sleep(INTERVAL_S)
+    finally:
+        await probe.call(reader.close)
+
+
 def _markers(listed: object) -> int:
     return len(set(re.findall(rf"{MARKER}\d+", str(listed))))
 
@@ -144,6 +181,6 @@ def _command(servers: str, *words: str) -> str:
 
 PROGRAMS = {
     each.__name__: each
-    for each in (producer, consumer, group, queue, table, processor, latest, listing, admin, cli)
+    for each in (producer, consumer, group, queue, table, processor, latest, listing, admin, cli, kafka)
 }
 STREAMING = ("consumer", "group", "table", "processor")  # each keeps a stream to a replica of its choice

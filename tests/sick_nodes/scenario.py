@@ -13,6 +13,7 @@ from pathlib import Path
 
 from quorumlog.local.process import end_of_log
 from quorumlog.testing.cluster import LocalCluster
+from quorumlog.testing.kafka import KafkaCluster
 from tests.sick_nodes.probe import Result
 from tests.sick_nodes.workload import LOAD_BYTES_PER_S, Plan, serve
 from tests.support.waiting import UNIT_S
@@ -40,15 +41,16 @@ SCENARIOS = [f"{fault}-{role}" for fault in FAULTS for role in ("leader", "follo
 def run(scenario: str, directory: Path, seed: int, pause_s_max: float) -> list[Result]:
     """Return the result of each client. The logs of the nodes and the clients stay in `directory`."""
     fault, _, role = scenario.rpartition("-")
-    with LocalCluster(directory) as cluster:
+    with KafkaCluster(directory) as cluster:
         cluster.wait_caught_up()
         leader = cluster.wait_leader()
         followers = sorted(set(cluster.node_ids) - {leader})
         sick = leader if role == "leader" else random.Random(seed).choice(followers)
-        servers = [cluster.address(node) for node in sorted(cluster.node_ids, key=lambda node: node != sick)]
+        nodes = sorted(cluster.node_ids, key=lambda node: node != sick)
+        servers, kafka = list(map(cluster.address, nodes)), list(map(cluster.kafka_address, nodes))
         metrics_url = f"http://{cluster.http_address(sick)}/metrics"
         log = directory / f"clients-beside-{sick}.log"
-        plan = Plan(servers, metrics_url, fault == "frozen", seed, pause_s_max, log)
+        plan = Plan(servers, kafka, metrics_url, fault == "frozen", seed, pause_s_max, log)
         pipe, child_pipe = multiprocessing.Pipe()
         clients = multiprocessing.get_context("spawn").Process(target=serve, args=(plan, child_pipe))
         with child_pipe:

@@ -32,6 +32,7 @@ _START_S = 60 * UNIT_S
 @dataclass(frozen=True)
 class Plan:
     servers: list[str]  # the sick node is the first
+    kafka: list[str]  # in the same order
     metrics_url: str  # of the sick node
     is_frozen: bool
     seed: int
@@ -148,7 +149,7 @@ class Workload:
             self._feeding.append(asyncio.create_task(_reporting(self._feeder, feeding)))
 
     def _probe(self, kind: str, variant: Variant) -> Probe:
-        return Probe(kind, variant, self._plan.servers, self._records, self._names)
+        return Probe(kind, variant, self._plan.servers, self._plan.kafka, self._records, self._names)
 
     def _probes(self, age: str) -> Iterator[Probe]:
         """Yield each pair of addresses, API and wire for each kind. The next seed has the other triples."""
@@ -157,7 +158,9 @@ class Workload:
                 continue  # nothing can tell such a client where the other nodes are
             wires = ("fast", "grpc") if (index + self._plan.seed) % 2 else ("grpc", "fast")
             for kind in PROGRAMS:
-                if kind != "cli":
+                if kind == "kafka":
+                    yield self._probe(kind, Variant(age, addresses, "sync", "kafka"))
+                elif kind != "cli":
                     for api, wire in zip(("sync", "async"), wires, strict=True):
                         yield self._probe(kind, Variant(age, addresses, api, wire))
                 elif age == "new":
