@@ -6,6 +6,7 @@ producer/kafka_transactions.py.
 
 from __future__ import annotations
 
+from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -35,10 +36,7 @@ class PartitionTransactions:
 
     open: dict[int, FirstBatch] = field(default_factory=dict)  # ascending by offset
     aborted: dict[int, tuple[AbortedRange, ...]] = field(default_factory=dict)
-
-    @property
-    def range_count(self) -> int:
-        return sum(map(len, self.aborted.values()))
+    order: deque[tuple[AbortedRange, int]] = field(default_factory=deque)  # the same ranges, oldest first
 
     @classmethod
     def of(cls, state: entry_pb2.PartitionTransactions) -> PartitionTransactions:
@@ -48,9 +46,11 @@ class PartitionTransactions:
             aborted.setdefault(each.producer_id, []).append(
                 AbortedRange(each.first, each.end, each.raft_index)
             )
+        order = ((each, producer_id) for producer_id, ranges in aborted.items() for each in ranges)
         return cls(
             {each.producer_id: FirstBatch(each.offset, each.time_ms) for each in state.open},
             {producer_id: tuple(ranges) for producer_id, ranges in aborted.items()},
+            deque(sorted(order, key=lambda each: each[0].end)),
         )
 
 
@@ -98,7 +98,7 @@ class TransactionIndex(Part):
     def range_counts(self) -> dict[int, int]:
         """Return the number of aborted ranges, by topic id."""
         return {
-            topic_id: sum(each.range_count for each in partitions.values())
+            topic_id: sum(len(each.order) for each in partitions.values())
             for topic_id, partitions in self._by_topic.items()
         }
 
@@ -126,6 +126,7 @@ class TransactionIndex(Part):
             if not commits:
                 aborted = AbortedRange(first.offset, offset, context.raft_index)
                 known.aborted[producer_id] = (*known.aborted.get(producer_id, ()), aborted)
+                known.order.append((aborted, producer_id))
                 self.range_count += 1
 
     def rewritten(self, topic_id: int, raft_index: int) -> None:
@@ -137,16 +138,17 @@ class TransactionIndex(Part):
             self._remove(topic.topic_id, partial(_is_trimmed, topic))
 
     def forget_topic(self, topic_id: int, context: Context) -> None:
-        self.range_count -= sum(each.range_count for each in self._by_topic.pop(topic_id, {}).values())
+        self.range_count -= sum(len(each.order) for each in self._by_topic.pop(topic_id, {}).values())
 
     def _remove(self, topic_id: int, is_obsolete: Callable[[int, AbortedRange], bool]) -> None:
         for number, known in self._by_topic.get(topic_id, {}).items():
-            for producer_id, ranges in list(known.aborted.items()):
-                if is_obsolete(number, ranges[0]):
-                    kept = known.aborted[producer_id] = tuple(r for r in ranges if not is_obsolete(number, r))
-                    self.range_count -= len(ranges) - len(kept)
-                    if not kept:
-                        del known.aborted[producer_id]
+            removed = Counter[int]()
+            while known.order and is_obsolete(number, known.order[0][0]):
+                removed[known.order.popleft()[1]] += 1
+            self.range_count -= removed.total()
+            for producer_id, count in removed.items():
+                if kept := known.aborted.pop(producer_id)[count:]:
+                    known.aborted[producer_id] = kept
 
     def rewind_time(self, context: Context) -> None:
         for partitions in self._by_topic.values():
@@ -171,7 +173,7 @@ class TransactionIndex(Part):
 
     def _adopt(self, partitions: Sequence[tuple[PartitionKey, PartitionTransactions]]) -> None:
         self._by_topic = {}
-        self.range_count = sum(known.range_count for _, known in partitions)
+        self.range_count = sum(len(known.order) for _, known in partitions)
         for (topic_id, number), known in partitions:
             topic = self._topics.with_id(topic_id)
             assert topic is not None, f"a snapshot must not have transactions of the unknown topic {topic_id}"
