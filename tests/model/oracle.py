@@ -215,8 +215,9 @@ class Oracle:
         topic.end_undo()
 
     def alter(self, topic, change, now_ms):
-        for record in self.undoable(topic, now_ms):
-            record.undo_ms = now_ms
+        if not change.items() <= topic.settings.now.items():  # only a real change restarts the undo window
+            for record in self.undoable(topic, now_ms):
+                record.undo_ms = now_ms
         topic.settings.change(change, now_ms)
 
     def delete(self, topic, now_ms):
