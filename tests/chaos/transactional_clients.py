@@ -93,11 +93,18 @@ class Clients:
 
     async def produce(self, name, rate):
         """Run instances of a transactional id until cancelled. Some continue beside their successors."""
-        numbers, started = itertools.count(), []
-        async with asyncio.TaskGroup() as instances:
+        numbers, started, tasks = itertools.count(), [], []
+        try:
             while True:
-                await (instance := _Instance(self, name, numbers, started)).start(instances, rate)
-                await asyncio.wait([instance.task], timeout=self.dice.expovariate(rate / 20))
+                await (instance := _Instance(self, name, numbers, started)).start()
+                tasks.append(asyncio.create_task(instance.run(rate)))
+                await asyncio.wait(tasks[-1:], timeout=self.dice.expovariate(rate / 20))
+                for task in filter(asyncio.Task.done, tasks):
+                    task.result()
+        finally:  # a TaskGroup would cancel them in an order that no seed repeats
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
 
     async def follow_kafka(self, pause_s):
         """Read with read_committed from any node, and often reread older records."""
@@ -265,7 +272,7 @@ class _Instance(_Session):
         self._timeout_s = self._dice.choice((1, 3, 6))
         self._sequences = Counter()
 
-    async def start(self, tasks, rate):
+    async def start(self):
         fields = {"transactional_id": self._name, "transaction_timeout": 1000 * self._timeout_s}
         try:  # until a rolling upgrade ends, the feature level is too low
             given = await self.call("InitProducerId", 4, ["transactional_id_authorization_failed"], **fields)
@@ -276,9 +283,8 @@ class _Instance(_Session):
         self._ids = {"transactional_id": self._name}
         self._ids |= {"producer_id": given.producer_id, "producer_epoch": given.producer_epoch}
         self._started.append(self._producer)
-        self.task = tasks.create_task(self._run(rate))
 
-    async def _run(self, rate):
+    async def run(self, rate):
         with closing(self):
             while True:
                 position = await self.position(self._name)

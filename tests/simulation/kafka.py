@@ -53,12 +53,12 @@ class KafkaClients:
     async def _work(self) -> None:
         clients, client = self._clients, self._program.client
         await asyncio.shield(self._created)
-        async with asyncio.TaskGroup() as tasks:
-            for name in _IDS:
-                tasks.create_task(clients.produce(name, clients.dice.choice((0.5, 2.0))))
-            tasks.create_task(clients.follow_kafka(0.3))
-            for place in clients.dice.sample(transaction_checker.PLACES, 2):
-                tasks.create_task(clients.follow_natively(client, place))
+        places = clients.dice.sample(transaction_checker.PLACES, 2)
+        await asyncio.gather(
+            *(clients.produce(name, clients.dice.choice((0.5, 2.0))) for name in _IDS),
+            *(clients.follow_natively(client, place) for place in places),
+            clients.follow_kafka(0.3),
+        )
 
     def finish(self) -> None:
         """End all clients at once. Their transactions stay open."""
