@@ -9,6 +9,7 @@ from tests.mutants.mutant import Mutant, Runs
 
 _RAFT: Final = ("tests/raft",)
 _STORAGE: Final = ("tests/storage",)
+_KAFKA_TRANSACTIONS: Final = ("tests/machine/test_kafka_transactions.py", "tests/kafka/test_transactions.py")
 _READS: Final = ("tests/raft", "tests/node/test_consume.py", "tests/simulation/test_scenarios.py")
 
 REVIEWED: Final[Sequence[Mutant]] = (
@@ -585,6 +586,34 @@ OURS: Final[Sequence[Mutant]] = (
             "tests/node/test_topics_service.py",
         ),
         runs=Runs("retention"),
+    ),
+    # Kafka transactions.
+    Mutant(
+        name="a-delayed-request-joins-the-next-transaction",
+        path="node/machine/producer/kafka_transactions.py",
+        function="KafkaTransactions._sender",
+        before="if sender.known_index <",
+        after="if False and sender.known_index <",
+        tests=_KAFKA_TRANSACTIONS,
+        runs=Runs("transactions"),
+    ),
+    Mutant(
+        name="a-delayed-offset-joins-the-next-transaction",
+        path="node/machine/producer/kafka_transactions.py",
+        function="KafkaTransactions._stage",
+        before="producer.offsets_index = context.raft_index",
+        after="pass",
+        tests=_KAFKA_TRANSACTIONS,
+        runs=Runs("transactions"),
+    ),
+    Mutant(
+        name="a-snapshot-without-aborted-ranges",
+        path="node/machine/transaction_index.py",
+        function="TransactionIndex.save",
+        before="known.aborted.copy()",
+        after="{}",
+        tests=_KAFKA_TRANSACTIONS,
+        runs=Runs("transactions"),
     ),
 )
 
