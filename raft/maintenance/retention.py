@@ -92,8 +92,8 @@ class Retention:
 
     @property
     def time_ms(self) -> int:
-        """The time by which records expire. It is 0 from a rewind of the log's time until the next check."""
-        return 0 if self._machine.time_ms < self._log_time_ms else self._time_ms
+        """The time by which records expire: that of the last check, unless the clocks were set back since."""
+        return min(self._time_ms, self.clock.now_ms())
 
     @property
     def busy(self) -> bool:

@@ -49,10 +49,10 @@ async def rewind(log, clock):
 async def test_records_do_not_expire_by_the_time_before_a_rewind(tmp_path, clock, monkeypatch):
     clock.ahead_ms = YEAR_MS
     async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
-        await log.create_topic("orders", config={"retention": "1h"})
-        await write(log, 2)
         await until(lambda: group_of(log).consensus.retention_time_ms)
         monkeypatch.setattr(retention.Retention, "tick", postpone)
+        await log.create_topic("orders", config={"retention": "1h"})
+        await write(log, 2)
         await rewind(log, clock)
         await passes(log)
         await check_times(log, 2)
