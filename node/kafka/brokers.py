@@ -143,6 +143,7 @@ class Brokers:
         leader = brokers.get(self._last_leader, own)
         if self.is_isolated and (others := [each for each in brokers.values() if each is not own]):
             leader = others[int(asyncio.get_running_loop().time()) % len(others)]  # they may know the leader
+            del brokers[consensus.node_id]  # or librdkafka keeps asking this node for topics that it lacks
         voters = {name: member.number for name, member in members.items() if not member.learner}
         lagging = {name for name, peer in peers.items() if not peer.connected or peer.state == "snapshot"}
         replicas = sorted(voters.values())

@@ -335,7 +335,8 @@ def test_a_node_that_is_cut_off_sends_its_clients_elsewhere(quorumlog_kafka_clus
         assert wire.describe("absent").error_code == ErrorCode.leader_not_available
         response = wire.call("Metadata", 12, topics=[{"name": name}])
         addresses = {each.node_id: f"{each.host}:{each.port}" for each in response.brokers}
-        assert addresses[response.topics[0].partitions[0].leader_id] != cluster.kafka_address(follower)
+        assert response.topics[0].partitions[0].leader_id in addresses
+        assert cluster.kafka_address(follower) not in addresses.values()
         cluster.heal()
         eventually(lambda: wire.fetch(name).error_code == ErrorCode.none)
 
