@@ -523,14 +523,16 @@ class Archived(_message.Message):
     def __init__(self, records: _Optional[int] = ..., bytes: _Optional[int] = ..., time_ms: _Optional[int] = ..., may_be_undone: bool = ...) -> None: ...
 
 class PartitionDescription(_message.Message):
-    __slots__ = ("partition", "start_offset", "high_watermark")
+    __slots__ = ("partition", "start_offset", "high_watermark", "open_offset")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
     HIGH_WATERMARK_FIELD_NUMBER: _ClassVar[int]
+    OPEN_OFFSET_FIELD_NUMBER: _ClassVar[int]
     partition: int
     start_offset: int
     high_watermark: int
-    def __init__(self, partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., high_watermark: _Optional[int] = ...) -> None: ...
+    open_offset: int
+    def __init__(self, partition: _Optional[int] = ..., start_offset: _Optional[int] = ..., high_watermark: _Optional[int] = ..., open_offset: _Optional[int] = ...) -> None: ...
 
 class MeasureTopicRequest(_message.Message):
     __slots__ = ("name", "after", "require_current")

@@ -18,7 +18,7 @@ from quorumlog.node.kafka.request_order import RequestOrder
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.kafka.time_index import TimeIndex
 from quorumlog.node.machine.feature_level import TRANSACTIONS_LEVEL
-from quorumlog.node.machine.producer.producers import why_not_owner
+from quorumlog.node.machine.producer.producers import why_bad_name, why_not_owner
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import TopicPartition
@@ -148,12 +148,12 @@ class KafkaCall:
             is_granted = self.caller.calling(Method.OPEN_PRODUCER).require_producer(name)
         except Refusal as refusal:
             raise KafkaError(code, refusal.refused.message) from None
-        producer, identity = (
-            self.context.raft_group.machine.kafka_transactions.named(name),
-            self.caller.identity,
-        )
-        if producer is not None and (
-            refused := why_not_owner(producer, identity.name if identity else "", is_granted=is_granted)
+        producer = self.context.raft_group.machine.kafka_transactions.named(name)
+        client = self.caller.identity.name if self.caller.identity is not None else ""
+        if (
+            refused := why_not_owner(producer, client, is_granted=is_granted)
+            if producer
+            else why_bad_name(name, client)
         ):
             raise KafkaError(code, refused.message)
         return is_granted

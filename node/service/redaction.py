@@ -36,6 +36,10 @@ async def offsets_to_redact(
     start = place.partition.start_offset  # the batch there may contain a trimmed offset
     reader.check_offset(place, max(offset, start))
     selected = await reader.select(place, max(offset, start), 0, Isolation.UNCOMMITTED)
+    is_absent = offset >= start and all(row.base_offset > offset for _, row in selected.located)
+    if is_absent and place.topic.has_transactions:
+        problem = f"offset {offset} has no record; it may be a transaction marker"
+        warn(f"{place.topic.name}/{place.number}: {problem}")
     state = next(
         (transactions.state_of(place.key, r) for _, r in selected.located if r.base_offset <= offset), None
     )

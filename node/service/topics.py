@@ -280,7 +280,10 @@ def describe(topic: Topic, archived: ArchivedTopic | None = None) -> service_pb2
     """Return the topic's description for a response."""
     partitions = [
         service_pb2.PartitionDescription(
-            partition=number, start_offset=each.start_offset, high_watermark=each.next_offset
+            partition=number,
+            start_offset=each.start_offset,
+            high_watermark=each.next_offset,
+            open_offset=None if each.first_open is None else each.stable_offset,
         )
         for number, each in enumerate(topic.partitions)
     ]

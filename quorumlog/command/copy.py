@@ -75,6 +75,7 @@ async def copy(options: Options) -> int:
     import asyncio
 
     from quorumlog.client.base.errors import UnknownOption
+    from quorumlog.command.terminal.open_transactions import noting_open_transactions
     from quorumlog.copying.copier import Copier, CopyPlan
 
     if not options.source:
@@ -94,7 +95,8 @@ async def copy(options: Options) -> int:
         copier = Copier(source, target, plan, lambda problem: print_stderr(f"warning: {problem}"))
         progress = None if options.no_progress else asyncio.create_task(_show_progress(copier))
         try:
-            await copier.run()
+            async with noting_open_transactions(source, [] if options.follow else [options.topic]):
+                await copier.run()
         except asyncio.CancelledError:
             print_info(f"stopped after {pluralize(copier.copied, 'record')}; run the same command to resume")
             raise

@@ -114,7 +114,7 @@ def test_05_key_version_and_client_are_logged_when_a_connection_is_closed(
 
 def test_06_exactly_the_handler_table_is_advertised(wire):
     assert advertised(wire) == {api.key: (api.lowest, api.highest) for api in APIS.values()}
-    assert not {24, 25, 26, 28, 68, 69} & set(APIS)  # transactions, KIP-848
+    assert not {68, 69} & set(APIS)  # KIP-848
     response = wire.call("ApiVersions", 4)
     assert response.supported_features == response.finalized_features == ()
 

@@ -8,6 +8,7 @@ import pytest
 
 import quorumlog
 from quorumlog.client.base import errors
+from quorumlog.command.main import main
 from tests.kafka.test_native_readers import COMMAND, PROGRAM, WAIT_S
 from tests.kafka.transactional import Transactional
 from tests.kafka.wire import EARLIEST, Record, Wire, batch, eventually
@@ -230,7 +231,7 @@ def test_a_record_limit_counts_only_committed_records(quorumlog_kafka, wire):
     assert read(client, topic) == written[-3:]
 
 
-def test_operators_see_an_open_transaction_and_can_abort_it(quorumlog_kafka, wire):
+def test_operators_see_an_open_transaction_and_can_abort_it(quorumlog_kafka, wire, capfd, caplog):
     topic, producer = quorumlog_kafka.topic(), Transactional(wire, "payments")
     for value, commits in ((b"kept", True), (b"dropped", False)):
         producer.write(topic, value)
@@ -247,6 +248,12 @@ def test_operators_see_an_open_transaction_and_can_abort_it(quorumlog_kafka, wir
     listed = CHECKOUT.python(*COMMAND, "producer", "ls", "-s", quorumlog_kafka.servers)
     assert "OPEN SINCE" in listed
     assert "payments" in listed
+
+    assert quorumlog_kafka.client().describe_topic(topic).partitions[0].open_offset == 4
+    assert main(["consume", topic, "-e", "--timeout-ms", "5500", "-s", quorumlog_kafka.servers]) == 0
+    assert "wait for a Kafka transaction at offset 4" in capfd.readouterr().err
+    assert main(["redact", topic, "0", "1", "--yes", "-s", quorumlog_kafka.servers]) == 0
+    assert "transaction marker" in caplog.text
 
     quorumlog_kafka.client().forget_producer("payments")
     assert browsed()[-1] == (4, "aborted")

@@ -173,7 +173,7 @@ def test_a_retried_batch_is_stored_once_even_in_the_next_transaction(wire, produ
         ("tx", 900_001, ErrorCode.invalid_transaction_timeout),
         ("tx", 0, ErrorCode.invalid_transaction_timeout),
         ("", 1_000, ErrorCode.invalid_request),
-        ("x" * 250, 1_000, ErrorCode.invalid_request),
+        ("x" * 250, 1_000, ErrorCode.transactional_id_authorization_failed),
     ],
 )
 def test_a_bad_id_or_timeout_is_refused(wire, name, timeout_ms, code):

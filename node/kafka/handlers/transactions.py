@@ -78,7 +78,7 @@ async def _init_transactions(call: KafkaCall, request: Fields) -> Fields:
             ErrorCode.invalid_transaction_timeout, f"{problem}; see kafka.max_transaction_timeout"
         )
     init = entry_pb2.InitTransactions(
-        name=name[: MAX_NAME_BYTES + 1],  # the state machine refuses that length
+        name=name,
         identity=identity.name if identity is not None else "",
         granted=is_granted,
         timeout_ms=timeout_ms,
@@ -206,7 +206,7 @@ def _sender(call: KafkaCall, request: Fields, *, of_offsets: bool = False) -> en
     call.require_transactional_id(name)
     if not consensus.is_leader:
         raise not_leader(consensus)
-    if request["producer_id"] < 0 or request["producer_epoch"] < 0 or len(name) > MAX_NAME_BYTES:
+    if request["producer_id"] < 0 or request["producer_epoch"] < 0:
         raise KafkaError(ErrorCode.invalid_producer_id_mapping)
     return entry_pb2.TransactionSender(
         name=name,

@@ -24,6 +24,7 @@ class Partition:
     partition: int
     start_offset: int
     high_watermark: int
+    open_offset: int | None = None  #: Where readers wait for an open Kafka transaction, if there is one.
 
     @property
     def records(self) -> int:
@@ -247,7 +248,13 @@ class ClusterStatus:
 def topic_description(message: service_pb2.TopicDescription) -> Topic:
     """Convert a protobuf message to a Topic."""
     partitions = tuple(
-        Partition(each.partition, each.start_offset, each.high_watermark) for each in message.partitions
+        Partition(
+            each.partition,
+            each.start_offset,
+            each.high_watermark,
+            each.open_offset if each.HasField("open_offset") else None,
+        )
+        for each in message.partitions
     )
     limits = message.settings
     return Topic(

@@ -232,6 +232,7 @@ async def _print(
     """Print records until the record count, the end offset or the idle timeout is reached."""
     from quorumlog.command.consume.group_end import POLL_MS, GroupEnd, end_offsets
     from quorumlog.command.consume.printer import Selection, cancel_on_broken_pipe, show_of
+    from quorumlog.command.terminal.open_transactions import noting_open_transactions
 
     selection = Selection(options.key, options.value)
     if options.format != "json" and (options.as_json or (options.meta_only and "%" not in options.format)):
@@ -256,7 +257,8 @@ async def _print(
         getbatch = consumer.getbatch
         if group and end:
             getbatch = GroupEnd(client, consumer, group, await end_offsets(client, topics)).getbatch
-        async with consumer, cancel_on_broken_pipe():
+        awaited = topics if end is not None or reverse else ()
+        async with consumer, cancel_on_broken_pipe(), noting_open_transactions(client, awaited):
             while left:
                 batch = await getbatch(options.timeout_ms)
                 if batch is None:

@@ -15,6 +15,7 @@ from quorumlog.command.shell.connection import client_of, run
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import MAX_INT32, whole
 from quorumlog.command.shell.parser import Group, Options, command
+from quorumlog.command.terminal.open_transactions import open_transactions
 from quorumlog.command.terminal.output import (
     format_size,
     pluralize,
@@ -223,6 +224,8 @@ async def describe(options: Options) -> int:
     for topic, measure in zip(topics, measures, strict=True):
         if settings := ", ".join(describe_settings(topic)):
             print_info(f"{topic.name}: {settings}")
+        for line in open_transactions(topic):
+            print_info(line)
         if archived := topic.archived:
             size = format_size(archived.bytes)
             retained = f"{pluralize(archived.records, 'record')} ({size})" if archived.records else size
