@@ -28,7 +28,7 @@ from quorumlog.node.kafka.call import RESPONSE_BYTES_MAX, IdleRequest, KafkaCall
 from quorumlog.node.kafka.codec.errors import ErrorCode
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import Fields, message_class
-from quorumlog.node.kafka.codec.writer import encode
+from quorumlog.node.kafka.codec.writer import encode, encode_empty
 from quorumlog.node.kafka.forwarder import Forwarder
 from quorumlog.node.kafka.handlers.produce import ProduceHandler
 from quorumlog.node.kafka.produce_stream import FIELDS_BYTES, ProduceStream, read_head
@@ -413,7 +413,9 @@ class KafkaConnection(asyncio.Protocol):
         start = cursor.at
         try:
             response = await request.api.handler(call, await self._parsed(request, kind, cursor))
-            if isinstance(response, dict):
+            if not response and not call.throttled_ms and isinstance(response, dict):
+                response = [encode_empty(call.response_class)]
+            elif isinstance(response, dict):
                 encoding = partial(
                     encode, call.response_class, response | {"throttle_time": call.throttled_ms}
                 )

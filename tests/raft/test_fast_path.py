@@ -171,7 +171,7 @@ def test_listeners_hear_of_a_plain_append_at_once_only_if_readers_wait(is_awaite
     consensus.is_awaited = lambda: is_awaited
     consensus.on_applied.append(lambda: heard.append(consensus.applied_index))
     propose = up(leader).propose
-    up(leader).propose = lambda proposal, *rest: propose(replace(proposal, only_appends=True), *rest)
+    up(leader).propose = lambda proposal, *rest: propose(replace(proposal, may_notify_late=True), *rest)
     outcomes = cluster.propose(leader)
     cluster.run_until(lambda: bool(outcomes), step_s=0.0001)
     assert heard == [outcomes[0].index] * is_awaited

@@ -34,6 +34,12 @@ def encode(kind: Any, fields: Fields) -> bytes:
     return buffer.getvalue()
 
 
+@cache
+def encode_empty(kind: Any) -> bytes:
+    """Encode a message whose fields all have their defaults, such as a response without an error."""
+    return encode(kind, {})
+
+
 def encode_around(kind: Any, fields: Fields, name: str, count: int, items: bytes) -> bytes:
     """Encode a Kafka message whose array field `name` is supplied as `count` already encoded items."""
     empty, one = encode(kind, fields | {name: []}), encode(kind, fields | {name: [{}]})

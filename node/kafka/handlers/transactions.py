@@ -226,7 +226,7 @@ async def _propose(
     """Replicate a request's operation. If the request may be delayed, disconnect: a live client retries."""
     raft_group = call.context.raft_group
     proposal = proposal_of(raft_group, [operation], owner=call.owner)
-    proposal.is_urgent = is_urgent
+    proposal.is_urgent, proposal.may_notify_late = is_urgent, not operation.HasField("end_transaction")
     committed = await raft_group.consensus.propose(proposal, PROPOSAL_S)
     if isinstance(committed.result, Refused) and committed.result.reason is Reason.STALE_EPOCH:
         call.client.close(committed.result.message)

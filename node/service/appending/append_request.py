@@ -262,12 +262,14 @@ class AppendRequest:
             if body is not self.body:  # encryption changed the header; a retry parses the request again
                 header = self.header.SerializeToString()
             fragment = append_fragment(topic_id, self.partition, header)
-            return Proposal(fragment, (body,), owner=owner, only_appends=True)
+            return Proposal(fragment, (body,), owner=owner, may_notify_late=True)
         operations = [self.operation(raft_group)]
         if expected_end is not None:
             end = entry_pb2.EndGuard(topic_id=topic_id, partition=self.partition, next_offset=expected_end)
             operations.insert(0, entry_pb2.Operation(guard=entry_pb2.Guard(end=end)))
-        return proposal_of(raft_group, operations, (self.body,), owner=owner)
+        proposal = proposal_of(raft_group, operations, (self.body,), owner=owner)
+        proposal.may_notify_late = bool(self.transactional_id)
+        return proposal
 
 
 def writable_topic(caller: Caller, raft_group: RaftGroup, name: str, partition: int) -> Topic:
