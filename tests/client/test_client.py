@@ -85,8 +85,7 @@ async def test_that_there_is_no_topic_is_confirmed_before_it_is_believed(cluster
         assert client._connection.session == token_of(cluster.raft_index)
         with pytest.raises(errors.UnknownTopic):
             await client._connection.topics.partitions("no such topic")
-    asked = [consistency for consistency, _ in node.consistencies]
-    assert asked == [0, 2, 0, 2]
+    assert node.described == [0, 2, 0, 2]
 
 
 async def test_offsets_of_all_partitions(cluster: FakeCluster) -> None:

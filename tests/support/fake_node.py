@@ -228,6 +228,7 @@ class FakeNode:
         self.statuses = 0  # how often it was asked for its status
         self.replays = False  # was just started again: it knows topics only if a leader confirms them
         self.consistencies: list[tuple[int, int]] = []  # of the reads, with the raft index they are after
+        self.described: list[int] = []  # consistencies of topic lookups, which may be hedged to any node
         self.change_faults: deque[Refused] = deque()  # of the next changes of members, transfers, checks
         self.change_is_done = False  # a change that then fails is done nevertheless
         self._server: grpc.aio.Server | None = None
@@ -502,7 +503,7 @@ class _Topics(service_pb2_grpc.TopicsServicer):
         return response
 
     async def DescribeTopic(self, request: Any, context: Any) -> Any:
-        self._node.asked_for(request)
+        self._node.described.append(request.consistency)
         linearizable = request.consistency == service_pb2.CONSISTENCY_LINEARIZABLE
         try:
             if self._node.replays and not linearizable:
