@@ -336,7 +336,7 @@ class Oracle:
         for topic in self.topics.values():
             for number, partition in enumerate(topic.partitions):
                 for record in partition.present:
-                    why = self._why_overdue(topic, partition, record, node, since_ms)
+                    why = self._why_overdue(topic, partition, record, node, since_ms, copies)
                     assert not why, f"{topic.name}/{number}: {record} is readable despite {why}"
         self._end_rewrite()
         self.check_copies(copies)
@@ -371,7 +371,7 @@ class Oracle:
                 for record in topic.records if topic.number in numbers else ():
                     record.keys &= keys
 
-    def _why_overdue(self, topic, partition, record, node, since_ms):
+    def _why_overdue(self, topic, partition, record, node, since_ms, copies):
         limits, log_limits = topic.settings.now, self.settings.now
         newer = len(partition.records) - record.offset - 1
         if topic.has_transactions:  # only records count, and a batch with gaps is deleted as a whole
@@ -386,11 +386,10 @@ class Oracle:
         if later is None:
             return ""
         numbers = {each.number for each in later}
-        if (
-            0
-            < limits["retention_bytes"]
-            <= sum(x.size or 0 for x in partition.present if x.number in numbers)
-        ):
+        # A compaction can put them into the record's archive file while their segments still exist.
+        archived = {copy for copy in copies.get(record.number, ()) if "/archive/" in copy[1]}
+        apart = {number for number in numbers if archived.isdisjoint(copies.get(number, ()))}
+        if 0 < limits["retention_bytes"] <= sum(x.size or 0 for x in partition.present if x.number in apart):
             return "retention_bytes"
         quiet_ms = self._age_ms(self._all[-1].append_ms, since_ms)
         if topic.is_compacted:

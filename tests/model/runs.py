@@ -6,6 +6,7 @@ import sys
 from unittest.mock import patch
 
 from hypothesis import HealthCheck, Phase, seed, settings
+from hypothesis.internal.conjecture import providers
 from hypothesis.internal.conjecture.engine import ConjectureRunner
 from hypothesis.stateful import run_state_machine_as_test
 
@@ -41,5 +42,9 @@ class Runs:
             database=None,
         )
         # Hypothesis follows each run with many near copies. Independent runs find more in the same time.
-        with patch.object(ConjectureRunner, "generate_mutations_from", lambda *_: None, create=True):
+        # It also draws the literals of all imported modules, so that a seed alone would not decide the runs.
+        with (
+            patch.object(ConjectureRunner, "generate_mutations_from", lambda *_: None, create=True),
+            patch.multiple(providers, _get_local_constants=providers.Constants, CONSTANTS_CACHE={}),
+        ):
             run_state_machine_as_test(Counted, settings=options)
