@@ -36,9 +36,8 @@ class RewriteRequest:
     keep_free_bytes: int = 0  # the rewrite fails if less disk space is free
     rewinds: tuple[tuple[int, int], ...] = ()  # applied to the output's append times; see rewinds.py
     with_timestamps: bool = False  # the files store each partition's largest timestamp: feature level 4
-    aborted: tuple[
-        tuple[int, int, int, int], ...
-    ] = ()  # partition, producer id, first and end offset; ascending
+    # Partition, producer id, first and end offset; ascending.
+    aborted: tuple[tuple[int, int, int, int], ...] = ()
 
     def compacts(self, row: BatchRow) -> bool:
         """Return whether compaction applies to a batch: it was requested, and the batch is old enough."""

@@ -29,7 +29,7 @@ def has_kafka(seed: int, named_mix: str | None) -> bool:
 
 
 class KafkaClients:
-    """See the module. Create it before the nodes start."""
+    """The Kafka clients of a simulated run. Create it before the nodes start."""
 
     def __init__(self, cluster: Cluster) -> None:
         cluster.make_listener = _listener

@@ -48,9 +48,8 @@ async def init_producer_id(call: KafkaCall, request: Fields) -> Fields:
     response = await outcome(work, area, producer_id=-1, producer_epoch=-1)
     if (code := response.get("error_code")) is not None and code.retriable and area is CLUSTER:
         response["error_code"] = ErrorCode.coordinator_load_in_progress
-    elif (
-        code is not None and not code.retriable and response["error_message"]
-    ):  # the client gets only the code
+    elif code is not None and not code.retriable and response["error_message"]:
+        # The client gets only the code.
         logger.info("refused InitProducerId from %s: %s", call.client.peer, response["error_message"])
     return response
 
@@ -170,9 +169,8 @@ async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
         for each in group.members.values():
             if each.kafka_id == member.kafka_id:
                 return each.member_id, generation
-    raise KafkaError(
-        ErrorCode.coordinator_load_in_progress
-    )  # REBALANCE_IN_PROGRESS is fatal to Java's producer
+    # REBALANCE_IN_PROGRESS is fatal to Java's producer.
+    raise KafkaError(ErrorCode.coordinator_load_in_progress)
 
 
 async def end_txn(call: KafkaCall, request: Fields) -> Fields:

@@ -52,10 +52,8 @@ class TransactionalProducer(Producer):
 
     @classmethod
     def of(cls, state: entry_pb2.ProducerState) -> Self:
-        made, own = (
-            super(TransactionalProducer, cls).of(state),
-            state.transactional,
-        )  # slots replace the class
+        made = super(TransactionalProducer, cls).of(state)  # a bare super() fails in a dataclass with slots
+        own = state.transactional
         made.timeout_ms, made.outcome, made.active_ms = own.timeout_ms, own.outcome, own.active_ms
         made.request_index, made.offsets_index = own.request_index, own.offsets_index
         made.previous = (own.previous_id, own.previous_epoch) if own.previous_id else None

@@ -254,9 +254,8 @@ class AppendRequest:
     def proposal(self, raft_group: RaftGroup, owner: str) -> Proposal:
         """Return the proposal of a command that appends only this batch. Raises Refusal, KeyMissing."""
         topic_id, expected_end = self.topic.topic_id, self.expected_end
-        if (
-            expected_end is None and not self.key_hashes and not self.transactional_id
-        ):  # needs no feature level
+        # A plain append needs no feature level.
+        if expected_end is None and not self.key_hashes and not self.transactional_id:
             body = raft_group.encryption.encrypt(self.header, self.body)
             header = self.packed_header
             if body is not self.body:  # encryption changed the header; a retry parses the request again
