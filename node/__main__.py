@@ -26,7 +26,7 @@ from quorumlog.node.logs.output import try_write, write_log
 from quorumlog.node.logs.request import record_with_ids
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.node import stop_requested
-from quorumlog.node.process import ServiceManager, fit_descriptor_limit
+from quorumlog.node.process import ServiceManager, fit_descriptor_limit, reuse_large_buffers
 from quorumlog.node.tracing.exporting import export_spans
 from quorumlog.proto.extras import MissingExtra, require
 from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED, WHEN_DAMAGED, CorruptHardState
@@ -129,6 +129,7 @@ async def _serve(config: Config) -> None:
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
+    reuse_large_buffers()
     ready = {
         "node_id": config.node_id,
         "client_address": str(node.client_address),

@@ -1,11 +1,13 @@
-"""The node's process and the operating system: the limit on open files, and notifications to systemd."""
+"""The node's process and the operating system: open files, the allocator, and notifications to systemd."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import logging
 import os
+import platform
 import resource
 import socket
 from collections.abc import Mapping
@@ -19,6 +21,9 @@ logger = logging.getLogger(__name__)
 _OTHER_DESCRIPTORS: Final = 1024
 # systemd's timeout runs from the last notification, so this interval shortens the stall that a node survives.
 _KEEP_ALIVE_S: Final = 1.0
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3  # mallopt(3)
+_REUSED_BUFFER_BYTES_MAX: Final = 2 << 20  # a request with a batch of the default size fits
+_FREE_HEAP_BYTES_MAX: Final = 12 << 20  # a producer's window of such batches, and the copies being parsed
 
 
 class ServiceManager:
@@ -49,6 +54,17 @@ class ServiceManager:
         while self._address and self._watchdog_s:
             self.notify("WATCHDOG=1")
             await asyncio.sleep(min(_KEEP_ALIVE_S, self._watchdog_s / 2))
+
+
+def reuse_large_buffers() -> None:
+    """Make glibc keep freed batch buffers for the next batches, instead of returning them to the kernel.
+
+    By default it returns all but about two of them, so most bytes of a bulk write cause a page fault.
+    """
+    if platform.libc_ver()[0] == "glibc":
+        mallopt = ctypes.CDLL(None).mallopt
+        mallopt(_M_MMAP_THRESHOLD, _REUSED_BUFFER_BYTES_MAX)
+        mallopt(_M_TRIM_THRESHOLD, _FREE_HEAP_BYTES_MAX)
 
 
 def fit_descriptor_limit(config: Config) -> Config:

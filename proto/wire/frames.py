@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import struct
 from enum import IntEnum
+from io import BytesIO
 from typing import Final, NamedTuple
 
 from quorumlog.proto.protocol import MESSAGE_BYTES_MAX
@@ -64,29 +65,35 @@ class Splitter:
 
     def __init__(self) -> None:
         self.limit = PAYLOAD_BYTES_MAX
-        self._rest = bytearray()
-        self._needed = 0  # bytes needed to complete the frame that `_rest` begins
+        self._header = b""  # the start of a header that is incomplete
+        self._begun = 0, 0  # kind and call of the frame whose payload is incomplete
+        self._payload = BytesIO()  # its getvalue() does not copy
+        self._missing = 0  # bytes of that payload
 
     def feed(self, data: bytes | memoryview) -> list[Frame]:
         """Return the frames that are complete now. Raises BadFrame."""
-        if self._rest:
-            self._rest += data
-            if len(self._rest) < self._needed:
-                return []
-            data, self._rest = memoryview(self._rest), bytearray()  # a large frame is copied once
         frames: list[Frame] = []
-        at, end = 0, len(data)
-        self._needed = HEADER.size
+        at = 0
+        if self._missing:
+            at = self._payload.write(memoryview(data)[: self._missing])
+            self._missing -= at
+            if not self._missing:
+                frames.append(Frame(*self._begun, self._payload.getvalue()))
+                self._payload = BytesIO()
+        elif self._header:
+            data, self._header = self._header + data, b""
+        end = len(data)
         while end - at >= HEADER.size:
             size, kind, call = HEADER.unpack_from(data, at)
             if size > self.limit:
                 raise BadFrame(f"frame too large: {size} bytes")
             begin = at + HEADER.size
-            if begin + size > end:
-                self._needed = HEADER.size + size
-                break
-            frames.append(tuple.__new__(Frame, (kind, call, bytes(data[begin : begin + size]))))
             at = begin + size
+            if at > end:
+                self._begun, self._missing = (kind, call), at - end
+                self._payload.write(memoryview(data)[begin:])
+            else:
+                frames.append(tuple.__new__(Frame, (kind, call, bytes(data[begin:at]))))
         if at < end:
-            self._rest += data[at:]
+            self._header = bytes(data[at:])
         return frames
