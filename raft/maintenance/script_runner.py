@@ -16,6 +16,7 @@ from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import FetchSegment, PeerMessage, SegmentChunk
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
+from quorumlog.raft.maintenance.fetch_window import CHUNKS_MAX, FetchWindow, Sent
 from quorumlog.raft.maintenance.segment_server import CHUNK_BYTES, STEP_COST, SUFFIXES
 from quorumlog.storage.check import FileCheck
 from quorumlog.storage.copy import Copy
@@ -23,9 +24,6 @@ from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed
 from quorumlog.storage.quarantine import SealedFile
 
 REPLY_S: Final = 5.0  # for one piece: the peer may have to verify 16 MiB for it
-# Chunks in flight to a new node: 120 MB/s at a round trip of 100 ms. Heartbeats queue behind them, so a voter
-# requests one at a time.
-LEARNER_CHUNKS: Final = 24
 FILE_BYTES_MAX: Final = 4 << 30  # no file of a segment is larger: a position is a u32
 
 _KINDS: Final = {suffix: kind for kind, suffix in SUFFIXES.items()}
@@ -69,7 +67,8 @@ class ScriptRunner:
         self._members = context.members
         self._node_id = context.config.node_id
         self._request: SegmentRequest | None = None  # that the script waits for
-        self._chunks: dict[ChunkKey, SegmentReply | None] = {}  # that were asked for; None: not here yet
+        self._chunks: dict[ChunkKey, SegmentReply | Sent] = {}  # that were requested, with the reply if any
+        self._window = FetchWindow(CHUNK_BYTES, context.config.election_timeout_s_min / 2)
         self._sizes: dict[int, int] = {}  # of the last file of each kind: a guess that saves a round trip
         self._deadline = 0.0
         self.is_running = False
@@ -99,8 +98,9 @@ class ScriptRunner:
     def on_chunk(self, peer_id: str, chunk: SegmentChunk, attachment: Buffer | None) -> None:
         """Receive a chunk of a file from a peer. Ignore it if it was not requested."""
         piece = _chunk_key(peer_id, self._sessions.get(peer_id), chunk)
-        if piece in self._chunks:
+        if isinstance(sent := self._chunks.get(piece), Sent):
             self._chunks[piece] = chunk, attachment or b""
+            self._window.received(peer_id, sent, len(attachment or b""), self._clock())
             self._take_chunk()
 
     def _take_chunk(self) -> None:
@@ -108,7 +108,7 @@ class ScriptRunner:
         request = self._request
         if request is not None:
             piece = _chunk_key(request.peer_id, request.session, request.fetch)
-            if (reply := self._chunks[piece]) is not None:
+            if not isinstance(reply := self._chunks[piece], Sent):
                 del self._chunks[piece]
                 self._advance(reply)
 
@@ -144,8 +144,10 @@ class ScriptRunner:
         self._worker.submit(lambda: results.append(wanted()), partial(self._worked, results))
 
     def _request_ahead(self, request: SegmentRequest) -> None:
-        """Request a file chunk from a peer, unless it is in flight. A learner also requests the next ones."""
-        count = LEARNER_CHUNKS if self._members.is_learner(self._node_id) else 1
+        """Request a file chunk and the next ones from a peer, unless they are in flight."""
+        count = self._window.chunks(request.peer_id, self._clock())
+        if self._members.is_learner(self._node_id):  # no commit or election depends on its heartbeats
+            count = CHUNKS_MAX
         fetch = request.fetch
         end = max(fetch.position + 1, min(request.size, fetch.position + count * CHUNK_BYTES))
         for position in range(fetch.position, end, CHUNK_BYTES):
@@ -155,8 +157,11 @@ class ScriptRunner:
     def _ask(self, peer_id: str, session: int, fetch: FetchSegment) -> None:
         piece = _chunk_key(peer_id, session, fetch)
         if piece not in self._chunks:
-            self._chunks[piece] = None
+            self._chunks[piece] = self._window.sent(self._clock())
             self._network.send(peer_id, PeerMessage(term=self._engine.term, fetch_segment=fetch))
+
+    def _has_reply(self, piece: ChunkKey) -> bool:
+        return piece in self._chunks and not isinstance(self._chunks[piece], Sent)
 
     def _worked(self, results: list[Any], error: BaseException | None) -> None:
         if error is not None and not isinstance(error, (Corrupt, NoSpace, OutOfLog)):
@@ -209,7 +214,7 @@ class ScriptRunner:
             if following is not None and position == size:
                 self._ask(peer_id, session, FetchSegment(base=following.base, file=_KINDS[following.suffix]))
             # Pass all received chunks to the worker together: a thread switch costs as much as a write.
-            if position == size or self._chunks.get((peer_id, session, base, kind, position)) is None:
+            if position == size or not self._has_reply((peer_id, session, base, kind, position)):
                 yield partial(copy.write, *unwritten)
                 unwritten.clear()
         return size <= FILE_BYTES_MAX

@@ -212,7 +212,7 @@ def test_a_new_node_asks_for_many_pieces_at_once(monkeypatch: pytest.MonkeyPatch
         return is_voter(cluster)
 
     cluster.run_until(has_joined, 60.0)
-    assert most == script_runner.LEARNER_CHUNKS
+    assert most == script_runner.CHUNKS_MAX
     check_files(cluster)
     cluster.check()
 

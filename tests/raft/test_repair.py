@@ -97,18 +97,26 @@ def follower(cluster: Cluster) -> Node:
 
 
 class TestRepair:
-    def test_a_voter_asks_for_one_piece_at_a_time(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """Its heartbeats wait behind them."""
+    @pytest.mark.parametrize(
+        ("bytes_per_s", "expected"), [(1e9, range(8, 25)), (30e3, range(3, 8)), (4e3, range(1, 2))]
+    )
+    def test_a_voter_fills_a_long_link_but_builds_no_queue_on_a_slow_one(
+        self, monkeypatch: pytest.MonkeyPatch, bytes_per_s: float, expected: range
+    ) -> None:
+        """Its heartbeats wait behind the chunks that are queued."""
         for module in (script_runner, segment_server):
             monkeypatch.setattr(module, "CHUNK_BYTES", 1 << 10)
         cluster = grown()
         node = follower(cluster)
+        name = up(node).config.node_id
+        cluster.network.lag[name] = 0.05, 0.05
+        cluster.network.slow |= {(other, name): bytes_per_s for other in cluster.nodes}
         spoil(node, SealedFile(up(node).log.bases[2], "log"))
         notice(node)
         pieces = up(node).maintenance.repairer._runner._chunks
         seen: set[int] = set()
-        cluster.run_until(lambda: seen.add(len(pieces)) or is_whole(node))
-        assert max(seen) == 1
+        cluster.run_until(lambda: seen.add(len(pieces)) or is_whole(node), 60.0)
+        assert max(seen) in expected
 
     @pytest.mark.integration
     @pytest.mark.parametrize("role", ["leader", "follower"])
