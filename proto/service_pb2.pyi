@@ -565,14 +565,16 @@ class PartitionMeasure(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., bytes: _Optional[int] = ..., first_append_time_ms: _Optional[int] = ..., last_append_time_ms: _Optional[int] = ..., dead_bytes: _Optional[int] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
-    __slots__ = ("local", "timeout_ms", "with_figures")
+    __slots__ = ("local", "timeout_ms", "with_figures", "replaced_leader")
     LOCAL_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     WITH_FIGURES_FIELD_NUMBER: _ClassVar[int]
+    REPLACED_LEADER_FIELD_NUMBER: _ClassVar[int]
     local: bool
     timeout_ms: int
     with_figures: bool
-    def __init__(self, local: bool = ..., timeout_ms: _Optional[int] = ..., with_figures: bool = ...) -> None: ...
+    replaced_leader: str
+    def __init__(self, local: bool = ..., timeout_ms: _Optional[int] = ..., with_figures: bool = ..., replaced_leader: _Optional[str] = ...) -> None: ...
 
 class Figures(_message.Message):
     __slots__ = ("records_out", "bytes_out", "queues")

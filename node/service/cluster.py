@@ -17,16 +17,19 @@ from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session_tokens import token_at
+from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.authorization import audit_request
-from quorumlog.node.service.call import Call, Caller, WriteRouter, handles, parse
+from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.group.queue.inspection import QueueInspection
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import OutcomeUnknown
 
 _TIMEOUT_S = 1.0  # the default timeout for other nodes' responses
 _TIMEOUT_S_MAX = 30.0
+_SUCCESSOR_S_MAX = 1.0  # a shutdown waits for this long poll
 # For a membership change without a deadline: a learner may have to copy the whole log.
 _CHANGE_S = 30.0
 _CHANGE_S_MAX = 3600.0
@@ -87,19 +90,26 @@ class ClusterService:
         self._config = config
         self._probe_address = probe_address
         self._newcomer = "", 0, 0.0  # the node that this leader added last, in which term, and when
+        self._role_changed = Signal()
+        self._consensus.on_role.append(lambda role, term, leader_id: self._role_changed.fire())
 
     @handles(Method.STATUS)
     async def status(self, raw: bytes, call: Call) -> bytes:
         """Return the status of this node, and of every other node that responds in time."""
         request = parse(service_pb2.StatusRequest, raw)
-        timeout_s = None
-        if not request.local:
-            asked_s = min(request.timeout_ms / 1000, _TIMEOUT_S_MAX) if request.timeout_ms else _TIMEOUT_S
-            timeout_s = call.time_left_s(asked_s)
-        response = await self._statuses.gather(timeout_s)
+        asked_s = min(request.timeout_ms / 1000, _TIMEOUT_S_MAX) if request.timeout_ms else _TIMEOUT_S
+        if request.local and request.replaced_leader:
+            await self._wait_for_successor(
+                request.replaced_leader, deadline_of(call, min(asked_s, _SUCCESSOR_S_MAX))
+            )
+        response = await self._statuses.gather(None if request.local else call.time_left_s(asked_s))
         if request.with_figures:
             self._figures.fill(response.figures, call.caller)
         return response.SerializeToString()
+
+    async def _wait_for_successor(self, leader_id: str, deadline: Deadline) -> None:
+        while self._consensus.leader_id in (None, leader_id) and not deadline.is_over:
+            await self._role_changed.wait(self._role_changed.count, deadline.left_s)
 
     @handles(Method.ADD_MEMBER)
     async def add_member(self, raw: bytes, call: Call) -> bytes:

@@ -201,6 +201,19 @@ async def test_a_slow_leader_that_the_others_follow_is_waited_for(
     assert stored(cluster) == [b"1", b"2"]
 
 
+async def test_a_slow_leader_is_not_mistaken_for_its_own_successor_at_another_address(
+    cluster: FakeCluster,
+) -> None:
+    alias = cluster.nodes["n1"].address.replace("127.0.0.1", "localhost")
+    client = AsyncClient([alias, *addresses(cluster)], attempt_timeout_ms=60_000)
+    async with client:
+        await client._connection.fetch_status(alias, UNIT_S)
+        await client.status()
+        assert await client._connection.leader_besides(alias) is None
+        cluster.leader = "n2"
+        assert await client._connection.leader_besides(alias) == cluster.nodes["n2"].address
+
+
 async def test_flush_raises_for_undelivered_records_that_no_task_awaited(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         producer = client.producer()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import grpc
 import pytest
 
@@ -122,3 +124,18 @@ async def test_bytes_that_are_no_request_are_refused(node: LocalNode) -> None:
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await node.channel.unary_unary(f"/quorumlog.v1.Cluster/{method}")(b"\xff", timeout=TIMEOUT_S)
         assert error_info(caught.value).reason == "BAD_REQUEST"
+
+
+async def test_a_status_can_wait_for_the_successor_of_a_leader(start_node):
+    node = await start_node("n1")
+    node.engine.follow("n2", "127.0.0.1:1")
+    request = service_pb2.StatusRequest(local=True, replaced_leader="n2", timeout_ms=20)
+    assert (await node.cluster.Status(request)).leader_id == "n2"
+
+    request.timeout_ms = 0
+    waiting = asyncio.ensure_future(node.cluster.Status(request))
+    await node.cluster.Status(service_pb2.StatusRequest(local=True))
+    node.engine.lose_leader()
+    await node.cluster.Status(service_pb2.StatusRequest(local=True))
+    node.engine.follow("n3", "127.0.0.1:2")
+    assert (await waiting).leader_id == "n3"

@@ -41,6 +41,7 @@ class Discovery:
             else:  # a stale node may know an outdated address, which must not replace the node's
                 endpoints.learn(node.client)
         for own in status.nodes if address else ():
+            endpoints.responded(address, own.node_id)
             if own.external_address == address:
                 endpoints.use_external(own.node_id, own.client_address, address)
         if is_trusted and status.addresses:

@@ -52,7 +52,8 @@ class Endpoint:
     """A node's address, with its recent successes and failures."""
 
     address: str
-    node_id: str = ""
+    node_id: str = ""  # set for only one address of each node
+    responder: str = ""  # the id of the node that last returned its status here
     failures: int = 0  # in a row
     not_before_s: float = 0.0  # others come first until then
     failed_s: float = float("-inf")  # when it last failed
@@ -213,6 +214,16 @@ class Endpoints:
         if node in self._table:
             return node
         return next((known.address for known in self._table.values() if known.node_id == node), None)
+
+    def responded(self, address: str, node_id: str) -> None:
+        """Record which node returned its status at an address."""
+        if (endpoint := self._table.get(address)) is not None:
+            endpoint.responder = node_id
+
+    def node_at(self, address: str) -> str:
+        """Return the id of the node at an address, or "" if it is not known."""
+        endpoint = self._table.get(address)
+        return "" if endpoint is None else endpoint.node_id or endpoint.responder
 
     def _in_order(self, now_s: float, start: int = 0, avoid: Endpoint | None = None) -> Endpoint:
         table = [endpoint for endpoint in self._table.values() if endpoint is not avoid]
