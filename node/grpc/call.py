@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, TypeAlias, cast
 
 import grpc
@@ -13,6 +14,7 @@ from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request, note_message
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.peers.forwarding import NO_FORWARD, OWNER, Metadata
+from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import ANYONE, Caller, CallerGone, without_margin
 from quorumlog.node.service.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.node.service.runner import CallRunner
@@ -36,6 +38,8 @@ class GrpcCall:
         "_owner",
         "_runner",
         "_slot",
+        "_take",
+        "_writing",
         "caller",
         "cluster",
         "cluster_id",
@@ -48,6 +52,8 @@ class GrpcCall:
         self.context = context
         self._budget = budget
         self._slot: ResponseSlot | None = None
+        self._take: Callable[[bytes], bool] | None = None
+        self._writing: asyncio.Task[None] | None = None  # of `try_write`, until it has succeeded
         self._owner: str | None = None
         self._client = ""  # the original client of a forwarded call
         self._access = current_access()
@@ -85,7 +91,8 @@ class GrpcCall:
         return self._budget.share()
 
     async def reserve(self, size: int) -> None:
-        self.close()
+        self._release()
+        await self._flush()
         self._slot = await self._budget.reserve(size)
 
     def admit(self, method: Method, request: bytes) -> None:
@@ -95,6 +102,7 @@ class GrpcCall:
 
     async def respond(self, response: bytes | None) -> None:
         """Finish the call. The response counts against the node's buffer limit until gRPC has sent it."""
+        await self._flush()
         if response is not None:
             slot, self._slot = self._slot or self._budget.hold(len(response)), None
             slot.sent_to(self.context.peer)
@@ -102,6 +110,8 @@ class GrpcCall:
         self.context.set_trailing_metadata(self._trailers())
 
     async def refuse(self, refused: Refused) -> None:
+        with suppress(Refusal):
+            await self._flush()
         code, message, metadata = status_for(refused)
         await self.context.abort(code, message, (*metadata, *self._trailers()))
 
@@ -110,6 +120,12 @@ class GrpcCall:
         return ((LEADER, f"{leader[0]} {leader[1]}"),) if leader is not None else ()
 
     def close(self) -> None:
+        if self._writing is not None and not self._writing.cancel() and not self._writing.cancelled():
+            self._writing.exception()  # the call has ended, so nobody needs it
+        self._take = None
+        self._release()
+
+    def _release(self) -> None:
         """Release any memory quota that this call reserved for a response that it did not send."""
         if self._slot is not None:
             self._slot.release()
@@ -119,13 +135,34 @@ class GrpcCall:
         await self.context.send_initial_metadata(ACCEPTED)
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        """Do nothing, because gRPC cannot deliver requests to a callback. Handlers must await `read`."""
+        self._take = take
 
     def try_write(self, message: bytes) -> bool:
-        """Return False: gRPC cannot send synchronously, so the caller must await `write`."""
-        return False
+        """Start sending a response, unless one is being sent. Its error is raised by the next operation."""
+        if self._writing is not None:
+            return False
+        try:
+            self.caller.check_fresh()
+        except Refusal:  # `write` raises it
+            return False
+        self._writing = asyncio.get_running_loop().create_task(self._write_behind(message))
+        return True
+
+    async def _write_behind(self, message: bytes) -> None:
+        await self._write(message)
+        self._writing = None
+
+    async def _flush(self) -> None:
+        if self._writing is not None:
+            await self._writing
 
     async def read(self) -> bytes | None:
+        message = await self._read()
+        while message is not None and self._take is not None and self._take(message):
+            message = await self._read()
+        return message
+
+    async def _read(self) -> bytes | None:
         try:
             message: object = await self.context.read()
         except grpc.aio.InternalError as error:
@@ -139,8 +176,11 @@ class GrpcCall:
 
     async def write(self, message: bytes) -> None:
         """Send a response, and wait for HTTP/2 flow control."""
-        if self._access is not None:
-            self._access.check_fresh()
+        await self._flush()
+        self.caller.check_fresh()
+        await self._write(message)
+
+    async def _write(self, message: bytes) -> None:
         slot, self._slot = self._slot or self._budget.hold(len(message)), None
         slot.sent_to(self.context.peer)
         loop = asyncio.get_running_loop()

@@ -9,19 +9,21 @@ import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
+import grpc.aio
 import pytest
 
 from quorumlog.node.security import grants
 from quorumlog.node.security.key_monitor import KeyMonitor
-from quorumlog.proto import service_pb2
+from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.wire.frames import Kind
 from quorumlog.raft.base.errors import Busy, NoSpace
 from tests.node.test_access import shown_by, tls_settings
 from tests.node.test_consume import values_in
 from tests.support.certificates import TestAuthority, dialling
-from tests.support.local_node import batch_of, header_of, until
+from tests.support.local_node import batch_of, error_info, header_of, until
 from tests.support.raw_wire import RawWire
+from tests.support.spans import collect
 
 
 class Producing:
@@ -117,6 +119,61 @@ async def test_a_leader_that_steps_down_answers_its_fast_path_request_first(stre
     assert (await stream.wire.failure()).reason == "NOT_LEADER"
 
 
+async def set_quota(node, **limits):
+    await node.cluster.SetQuota(service_pb2.SetQuotaRequest(quota=entry_pb2.SetQuota(clients="*", **limits)))
+
+
+@pytest.mark.parametrize("kind", ["produce_bytes_per_s", "requests_per_s"])
+async def test_a_write_takes_the_fast_path_and_is_charged_until_its_quota_is_used_up(stream, kind):
+    await set_quota(stream.node, **{kind: 1_000_000})
+    stream.send(1)
+    assert (await stream.result(), stream.submitted) == ((1, 0), 1)
+
+    await set_quota(stream.node, **{kind: 1000 if kind == "produce_bytes_per_s" else 20})
+    for correlation in range(2, 200):
+        stream.send(correlation)
+        response = service_pb2.ProduceResponse.FromString((await stream.wire.read()).payload)
+        if response.throttled_ms:
+            break
+    assert response.throttled_ms
+    assert stream.submitted > 5
+
+
+@pytest.fixture
+def spans(monkeypatch):
+    return collect(monkeypatch)
+
+
+async def test_only_a_traced_request_leaves_the_fast_path_of_a_tracing_node(spans, stream):
+    stream.send(1)
+    assert (await stream.result(), stream.submitted) == ((1, 0), 1)
+    trace = service_pb2.BatchTrace(traceparent=f"00-{'a' * 32}-{'b' * 16}-01")
+    request = service_pb2.ProduceRequest(correlation=2, batches=[batch_of("orders", [b"x"])], traces=[trace])
+    stream.wire.send(Kind.MESSAGE, 1, request.SerializeToString())
+    assert (await stream.result(), stream.submitted) == ((2, 1), 1)
+    assert spans.one("append orders")
+
+
+async def test_grpc_takes_the_fast_path_and_sends_its_response_before_the_status(stream):
+    call = stream.node.log.ProduceStream()
+
+    async def send(correlation):
+        batches = [batch_of("orders", [b"x"])]
+        await call.write(service_pb2.ProduceRequest(correlation=correlation, batches=batches))
+
+    await send(1)
+    assert ((await call.read()).correlation, stream.submitted) == (1, 1)
+    stream.engine.hold()
+    await send(2)
+    await until(lambda: stream.engine.waiting_count == 1)
+    stream.engine.release()
+    stream.engine.follow("n2", "127.0.0.1:1")
+    assert ((await call.read()).correlation, stream.submitted) == (2, 2)
+    with pytest.raises(grpc.aio.AioRpcError) as failed:
+        await call.read()
+    assert error_info(failed.value).reason == "NOT_LEADER"
+
+
 async def follow(node, wire, number=2):
     wire.begin(number, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
     assert (await wire.read()).kind == Kind.ACCEPTED
@@ -141,6 +198,19 @@ async def test_a_reader_at_the_tail_gets_each_batch_once_whether_it_is_woken_or_
         assert await next_values(wire) == [value]
     await node.topics.DeleteTopic(service_pb2.DeleteTopicRequest(name="orders"))
     assert (await wire.failure()).reason == "UNKNOWN_TOPIC"
+
+
+async def test_a_reader_at_the_tail_is_not_woken_until_its_quota_is_used_up(stream):
+    node, wire = stream.node, stream.wire
+    await follow(node, wire)
+    await set_quota(node, consume_bytes_per_s=10_000)
+    (signal,) = node.raft_group.tails._signals.values()
+    waiters = list(signal._waiters)
+    await node.produce(batch_of("orders", [bytes(15_000)]))
+    assert await next_values(wire) == [bytes(15_000)]
+    assert list(signal._waiters) == waiters
+    await node.produce(batch_of("orders", [b"b"]))
+    assert service_pb2.FetchResponse.FromString((await wire.read()).payload).throttled_ms
 
 
 async def test_a_revoked_grant_stops_the_fast_paths_of_writers_and_readers(start_node, tmp_path, monkeypatch):

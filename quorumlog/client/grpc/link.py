@@ -193,6 +193,8 @@ class GrpcStream(ProduceStream):
         self._dialled = dialled
         self._accepted = False
         self._has_written = False
+        self._is_open = False  # the last write succeeded, and write() is not running
+        self._putting: asyncio.Task[bool] | None = None
 
     async def accepted(self) -> bool:
         try:
@@ -223,7 +225,22 @@ class GrpcStream(ProduceStream):
         self._link._watch.heard(self._dialled)
         return None if response is grpc.aio.EOF else response
 
+    @property
+    def is_free(self) -> bool:
+        return self._is_open and (self._putting is None or self._putting.done())
+
+    def put(self, request: bytes) -> None:
+        self._putting = asyncio.get_running_loop().create_task(self._write(request))
+
     async def write(self, request: bytes) -> bool:
+        self._is_open = False
+        putting, self._putting = self._putting, None
+        if putting is not None:  # gRPC allows one write at a time
+            await putting
+        self._is_open = await self._write(request)
+        return self._is_open
+
+    async def _write(self, request: bytes) -> bool:
         writing = self._call.write(request)
         if not self._has_written:  # gRPC never ends a write whose stream is cancelled while it connects
             self._has_written = True
