@@ -28,7 +28,7 @@ logger = logging.getLogger(__name__)
 
 # A new commit index is piggybacked on the next entry. Without one it is sent alone: at once if a reader waits
 # on that follower, so that all nodes serve readers at about the same time; otherwise after this delay.
-LAZY_PUSH_S: Final = 0.01
+LAZY_PUSH_S: Final = 0.025
 SINGLE_NODE_S: Final = 0.9  # a leader without peers does its heartbeat work this much later
 
 # Looking up a member of an enum is slow in Python 3.11.

@@ -11,6 +11,7 @@ from quorumlog.proto.peer_pb2 import PeerMessage
 from quorumlog.raft.base.messages import SMALL_BYTES
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.durability import Durability
+from quorumlog.raft.leader import LAZY_PUSH_S
 from quorumlog.raft.proposals import CALM_COUNT
 from quorumlog.storage.frame import BadFrame
 from tests.raft.test_membership import settled, up
@@ -175,7 +176,7 @@ def test_listeners_hear_of_a_plain_append_at_once_only_if_readers_wait(is_awaite
     outcomes = cluster.propose(leader)
     cluster.run_until(lambda: bool(outcomes), step_s=0.0001)
     assert heard == [outcomes[0].index] * is_awaited
-    cluster.run(0.012)
+    cluster.run(LAZY_PUSH_S + 0.002)
     assert heard == [outcomes[0].index]
 
 
