@@ -12,13 +12,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from opentelemetry.sdk.trace.sampling import ALWAYS_OFF, ParentBased
+from opentelemetry.sdk.trace.sampling import ALWAYS_OFF, ALWAYS_ON, ParentBased, Sampler
 from opentelemetry.trace import SpanKind, StatusCode
 
 import quorumlog
-from quorumlog.client import GuardFailed, Record, traced
+from quorumlog.client import AsyncClient, GuardFailed, Record, traced
 from quorumlog.embedded.log import AsyncEmbeddedLog
 from quorumlog.proto.protocol import RECORD_BYTES_MAX
+from tests.support.fake_node import FakeCluster, Fault
 from tests.support.spans import Spans, collect, id_of, linked
 from tests.support.waiting import UNIT_S
 
@@ -321,3 +322,32 @@ async def test_a_program_without_opentelemetry_imports_nothing_of_it(tmp_path: P
         subprocess.run, program, check=True, capture_output=True, text=True, timeout=60 * UNIT_S
     )
     assert done.stdout.strip() == ""
+
+
+class EveryThird(Sampler):
+    def __init__(self):
+        self.asked = 0
+
+    def should_sample(self, *arguments, **named):
+        self.asked += 1
+        return (ALWAYS_OFF if self.asked % 3 else ALWAYS_ON).should_sample(*arguments, **named)
+
+    def get_description(self):
+        return "every third"
+
+
+async def test_each_awaited_write_is_sampled_once_and_only_a_sampled_one_is_batched(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sampler = EveryThird()
+    spans = collect(monkeypatch, sampler)
+    async with AsyncClient([cluster.nodes["n1"].address]) as client, client.producer() as producer:
+        sent_alone, send = [], producer._sender.send_fast_path
+        producer._sender.send_fast_path = lambda *record: sent_alone.append(send(*record)) or sent_alone[-1]
+        for number in range(9):
+            if number == 4:  # an unsampled record becomes a batch for its retry
+                cluster.nodes["n1"].faults.append(Fault.DROP_BEFORE)
+            await producer.send("one", b"x")
+    assert [each.attributes["messaging.quorumlog.offset"] for each in spans.named("send one")] == [2, 5, 8]
+    assert sampler.asked == 9
+    assert any(sent_alone)

@@ -165,6 +165,12 @@ class Batch:
         self.size += size
         return position
 
+    def trace(self, span: SendSpan | None) -> None:
+        """Attach a span, if the batch is sampled, and end it when the batch finishes."""
+        if span is not None:
+            self.span = span
+            self.on_done.append(lambda: span.end(self.count, self.result, self.error))
+
     def seal(self, producer_id: int, epoch: int) -> batch_pb2.BatchHeader:
         """Encode the records into `body` once, and return the header with the producer id and sequence."""
         header = self._header
