@@ -21,6 +21,7 @@ KILLS ?=
 PEERS ?= etcd,nats
 REPEATS ?=
 GIB ?=
+PUBLISH ?=
 BASE ?=
 ROUNDS ?= 9
 # Tests start thousands of processes; without bytecode files each takes twice as long to start.
@@ -47,7 +48,7 @@ help:
 	@echo 'make docs                        build the pages of docs/ in docs/_build/html'
 	@echo 'make simulate SEEDS=N [FROM=K] [NODES=3|5] [SECONDS=30] [TRACE=seed] [MIX=name]'
 	@echo '                                 inject random faults on a simulated clock, network and disk'
-	@echo 'make bench [ONLY=case,...] [PEERS=etcd,nats] [REPEATS=5] [GIB=0.5]   measure speed, and compare with peers'
+	@echo 'make bench [ONLY=case,...] [PEERS=etcd,nats] [REPEATS=5] [GIB=0.5] [PUBLISH=1]   measure speed, and compare with peers'
 	@echo 'make soak [MINUTES=60]           load a cluster for a long time, and see what grows'
 	@echo 'make compare BASE=COMMIT [ROUNDS=9] [ONLY=case,...]   compare the speed of this checkout with that of another commit'
 	@echo 'make fuzz [SECONDS=60] [SEED=N]   feed malformed bytes to every decoder'
@@ -130,11 +131,13 @@ simulate: setup
 	@$(BIN)/python -m tests.simulation $(if $(TRACE),--trace $(TRACE),--seeds $(SEEDS) --from $(FROM)) \
 		--nodes $(NODES) --seconds $(SECONDS) $(if $(MIX),--mix $(MIX))
 
-# Benchmarks on real processes; the results are in bench/results/latest.json.
+# Benchmarks on real processes; the results are in var/bench.json. PUBLISH=1 measures the cases of
+# docs/performance.md instead, and updates that page and the README.
+PUBLISHED = --only $$($(BIN)/python tools/generate_performance.py --cases) --results bench/results/latest.json
 bench: setup
-	@$(BIN)/python -m bench $(if $(ONLY),--only $(ONLY)) --peers '$(PEERS)' $(if $(REPEATS),--repeats $(REPEATS)) \
-		$(if $(GIB),--gib $(GIB))
-	@$(BIN)/python tools/generate_performance.py
+	@$(BIN)/python -m bench $(if $(PUBLISH),$(PUBLISHED),$(if $(ONLY),--only $(ONLY))) --peers '$(PEERS)' \
+		$(if $(REPEATS),--repeats $(REPEATS)) $(if $(GIB),--gib $(GIB))
+	@$(if $(PUBLISH),$(BIN)/python tools/generate_performance.py)
 
 # A steady load for a long time: memory, open files, threads and disks of the nodes must not grow.
 soak: setup

@@ -1,7 +1,6 @@
 """`make bench [ONLY=case,...] [PEERS=etcd,nats] [REPEATS=5] [GIB=0.5]`: measure, print and save the results.
 
-With ONLY, a run replaces only the results of those cases in bench/results/latest.json. Exit code 1: a case
-failed.
+Exit code 1: a case failed.
 """
 
 from __future__ import annotations
@@ -24,8 +23,8 @@ from bench.result import ResultFile
 from bench.run import PEERS, Run
 from bench.table import cpu_table, number, table
 
-RESULTS = Path(__file__).parent / "results" / "latest.json"
 WORK = Path("var")  # on the disk of the checkout; /tmp may be in memory
+RESULTS = WORK / "bench.json"
 REPEATS = 5
 INTERRUPTED = 130
 
@@ -60,10 +59,11 @@ async def bench(arguments: argparse.Namespace, directory: Path) -> int:
     shown = {name: round(value, 3) for name, value in dataclasses.asdict(machines).items()}
     run.say(f"{machine.described()}; {shown}")
     cases = [case for case in CASES if case.is_selected(arguments.only)]
-    results = ResultFile(arguments.results, {**shown, "machine": machine.described()})
+    about = {"commit": machine.commit(), "machine": machine.described(), "limits": shown}
+    results = ResultFile(arguments.results, about)
     failed = await measure(cases, run, results)
-    print(table(results.new))
-    if cpu := cpu_table(results.new):
+    print(table(results.cases))
+    if cpu := cpu_table(results.cases):
         print(f"\n{cpu}")
     if failed:
         print(f"failed: {', '.join(failed)}", file=sys.stderr)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import platform
+import subprocess
 import sysconfig
 import time
 from pathlib import Path
@@ -14,6 +15,12 @@ def described() -> str:
     arguments = str(sysconfig.get_config_var("CONFIG_ARGS"))
     build = "" if "--enable-optimizations" in arguments else " (built without --enable-optimizations)"
     return f"{os.cpu_count()} cores, Linux {platform.release()}, Python {platform.python_version()}{build}"
+
+
+def commit() -> str:
+    """Return the commit of this checkout, with "-dirty" if files have changed."""
+    command = ["git", "-C", str(Path(__file__).parent), "describe", "--always", "--dirty", "--exclude=*"]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip() or "unknown"
 
 
 def cpu_s(pid: int) -> float:

@@ -18,6 +18,7 @@ from hdrh.histogram import HdrHistogram
 _LOWEST_US = 1
 _HIGHEST_US = 120_000_000  # two minutes, longer than any case waits
 _DIGITS = 3
+CLIENT_CORES = "client_cores"  # CPU seconds per second of the busiest client process; near 1, it is the limit
 
 
 class Latencies:
@@ -46,6 +47,14 @@ class Sample:
     value: float
     times_s: Sequence[float] = ()
     figures: dict[str, float] = field(default_factory=dict)  # other figures; the names include the unit
+
+
+async def with_client_cores(work: Awaitable[Sample]) -> Sample:
+    """Add this process's CPU use during a repeat, unless workers ran the clients and reported theirs."""
+    began_s, cpu_s = time.perf_counter(), time.process_time()
+    sample = await work
+    sample.figures.setdefault(CLIENT_CORES, (time.process_time() - cpu_s) / (time.perf_counter() - began_s))
+    return sample
 
 
 @dataclass(slots=True)
@@ -143,6 +152,7 @@ async def open_loop(
             planned_s = began_s + number / per_s
             await until(planned_s)
             group.create_task(one(planned_s))
+            await asyncio.sleep(0)  # it starts first, so that its latency excludes arming the next wait
     return Loop(times_s, time.perf_counter() - began_s)
 
 

@@ -77,28 +77,18 @@ class Result:
 
 
 class ResultFile:
-    """A JSON file with the limits of the last run, and the last result of each case."""
+    """A JSON file with the results of one run, and that run's commit, machine and limits."""
 
-    def __init__(self, path: Path, limits: dict[str, Any]) -> None:
+    def __init__(self, path: Path, about: dict[str, Any]) -> None:
         self._path = path
-        self._limits = limits
-        self.new: list[dict[str, Any]] = []  # the results of this run
+        self._about = {**about, "measured": dt.datetime.now(dt.UTC).isoformat(timespec="seconds")}
+        self.cases: list[dict[str, Any]] = []
 
     def add(self, results: Iterable[Result]) -> None:
-        """Replace older results of the same cases, and write the file."""
-        now = dt.datetime.now(dt.UTC).isoformat(timespec="seconds")
-        added = [{**result.as_json(), "measured": now} for result in results]
-        self.new += added
-        cases = {each["case"]: each for each in (*self._old(), *added)}
-        kept = {"limits": {**self._limits, "measured": now}, "cases": list(cases.values())}
+        """Add results, and write the file. It replaces that of an earlier run."""
+        self.cases += [result.as_json() for result in results]
         self._path.parent.mkdir(exist_ok=True)
-        self._path.write_text(json.dumps(kept, indent=2) + "\n")
-
-    def _old(self) -> list[dict[str, Any]]:
-        if not self._path.exists():
-            return []
-        old: list[dict[str, Any]] = json.loads(self._path.read_text())["cases"]
-        return old
+        self._path.write_text(json.dumps({**self._about, "cases": self.cases}, indent=2) + "\n")
 
 
 def _side(series: Series) -> dict[str, Any]:

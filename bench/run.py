@@ -16,7 +16,7 @@ from typing import Any, TypeAlias
 
 from bench import machine
 from bench.limits import Limits, fdatasync_ms
-from bench.measure import Sample, Series
+from bench.measure import Sample, Series, with_client_cores
 from bench.peers.etcd import EtcdCluster
 from bench.peers.nats import NatsCluster
 from bench.peers.processes import Missing
@@ -104,7 +104,7 @@ class Run:
         for repeat in range(not warms_up, self.repeats + 1):
             self.syncs_ms.append(fdatasync_ms(self.directory))
             for name, once in works.items():
-                sample = await once()
+                sample = await with_client_cores(once())
                 if repeat:
                     series[name].add(sample)
         return series

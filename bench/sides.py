@@ -60,6 +60,9 @@ class Side(Protocol):
     def start(self, name: str) -> None:
         """Start a node that was killed."""
 
+    def pid_of(self, name: str) -> int:
+        """Return the id of a node's process."""
+
 
 @dataclass(frozen=True)
 class Ours:
@@ -120,6 +123,10 @@ class Ours:
     def start(self, name: str) -> None:
         """Start a node that was killed."""
         self.nodes[name].start()
+
+    def pid_of(self, name: str) -> int:
+        """Return the id of a node's process."""
+        return self.nodes[name].pid
 
     async def stop(self, name: str) -> None:
         """Stop a node with SIGTERM, and wait until its process is gone."""

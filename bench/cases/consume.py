@@ -7,21 +7,19 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing
 
-from nats.js import JetStreamContext, api
-
 from bench import machine
+from bench.load.readers import reader
 from bench.load.stamps import age_s, stamp
 from bench.measure import Sample, Series, open_loop
 from bench.peers.nats import NatsCluster
-from bench.peers.nats_client import connected, fetched
+from bench.peers.nats_client import connected
 from bench.result import Result
 from bench.run import Run, Sides
 from bench.sides import Ours, Side
 from quorumlog.local.process import NodeProcess
 
 _RECORDS = 500_000
-_NATS_RECORDS = 20_000
-_NATS_FETCH = 500
+_NATS_RECORDS = 100_000
 _SIZE = 100
 _PER_S = 200.0
 _SECONDS = 2.0
@@ -38,7 +36,7 @@ async def from_start(run: Run) -> Sequence[Result]:
 
         async def once(side: Side) -> Sample:
             if isinstance(side, NatsCluster):
-                return await _pulled(side)
+                return await _pushed(side)
             return await _records(sides.ours, topic, follower)
 
         async def cold() -> Sample:
@@ -68,8 +66,8 @@ def _throughput(run: Run, case: str, series: dict[str, Series], sides: Sides, wh
 async def _records(ours: Ours, topic: str, follower: NodeProcess) -> Sample:
     began, seen = time.perf_counter(), 0
     async with ours.client.consumer(topic, end="latest", from_node=follower.node_id) as consumer:
-        while records := await consumer.getmany(timeout_ms=10_000, max_records=10_000):
-            seen += len(records)
+        async for _record in consumer:  # one step per record, like the callback of NATS
+            seen += 1
     assert seen == _RECORDS, seen
     return Sample(seen / (time.perf_counter() - began))
 
@@ -91,16 +89,22 @@ async def _fill(sides: Sides) -> None:
         await side.fill(bytes(_SIZE), _NATS_RECORDS)
 
 
-async def _pulled(side: NatsCluster) -> Sample:
-    """Pull without acknowledgements: faster than the usual way of NATS, and closer to ours."""
+async def _pushed(side: NatsCluster) -> Sample:
+    """Read by an ordered push consumer with a callback, which is several times faster than fetch()."""
+    seen, done = 0, asyncio.Event()
+
+    async def count(_message: object) -> None:
+        nonlocal seen
+        seen += 1
+        if seen == _NATS_RECORDS:
+            done.set()
+
     async with connected(await side.addresses()) as stream:
-        config = api.ConsumerConfig(ack_policy=api.AckPolicy.NONE)
-        pull = await stream.pull_subscribe(side.stream, stream=side.stream, config=config)
-        began, seen = time.perf_counter(), 0
-        while seen < _NATS_RECORDS:
-            seen += len(await fetched(pull, min(_NATS_FETCH, _NATS_RECORDS - seen), 10))
+        began = time.perf_counter()
+        pushed = await stream.subscribe(side.stream, stream=side.stream, ordered_consumer=True, cb=count)
+        await done.wait()
         elapsed_s = time.perf_counter() - began
-        await pull.unsubscribe()
+        await pushed.unsubscribe()
         return Sample(seen / elapsed_s)
 
 
@@ -129,6 +133,7 @@ async def tail(run: Run) -> Sequence[Result]:
         what = (
             f"100 B, one producer at {_PER_S:g}/s for {_SECONDS:g} s (open loop), one consumer of a follower "
             "at the end of the topic; value is the median latency from the planned time of sending to reading"
+            "; NATS: a push consumer, connected to a follower"
         )
         limit = run.awaited_limit()
         return [run.result("consume-tail", "ms", "lower", series, sides, what, limit=limit)]
@@ -156,15 +161,12 @@ async def _timed(values: AsyncIterator[bytes | None], write: Callable[[bytes], A
 
 
 async def _tail_of_nats(side: NatsCluster) -> Sample:
-    async with connected(await side.addresses()) as stream:
-        config = api.ConsumerConfig(ack_policy=api.AckPolicy.NONE, deliver_policy=api.DeliverPolicy.NEW)
-        pull = await stream.pull_subscribe(side.stream, stream=side.stream, config=config)
-        sample = await _timed(_one_by_one(pull), lambda payload: stream.publish(side.stream, payload))
-        await pull.unsubscribe()
-        return sample
+    """Publish to the leader, and read from a follower by a push consumer, which needs no requests."""
+    addresses = await side.addresses()
+    async with connected(addresses) as stream, reader(side.kind, addresses[1:], side.stream) as read:
 
+        async def values() -> AsyncIterator[bytes | None]:
+            while True:
+                yield await read()
 
-async def _one_by_one(pull: JetStreamContext.PullSubscription) -> AsyncIterator[bytes | None]:
-    while True:
-        for message in await fetched(pull, 1, 30):
-            yield message.data
+        return await _timed(values(), lambda payload: stream.publish(side.stream, payload))

@@ -1,28 +1,37 @@
-"""Pauses of writes: when the leader is killed, and when it hands over."""
+"""Pauses of writes: when the leader is killed, when it freezes, and when it hands over."""
 
 from __future__ import annotations
 
 import asyncio
+import datetime as dt
 import itertools
+import os
+import re
+import signal
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+from functools import partial
 from typing import TypeAlias
 
 from bench.load.writers import Write, writer
-from bench.measure import Sample, Series
-from bench.result import Result
+from bench.measure import Sample, Series, with_client_cores
+from bench.result import Limit, Result
 from bench.run import Run
-from bench.sides import Side
+from bench.sides import Ours, Side
 
 _TIMES = 30
-_PEERS_EVERY = 6  # peers repeat it five times, since each takes up to ten seconds
+_PEERS_EVERY = 3  # peers repeat it ten times, since each takes up to ten seconds
 _AFTER = 20  # acknowledgements that prove that writes continue
 _ATTEMPT_S = 0.25  # for clients of peers, which wait for seconds without a leader
 _PAYLOAD = bytes(100)
+_ELECTION = "election_ms"
+_ELECTED = re.compile(r"^(\S+ \S+) INFO .* became leader in term", re.MULTILINE)
 
+Undo: TypeAlias = Callable[[], Awaitable[None]]
 # Takes the name of the leader; returns a function that undoes the interruption.
-Interruption: TypeAlias = Callable[[Side, str], Awaitable[Callable[[], None]]]
+Interruption: TypeAlias = Callable[[Side, str], Awaitable[Undo]]
 
 
 class Probe:
@@ -71,19 +80,40 @@ async def killed(run: Run) -> Sequence[Result]:
     return [await _gaps(run, "failover", what, _kill)]
 
 
+async def frozen(run: Run) -> Sequence[Result]:
+    """Stop the leader with SIGSTOP, so that its connections stay open.
+
+    It is replaced by a new process afterwards. A resumed one would extend its election timeouts, because its
+    peers' messages seem late, and so affect the next repeat.
+    """
+    result = await _gaps(run, "failover-frozen", "the leader is frozen with SIGSTOP", _freeze)
+    election = Limit(result.ours.figure(_ELECTION), "the time until another node logs that it leads")
+    return [replace(result, limit=election)]
+
+
 async def transferred(run: Run) -> Sequence[Result]:
     """Move leadership, as before maintenance."""
     return [await _gaps(run, "transfer", "the leader hands over", _transfer)]
 
 
-async def _kill(side: Side, leader: str) -> Callable[[], None]:
+async def _kill(side: Side, leader: str) -> Undo:
     await side.kill(leader)
-    return lambda: side.start(leader)
+    return partial(_restart, side, leader)
 
 
-async def _transfer(side: Side, _leader: str) -> Callable[[], None]:
+async def _restart(side: Side, name: str) -> None:
+    await side.kill(name)
+    side.start(name)
+
+
+async def _freeze(side: Side, leader: str) -> Undo:
+    os.kill(side.pid_of(leader), signal.SIGSTOP)
+    return partial(_restart, side, leader)
+
+
+async def _transfer(side: Side, _leader: str) -> Undo:
     await side.transfer()
-    return lambda: None
+    return side.settled
 
 
 async def _gaps(run: Run, case: str, what: str, interrupt: Interruption) -> Result:
@@ -98,7 +128,7 @@ async def _gaps(run: Run, case: str, what: str, interrupt: Interruption) -> Resu
         for number in range(_TIMES):
             for side in sides:
                 if side is sides.ours or number % _PEERS_EVERY == 0:
-                    series[side.name].add(await _gap(side, writes[side.name], interrupt))
+                    series[side.name].add(await with_client_cores(_gap(side, writes[side.name], interrupt)))
         conditions = (
             f"{what} while one client writes 100 B, one after the other; the longest time between two "
             f"acknowledgements, {_TIMES} times, peers {-(-_TIMES // _PEERS_EVERY)} times"
@@ -112,10 +142,20 @@ async def _gap(side: Side, write: Write, interrupt: Interruption) -> Sample:
     async with probing(write) as probe:
         await probe.more(_AFTER)
         before = await side.leader()
-        began_s = time.perf_counter()
+        began_s, began_at = time.perf_counter(), dt.datetime.now()
         undo = await interrupt(side, before)
-        await probe.more(_AFTER)
+        try:
+            await probe.more(_AFTER)
+        finally:
+            await undo()
         gap_s = probe.gap_s(began_s)
-    undo()
     assert await side.leader() != before, f"{before} still leads"
-    return Sample(gap_s * 1000, [gap_s])
+    figures = {_ELECTION: _election_ms(side, began_at)} if isinstance(side, Ours) else {}
+    return Sample(gap_s * 1000, [gap_s], figures)
+
+
+def _election_ms(ours: Ours, since: dt.datetime) -> float:
+    """Return how long after `since` a node logged that it became the leader."""
+    stamps = (stamp for node in ours.nodes for stamp in _ELECTED.findall(node.log.read_text()))
+    after_s = [(dt.datetime.fromisoformat(stamp) - since).total_seconds() for stamp in stamps]
+    return min(each for each in after_s if each > -0.001) * 1000  # the log rounds down to a millisecond

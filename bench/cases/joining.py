@@ -8,6 +8,7 @@ leader decides which of the two a run measures.
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import shutil
 import socket
@@ -20,9 +21,10 @@ from pathlib import Path
 from typing import Final
 
 from bench import machine
+from bench.cases.archive.filling import batch_of, begin_compaction, compacted, end_segment, write
 from bench.cases.opening import log_bytes
 from bench.cases.pipelined import payloads, produce
-from bench.measure import Sample
+from bench.measure import Sample, Series
 from bench.plain_copy import copy_s
 from bench.result import Limit, Result
 from bench.run import AllSeries, Once, Run, Sides
@@ -37,6 +39,14 @@ _DELAY_S: Final = 0.05  # of each message, so twice for a request and its reply
 _JOINED_MS: Final = 3_600_000
 _SERVING_S: Final = 30.0
 _LOOK_AGAIN_S: Final = 0.02
+_SEGMENT_BYTES: Final = 1 << 20
+_SHORT_LOG: Final = {
+    "log.clean_mb_per_s": "100000",
+    "log.clean_undo": "0s",
+    "log.replay_bytes": "1MiB",
+    "log.segment_bytes": str(_SEGMENT_BYTES),
+}
+_BATCH: Final = 1_000  # records of 1 KiB
 _CALLS: Final = 5  # of 10,000 records of 1 KiB: some 50 MB
 
 
@@ -55,6 +65,42 @@ async def joins(run: Run) -> Sequence[Result]:
             "entries": partial(joining.join, by_files=False),
         }
         return _results(run, Sides(ours), await run.in_turn(works, warms_up=False))
+
+
+async def voter_far(run: Run) -> Sequence[Result]:
+    """Measure how fast a distant node copies archive files: as a learner, and as a voter that lacks them."""
+    async with run.ours(1, _SHORT_LOG) as ours:
+        topic, value = await ours.target(), os.urandom(1024)
+        for first in range(0, run.log_bytes >> 10, _BATCH):
+            keys = [b"%d" % number for number in range(first, first + _BATCH)]
+            await write(ours.client, [batch_of(topic, keys, value)])
+        await end_segment(ours.client, _SEGMENT_BYTES)
+        await begin_compaction(ours.client, topic)
+        await compacted(ours.client, topic, first + _BATCH)
+        while await log_bytes(ours) > 4 * _SEGMENT_BYTES:  # noqa: ASYNC110 - the learner would copy it too
+            await asyncio.sleep(_LOOK_AGAIN_S)
+        learner, voter = Series(), Series()
+        joining = _Joining(run.directory, ours)
+        for _ in range(run.repeats):
+            for series, sample in zip((learner, voter), await joining.copy_archive(), strict=True):
+                series.add(sample)
+        what = (
+            f"{run.log_bytes >> 20} MiB of archive files, from the first one that is requested to the last; "
+            f"each message between the nodes takes {_DELAY_S * 1000:g} ms longer"
+        )
+        both = {ours.name: voter, "learner": learner}
+        return [run.result("catch-up-far", "MB/s", "higher", both, Sides(ours), what)]
+
+
+async def _archive_copied(source: Path, target: Path) -> Sample:
+    """Wait until a node has all archive files of another; return the rate since its first file appeared."""
+    while not any(target.glob("*.data*")):  # noqa: ASYNC110, ASYNC240 - another process writes them
+        await asyncio.sleep(_LOOK_AGAIN_S)
+    began_s = time.perf_counter()
+    sizes = {path.name: path.stat().st_size for path in source.glob("*.data")}  # noqa: ASYNC240
+    while not all((target / name).exists() for name in sizes):  # noqa: ASYNC110
+        await asyncio.sleep(_LOOK_AGAIN_S)
+    return Sample(sum(sizes.values()) / 1e6 / (time.perf_counter() - began_s))
 
 
 def _results(run: Run, sides: Sides, series: AllSeries) -> Sequence[Result]:
@@ -111,6 +157,21 @@ class _Joining:
             await client.remove_member(node.node_id)
         figures["mb_per_s"] = await log_bytes(self._ours) / 1e6 / elapsed_s
         return Sample(elapsed_s, figures=figures)
+
+    async def copy_archive(self) -> tuple[Sample, Sample]:
+        """Measure a distant node while it joins, and again as a voter after its archive files are deleted."""
+        client = self._ours.client
+        async with self._newcomer(_DELAY_S) as (node, address):
+            source, target = (each.data / "group-0" / "archive" for each in (self._old, node))
+            joined = client.add_member(node.node_id, address, timeout_ms=_JOINED_MS)
+            _, learner = await asyncio.gather(joined, _archive_copied(source, target))
+            node.terminate()
+            await node.ended(_SERVING_S)
+            shutil.rmtree(target)
+            node.start()
+            voter = await _archive_copied(source, target)
+            await client.remove_member(node.node_id)
+        return learner, voter
 
     async def copy(self, delay_s: float = 0.0) -> Sample:
         """Measure a plain copy of the log's files, in seconds."""

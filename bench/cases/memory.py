@@ -5,18 +5,13 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Any, TypeAlias
 
-from nats.js import api
-
 from bench import machine
-from bench.cases.pipelined import payloads, produce, published
-from bench.load.writers import writer
-from bench.measure import Sample, closed_loop
-from bench.peers.nats import NatsCluster
-from bench.peers.nats_client import connected
+from bench.cases.pipelined import payloads, produce
+from bench.measure import Sample
 from bench.result import Result
 from bench.run import Run, Sides
 from bench.sides import Ours, Side
@@ -26,8 +21,6 @@ _LOOK_S = 0.02
 _PARTITIONS = 1000
 _UNITS, _ENTRIES = 100, 2_000
 _CALLS = 10  # of 10,000 records
-_FETCH = 500
-_PUTS, _AT_ONCE, _MOST_S = 20_000, 64, 2.0
 
 Load: TypeAlias = Callable[[], Coroutine[Any, Any, float]]  # records/s
 
@@ -47,21 +40,15 @@ async def idle(run: Run) -> Sequence[Result]:
 
 async def loaded(run: Run) -> Sequence[Result]:
     """Measure nodes during the fastest writes of one process, with a consumer."""
-    async with AsyncExitStack() as stack:
-        sides = await stack.enter_async_context(run.sides("etcd", "nats"))
-        values = payloads(1024, compressible=False)
-        loads = {side.name: await _load(stack, side, values) for side in sides}
-
-        async def once(side: Side) -> Sample:
-            return await _largest_during(side.pids, loads[side.name])
-
-        series = await run.alternate(sides, once)
+    async with run.ours() as ours, AsyncExitStack() as stack:
+        load = await _load(stack, ours, payloads(1024, compressible=False))
+        series = {ours.name: await run.repeat(lambda: _largest_during(ours.pids, load))}
         what = (
-            "largest RssAnon of the largest node; 1 KiB pipelined by one client, and consumed from a "
-            "follower; NATS: publish_async and a pull consumer; etcd: puts, 64 at once, not consumed"
+            "largest RssAnon of the largest node; 1 KiB pipelined by one client, and consumed from a follower"
         )
-        limit = run.limits.memory()
-        return [run.result("memory-load", "MB", "lower", series, sides, what, limit=limit)]
+        return [
+            run.result("memory-load", "MB", "lower", series, Sides(ours), what, limit=run.limits.memory())
+        ]
 
 
 async def _largest_during(pids: Sequence[int], load: Load) -> Sample:
@@ -74,21 +61,6 @@ async def _largest_during(pids: Sequence[int], load: Load) -> Sample:
     return Sample(largest_mb, figures={"records_per_s": work.result()})
 
 
-async def _load(stack: AsyncExitStack, side: Side, values: Sequence[bytes]) -> Load:
-    """Return a function that writes. A reader runs until the stack is closed."""
-    if isinstance(side, Ours):
-        return await _load_of_ours(stack, side, values)
-    if isinstance(side, NatsCluster):
-        return await _load_of_nats(stack, side, values)
-    opened = writer(side.kind, await side.addresses(), await side.target())
-    write = await stack.enter_async_context(opened)
-
-    async def load() -> float:
-        return (await closed_loop(lambda: write(values[0]), _PUTS, at_once=_AT_ONCE, most_s=_MOST_S)).per_s
-
-    return load
-
-
 @asynccontextmanager
 async def _beside(work: Coroutine[Any, Any, None]) -> AsyncIterator[None]:
     """Run a coroutine until the block ends. It is gone before the connections close."""
@@ -96,13 +68,11 @@ async def _beside(work: Coroutine[Any, Any, None]) -> AsyncIterator[None]:
     try:
         yield
     finally:
-        while not task.done():  # nats-py may treat a cancellation as a timeout
-            task.cancel()
-            await asyncio.wait((task,), timeout=_LOOK_S)
+        task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def _load_of_ours(stack: AsyncExitStack, ours: Ours, values: Sequence[bytes]) -> Load:
+async def _load(stack: AsyncExitStack, ours: Ours, values: Sequence[bytes]) -> Load:
     topic = await ours.target()
     producer = await stack.enter_async_context(ours.client.producer())
     follower = (await ours.followers())[0]
@@ -116,25 +86,6 @@ async def _load_of_ours(stack: AsyncExitStack, ours: Ours, values: Sequence[byte
 
     async def load() -> float:
         return _CALLS * len(values) / await produce(producer, topic, values, _CALLS)
-
-    return load
-
-
-async def _load_of_nats(stack: AsyncExitStack, side: NatsCluster, values: Sequence[bytes]) -> Load:
-    subject = await side.target()
-    stream = await stack.enter_async_context(connected(await side.addresses()))
-    config = api.ConsumerConfig(ack_policy=api.AckPolicy.NONE)
-    pull = await stream.pull_subscribe(subject, stream=subject, config=config)
-
-    async def consume() -> None:
-        while True:
-            with suppress(TimeoutError):  # no messages during the turn of another side
-                await pull.fetch(_FETCH)
-
-    await stack.enter_async_context(_beside(consume()))
-
-    async def load() -> float:
-        return (await published(side, values)).value
 
     return load
 

@@ -6,22 +6,25 @@ import asyncio
 import os
 import random
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Any
 
-from bench import machine
-from bench.measure import Sample
+from bench import machine, plain_files
+from bench.measure import Sample, closed_loop
 from bench.peers.nats import NatsCluster
-from bench.peers.nats_client import connected, publish_async
-from bench.result import Result
-from bench.run import Run
+from bench.peers.nats_client import connected, publish_async, publish_batch
+from bench.result import Limit, Result
+from bench.run import Once, Run, Sides
 from bench.sides import Side
 from quorumlog.client.producer.producer import AsyncProducer
 
 _AT_A_TIME = 10_000  # values in one call of submit_many
 _NATS_RECORDS = 20_000  # or as many as it takes in _NATS_S
 _NATS_S = 2.0
+_BATCH = 1_000  # the most that an atomic batch of NATS holds by default
+_BATCHES_AT_ONCE = 5
 
 
 def payloads(size: int, *, compressible: bool) -> list[bytes]:
@@ -51,7 +54,7 @@ async def per_record(run: Run) -> Sequence[Result]:
 
         async def once(side: Side) -> Sample:
             if isinstance(side, NatsCluster):
-                return await published(side, values)
+                return await _published(side, values)
             await producer.send(topic, values[0])
             began, cpu_s = time.perf_counter(), time.process_time()
             deliveries = [
@@ -70,6 +73,33 @@ async def per_record(run: Run) -> Sequence[Result]:
         return [run.result("produce-per-record", "records/s", "higher", series, sides, what, limit=limit)]
 
 
+async def batches(run: Run) -> Sequence[Result]:
+    """Measure calls of 1,000 records of 100 B on both sides: send_many(), and atomic batches of NATS."""
+    values = payloads(100, compressible=False)[:_BATCH]
+    async with AsyncExitStack() as stack:
+        sides = await stack.enter_async_context(run.sides("nats"))
+        producer = await stack.enter_async_context(sides.ours.client.producer())
+        calls: dict[str, Callable[[], Awaitable[object]]] = {
+            sides.ours.name: partial(producer.send_many, await sides.ours.target(), values)
+        }
+        for side in sides.peers:
+            assert isinstance(side, NatsCluster)
+            subject = await side.target(atomic=True)
+            stream = await stack.enter_async_context(connected(await side.addresses()))
+            calls[side.name] = partial(publish_batch, stream, subject, values)
+
+        async def once(side: Side) -> Sample:
+            loop = await closed_loop(calls[side.name], 1_000, at_once=_BATCHES_AT_ONCE, most_s=_NATS_S)
+            return Sample(loop.per_s * _BATCH, loop.times_s)
+
+        what = (
+            f"100 B (random bytes), {_BATCH:,} records and one acknowledgement per call, "
+            f"{_BATCHES_AT_ONCE} calls at once, at most 1,000 calls or {_NATS_S:g} s per repeat"
+        )
+        series, limit = await run.alternate(sides, once), run.limits.records(100)
+        return [run.result("produce-batches", "records/s", "higher", series, sides, what, limit=limit)]
+
+
 def _rate(count: int, began: float, cpu_s: float) -> Sample:
     """Return records/s, with the client's CPU time, which shows whether the client is the bottleneck."""
     used_s = time.process_time() - cpu_s
@@ -78,12 +108,12 @@ def _rate(count: int, began: float, cpu_s: float) -> Sample:
 
 async def small(run: Run) -> Sequence[Result]:
     """Measure values of 100 B."""
-    return await _pipelined(run, "produce-pipelined-100", 100, 500_000, None)
+    return await _pipelined(run, "produce-pipelined-100", 100, 2_000_000, None)
 
 
 async def large(run: Run) -> Sequence[Result]:
     """Measure values of 1 KiB."""
-    return await _pipelined(run, "produce-pipelined-1k", 1024, 100_000, None)
+    return await _pipelined(run, "produce-pipelined-1k", 1024, 300_000, None)
 
 
 async def small_lz4(run: Run) -> Sequence[Result]:
@@ -97,25 +127,24 @@ async def large_lz4(run: Run) -> Sequence[Result]:
 
 
 async def _pipelined(run: Run, case: str, size: int, count: int, codec: str | None) -> Sequence[Result]:
+    """No peer takes this many records per call, so uncompressed writes are compared with the disk."""
     values = payloads(size, compressible=codec is not None)
-    async with AsyncExitStack() as stack:
-        sides = await stack.enter_async_context(run.sides("nats"))
-        topic = await sides.ours.target()
-        producer = await stack.enter_async_context(sides.ours.client.producer(compression_type=codec))
 
-        async def once(side: Side) -> Sample:
-            if isinstance(side, NatsCluster):
-                return await published(side, values)
-            return await _produced(producer, topic, values, count, side.pids)
+    async def plain() -> Sample:
+        return Sample(count / await asyncio.to_thread(plain_files.write_s, run.directory, count * size, 3))
 
-        series = await run.alternate(sides, once)
+    async with run.ours() as ours, ours.client.producer(compression_type=codec) as producer:
+        works: dict[str, Once] = {
+            ours.name: partial(_produced, producer, await ours.target(), values, count, ours.pids)
+        }
+        series = await run.in_turn(works if codec else {**works, "plain": plain})
+        limit = run.limits.records(size) if codec else Limit(series.pop("plain").value, plain_files.WHAT)
         content = "compressible text" if codec else "random bytes"
         what = (
             f"{size} B ({content}), batches of 1 MiB, codec {codec or 'none'}, one client process, "
             f"pipelined, {count:,} per repeat; CPU in seconds per million records"
         )
-        limit = run.limits.records(size)
-        return [run.result(case, "records/s", "higher", series, sides, what, limit=limit)]
+        return [run.result(case, "records/s", "higher", series, Sides(ours), what, limit=limit)]
 
 
 async def _produced(
@@ -130,7 +159,7 @@ async def _produced(
     return Sample(count / elapsed_s, figures={"mb_per_s": mb_per_s, **dict(zip(names, used, strict=True))})
 
 
-async def published(side: NatsCluster, values: Sequence[bytes]) -> Sample:
+async def _published(side: NatsCluster, values: Sequence[bytes]) -> Sample:
     """Publish the values in turn to the newest stream of NATS; return records/s."""
     async with connected(await side.addresses()) as stream:
         await stream.publish(side.stream, values[0])

@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack
 from typing import Any
 
 from bench.load.stamps import stamp
-from bench.load.workers import Workers, workers
+from bench.load.workers import Workers, client_cores, workers
 from bench.load.writers import Write, writer
 from bench.measure import Sample, open_loop
 from bench.result import Result
@@ -53,7 +53,7 @@ def _together(answers: Sequence[dict[str, Any]]) -> Sample:
     times_s = [time_s for answer in answers for time_s in answer["times_s"]]
     began_s = min(answer["began_s"] for answer in answers)
     ended_s = max(answer["ended_s"] for answer in answers)
-    return Sample(len(times_s) / (ended_s - began_s), times_s)
+    return Sample(len(times_s) / (ended_s - began_s), times_s, client_cores(answers))
 
 
 async def tails(run: Run) -> Sequence[Result]:
@@ -92,4 +92,6 @@ async def _followed(write: Write, reading: Workers) -> Sample:
         await open_loop(lambda: write(next(stamps)), per_s=_PER_S, seconds=_SECONDS, began_s=began_s)
     together = _together(answers.result())
     times_s = sorted(together.times_s)
-    return Sample(times_s[len(times_s) // 2] * 1000, times_s, {"deliveries_per_s": together.value})
+    return Sample(
+        times_s[len(times_s) // 2] * 1000, times_s, {**together.figures, "deliveries_per_s": together.value}
+    )

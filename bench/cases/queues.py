@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bench.load.workers import workers
+from bench.load.workers import client_cores, workers
 from bench.measure import Sample
 from bench.peers.nats import NatsCluster
 from bench.result import Result
@@ -25,12 +25,15 @@ async def jobs(run: Run) -> Sequence[Result]:
             async with workers(_PROCESSES, job) as working:
                 answers = await working.all({"count": _JOBS // _PROCESSES})
             began_s = min(answer["began_s"] for answer in answers)
-            return Sample(_JOBS / (max(*(answer["times_s"][0] for answer in answers)) - began_s))
+            ended_s = max(answer["times_s"][0] for answer in answers)
+            # The workers idle after their last job.
+            cores = client_cores([{**answer, "ended_s": ended_s} for answer in answers])
+            return Sample(_JOBS / (ended_s - began_s), figures=cores)
 
         series = await run.alternate(sides, once)
         what = (
             f"100 B, {_JOBS:,} jobs per repeat, {_PROCESSES} processes with 5 workers each, 50 jobs at "
-            "a time each, every acknowledgement awaited; NATS: pull consumer with explicit, confirmed acks"
+            "a time each, every acknowledgement awaited; NATS: push consumer with explicit, confirmed acks"
         )
         return [run.result("queue-jobs", "jobs/s", "higher", series, sides, what)]
 

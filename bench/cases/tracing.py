@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TypeAlias
 
 from bench.cases.pipelined import payloads, produce
-from bench.limits import echo
+from bench.load.tracing import SHARE, sampling, sending_traces
 from bench.measure import Sample
 from bench.result import Result
 from bench.run import Run, Sides
@@ -18,12 +16,10 @@ from bench.sides import Ours
 from quorumlog.client import AsyncClient
 from quorumlog.client.producer.producer import AsyncProducer
 
-_SHARE = 0.01
 _SIZE = 100
 _VALUES = 500_000  # per repeat
 _RECORDS = 50_000
 _PLAIN = "without traces"
-_ENDPOINT = "OTEL_EXPORTER_OTLP_ENDPOINT"
 
 _Producer: TypeAlias = AsyncProducer[bytes, bytes]
 
@@ -42,14 +38,17 @@ async def pipelined(run: Run) -> Sequence[Result]:
         await producer.flush()
         return _RECORDS / (time.perf_counter() - began_s)
 
-    async with _sending_traces(), run.ours() as ours:
+    # The first producer starts before this process knows of OpenTelemetry.
+    async with sending_traces(), run.ours() as ours, ours.client.producer() as plain:
         topic = await ours.target()
-        # The first one begins before this process knows of OpenTelemetry.
-        async with ours.client.producer() as plain, _traced(ours) as client, client.producer() as traced:
-            return [
-                await _compared(run, ours, "tracing-values", partial(many, topic=topic), plain, traced),
-                await _compared(run, ours, "tracing-records", partial(singly, topic=topic), plain, traced),
-            ]
+        with sampling():
+            async with AsyncClient(await ours.addresses()) as client, client.producer() as traced:
+                return [
+                    await _compared(run, ours, "tracing-values", partial(many, topic=topic), plain, traced),
+                    await _compared(
+                        run, ours, "tracing-records", partial(singly, topic=topic), plain, traced
+                    ),
+                ]
 
 
 async def _compared(
@@ -70,34 +69,6 @@ async def _compared(
         else f"{_RECORDS:,} single records"
     )
     what = (
-        f"{_SIZE} B, {how}, pipelined; {_SHARE:.0%} of the batches sampled, against a producer without traces"
+        f"{_SIZE} B, {how}, pipelined; {SHARE:.0%} of the batches sampled, against a producer without traces"
     )
     return run.result(case, "records/s", "higher", series, Sides(ours), what)
-
-
-@asynccontextmanager
-async def _sending_traces() -> AsyncIterator[None]:
-    """Let the nodes that start in the block, and this process, send their spans to a receiver."""
-    async with echo() as ports:
-        os.environ[_ENDPOINT] = f"http://127.0.0.1:{ports['grpc']}"
-        try:
-            yield
-        finally:
-            del os.environ[_ENDPOINT]
-
-
-@asynccontextmanager
-async def _traced(ours: Ours) -> AsyncIterator[AsyncClient]:
-    """Yield a client that makes spans."""
-    from opentelemetry import trace
-    from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
-    from opentelemetry.sdk.trace import TracerProvider
-    from opentelemetry.sdk.trace.export import BatchSpanProcessor
-    from opentelemetry.sdk.trace.sampling import ParentBasedTraceIdRatio
-
-    provider = TracerProvider(ParentBasedTraceIdRatio(_SHARE))
-    provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
-    trace.set_tracer_provider(provider)
-    async with AsyncClient(await ours.addresses()) as client:
-        yield client
-    provider.shutdown()

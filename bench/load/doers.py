@@ -9,16 +9,17 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
 
-from nats.errors import TimeoutError as NothingCame
+from nats.aio.msg import Msg
 from nats.js import api
 
-from bench.peers.nats_client import connected, fetched
+from bench.peers.nats_client import connected
 from quorumlog.client import AsyncClient
 
 Do = Callable[[Sequence[str], str, int], Awaitable[float]]
 
 _WORKERS = 5  # in one process
 _AT_ONCE = 50  # jobs of one worker
+_NATS_PENDING = 10_000  # for all workers; high enough not to limit them
 
 
 async def _quorumlog(addresses: Sequence[str], target: str, count: int) -> float:
@@ -42,24 +43,30 @@ async def _quorumlog(addresses: Sequence[str], target: str, count: int) -> float
     return last_s
 
 
-async def _nats(addresses: Sequence[str], target: str, count: int) -> float:
-    left, last_s = count, 0.0
+async def _nats(addresses: Sequence[str], target: str, _count: int) -> float:
+    """Use a push consumer, which is faster than fetch(). The server decides which process gets a job."""
+    last_s = 0.0
+    jobs: asyncio.Queue[Msg] = asyncio.Queue()
 
-    async def work() -> None:
-        nonlocal left, last_s
-        async with connected(addresses) as stream:
-            config = api.ConsumerConfig(ack_policy=api.AckPolicy.EXPLICIT, max_ack_pending=10_000)
-            pulled = await stream.pull_subscribe(target, durable="bench", stream=target, config=config)
-            while left > 0:
-                try:
-                    jobs = await fetched(pulled, min(_AT_ONCE, left), 1)
-                except NothingCame:
-                    return
-                left -= len(jobs)
-                await asyncio.gather(*(job.ack_sync(timeout=30) for job in jobs))
-                last_s = time.perf_counter()
+    async def one() -> None:
+        nonlocal last_s
+        while True:
+            await (await jobs.get()).ack_sync(timeout=30)
+            last_s = time.perf_counter()
 
-    await asyncio.gather(*(work() for _ in range(_WORKERS)))
+    async with connected(addresses) as stream:
+        for _ in range(_WORKERS):
+            config = api.ConsumerConfig(deliver_subject=f"jobs.{target}", max_ack_pending=_NATS_PENDING)
+            await stream.subscribe(target, "bench", jobs.put, stream=target, config=config, manual_ack=True)
+        tasks = [asyncio.create_task(one()) for _ in range(_WORKERS * _AT_ONCE)]
+        before_s = -1.0
+        while before_s != last_s:
+            before_s = last_s
+            done, _ = await asyncio.wait(tasks, timeout=1)
+            for task in done:
+                task.result()
+        for task in tasks:
+            task.cancel()
     return last_s
 
 

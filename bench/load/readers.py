@@ -5,18 +5,19 @@ Each reader has its own connections, and gets the records written after its star
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TypeAlias
 
+from nats.aio.msg import Msg
 from nats.js import api
 
 from bench.peers.nats_client import connected
 from quorumlog.client import AsyncClient
 
 Read: TypeAlias = Callable[[], Awaitable[bytes | None]]
-_TIMEOUT_S = 30.0
 _numbers = itertools.count()
 
 
@@ -39,10 +40,11 @@ async def _nats(addresses: Sequence[str], target: str) -> AsyncIterator[Read]:
     """Read a stream by a push consumer, which needs no requests. Each reader uses the next server."""
     async with connected(rotated(addresses, next(_numbers))) as stream:
         config = api.ConsumerConfig(ack_policy=api.AckPolicy.NONE, deliver_policy=api.DeliverPolicy.NEW)
-        pushed = await stream.subscribe(target, stream=target, config=config)
+        arrived: asyncio.Queue[Msg] = asyncio.Queue()  # next_msg() would start a task for each message
+        await stream.subscribe(target, stream=target, config=config, cb=arrived.put, manual_ack=True)
 
         async def read() -> bytes:
-            return (await pushed.next_msg(timeout=_TIMEOUT_S)).data
+            return (await arrived.get()).data
 
         yield read
 

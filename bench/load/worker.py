@@ -1,6 +1,6 @@
 """A process with clients: `python -m bench.load.worker JOB`. It ends when its stdin is closed.
 
-JOB      {"job": "write", "kind", "addresses", "target", "connections"}
+JOB      {"job": "write", "kind", "addresses", "target", "connections"}; optional: "traces", "tls"
          {"job": "tail", "kind", "addresses", "target", "consumers"}
          {"job": "jobs", "kind", "addresses", "target"}
          {"job": "member", "addresses", "target", "group"}: it reads on, until it is killed
@@ -12,7 +12,7 @@ order    write: {"count", "most_s"} for each connection, one write at a time
          jobs: {"count"}, of this process; connections are part of the work; times_s: when the last one ended
          flood: {"count"}, records
          join: {"group", "count"}, partitions to wait for
-answer   {"began_s", "ended_s", "times_s": [...]}, by a clock that all processes share
+answer   {"began_s", "ended_s", "cpu_s", "times_s": [...]}, by a clock that all processes share
 """
 
 from __future__ import annotations
@@ -30,9 +30,10 @@ import uvloop
 from bench.load.doers import DOERS
 from bench.load.readers import Read, reader
 from bench.load.stamps import age_s
+from bench.load.tracing import sampling
 from bench.load.writers import Write, writer
 from bench.measure import closed_loop
-from quorumlog.client import AsyncClient
+from quorumlog.client import AsyncClient, Tls
 
 Work: TypeAlias = Callable[[dict[str, Any]], Awaitable[list[float]]]
 _PAYLOAD = bytes(100)
@@ -42,7 +43,12 @@ _READING_MS = 3_000  # for a new member to open its streams
 @asynccontextmanager
 async def _writing(job: dict[str, Any]) -> AsyncIterator[Work]:
     async with AsyncExitStack() as stack:
-        opened = [writer(job["kind"], job["addresses"], job["target"]) for _ in range(job["connections"])]
+        if job.get("traces"):
+            stack.enter_context(sampling())
+        tls = Tls(*job["tls"]) if job.get("tls") else None
+        opened = [
+            writer(job["kind"], job["addresses"], job["target"], tls=tls) for _ in range(job["connections"])
+        ]
         writes = [await stack.enter_async_context(each) for each in opened]
         for write in writes:
             await write(_PAYLOAD)
@@ -143,10 +149,10 @@ async def _serve(job: dict[str, Any]) -> None:
     async with _JOBS[job["job"]](job) as work:
         print("{}", flush=True)
         while line := await asyncio.to_thread(sys.stdin.readline):
-            began_s = time.perf_counter()
+            began_s, cpu_s = time.perf_counter(), time.process_time()
             times_s = await work(json.loads(line))
             answer = {"began_s": began_s, "ended_s": time.perf_counter(), "times_s": times_s}
-            print(json.dumps(answer), flush=True)
+            print(json.dumps({**answer, "cpu_s": time.process_time() - cpu_s}), flush=True)
 
 
 if __name__ == "__main__":

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
+
+from bench.measure import CLIENT_CORES
 
 _LINE_BYTES = 64 * 1024 * 1024  # an answer contains the latency of each operation
 
@@ -49,6 +51,11 @@ class Workers:
     async def all(self, order: Mapping[str, object]) -> list[Any]:
         """Send an order to all workers, and return their answers."""
         return list(await asyncio.gather(*(worker.order(order) for worker in self._workers)))
+
+
+def client_cores(answers: Sequence[Mapping[str, Any]]) -> dict[str, float]:
+    """Return the CPU use of the busiest worker, as a figure of a sample."""
+    return {CLIENT_CORES: max(each["cpu_s"] / (each["ended_s"] - each["began_s"]) for each in answers)}
 
 
 @asynccontextmanager

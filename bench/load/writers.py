@@ -18,7 +18,7 @@ from nats.js.errors import Error as StreamError
 
 from bench.peers.etcd_client import EtcdClient
 from bench.peers.nats_client import connected
-from quorumlog.client import AsyncClient
+from quorumlog.client import AsyncClient, Tls
 
 Write: TypeAlias = Callable[[bytes], Awaitable[object]]
 _PAUSE_S = 0.01
@@ -27,18 +27,23 @@ _numbers = itertools.count()
 
 
 @asynccontextmanager
-async def _quorumlog(addresses: Sequence[str], target: str, _attempt_s: float) -> AsyncIterator[Write]:
+async def _quorumlog(
+    addresses: Sequence[str], target: str, _attempt_s: float, tls: Tls | None
+) -> AsyncIterator[Write]:
     """Write to a topic; the client itself detects nodes that do not answer."""
     async with (
-        AsyncClient(list(addresses), connect_timeout_ms=20_000) as client,
+        AsyncClient(list(addresses), connect_timeout_ms=20_000, tls=tls) as client,
         client.producer() as producer,
     ):
         yield lambda payload: producer.send(target, payload)
 
 
 @asynccontextmanager
-async def _etcd(addresses: Sequence[str], target: str, attempt_s: float) -> AsyncIterator[Write]:
+async def _etcd(
+    addresses: Sequence[str], target: str, attempt_s: float, tls: Tls | None
+) -> AsyncIterator[Write]:
     """Write a new key each time; `target` is its prefix."""
+    assert tls is None, "the etcd cluster has no TLS"
     async with AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(EtcdClient(address)) for address in addresses]
         turn = 0
@@ -58,9 +63,11 @@ async def _etcd(addresses: Sequence[str], target: str, attempt_s: float) -> Asyn
 
 
 @asynccontextmanager
-async def _nats(addresses: Sequence[str], target: str, attempt_s: float) -> AsyncIterator[Write]:
+async def _nats(
+    addresses: Sequence[str], target: str, attempt_s: float, tls: Tls | None
+) -> AsyncIterator[Write]:
     """Write to a subject; nats-py finds another server by itself."""
-    async with connected(addresses) as stream:
+    async with connected(addresses, attempt_s, tls) as stream:
 
         async def write(payload: bytes) -> object:
             while True:
@@ -72,7 +79,7 @@ async def _nats(addresses: Sequence[str], target: str, attempt_s: float) -> Asyn
         yield write
 
 
-_WRITERS: dict[str, Callable[[Sequence[str], str, float], AbstractAsyncContextManager[Write]]] = {
+_WRITERS: dict[str, Callable[[Sequence[str], str, float, Tls | None], AbstractAsyncContextManager[Write]]] = {
     "quorumlog": _quorumlog,
     "etcd": _etcd,
     "nats": _nats,
@@ -80,7 +87,7 @@ _WRITERS: dict[str, Callable[[Sequence[str], str, float], AbstractAsyncContextMa
 
 
 def writer(
-    kind: str, addresses: Sequence[str], target: str, *, attempt_s: float = _TIMEOUT_S
+    kind: str, addresses: Sequence[str], target: str, *, attempt_s: float = _TIMEOUT_S, tls: Tls | None = None
 ) -> AbstractAsyncContextManager[Write]:
     """Open connections; return a function that writes. `attempt_s`: the timeout of each attempt."""
-    return _WRITERS[kind](addresses, target, attempt_s)
+    return _WRITERS[kind](addresses, target, attempt_s, tls)

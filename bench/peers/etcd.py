@@ -128,6 +128,10 @@ class EtcdCluster:
         """Start a member that was killed."""
         self._processes[name].start()
 
+    def pid_of(self, name: str) -> int:
+        """Return the id of a member's process."""
+        return self._processes[name].pid
+
     async def _statuses(self) -> dict[str, Status]:
         async def ask(name: str) -> tuple[str, Status | None]:
             try:

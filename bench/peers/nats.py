@@ -16,10 +16,12 @@ from nats.errors import Error as NatsError
 from nats.js import api
 from nats.js.errors import Error as JetStreamError
 
-from bench.peers.nats_client import connected, publish_async
+from bench.peers.nats_client import PASSWORD, USER, connected, publish_async
 from bench.peers.processes import Missing, PeerProcess, found, output_of, stop_all
 from bench.result import FROM_MEMORY
+from quorumlog.client import Tls
 from quorumlog.local.addresses import free_ports
+from quorumlog.local.cluster import LocalCertificates
 
 _START_S = 30.0
 _LOOK_AGAIN_S = 0.05
@@ -33,17 +35,30 @@ jetstream {{ store_dir: "{data}", max_memory_store: 256MB, max_file_store: 8GB {
 """
 # A single server with this section would wait for others.
 _CLUSTER = """\
-cluster {{ name: bench, listen: "{peer}", routes: [{routes}] }}
+cluster {{ name: bench, listen: "{peer}", routes: [{routes}], {tls} }}
+"""
+_TLS = 'tls {{ ca_file: "{ca}", cert_file: "{cert}", key_file: "{key}", verify: true }}'
+_ACCOUNTS = f"""\
+accounts {{ BENCH {{
+  jetstream {{ max_file: 4GB }}
+  users: [{{
+    user: {USER}, password: {PASSWORD}
+    permissions {{ publish: ["*", "$JS.API.>"], subscribe: "_INBOX.>" }}
+  }}]
+}} }}
 """
 _ALWAYS = ", sync_interval: always"
 
 
 class NatsCluster:
-    """A Side, see sides.py. `sync`: before each acknowledgement. Raises Missing if it is not available."""
+    """A Side, see sides.py. `sync`: before each acknowledgement. Raises Missing if it is not available.
+
+    `secure` turns on mutual TLS, for clients and between the servers, and an account with permissions.
+    """
 
     kind = "nats"
 
-    def __init__(self, directory: Path, count: int = 3, *, sync: bool = False) -> None:
+    def __init__(self, directory: Path, count: int = 3, *, sync: bool = False, secure: bool = False) -> None:
         self.name = "nats" if sync else f"nats{FROM_MEMORY}"
         program = found("nats-server", "nats-server")
         version = output_of(program, "--version").strip().rpartition("v")[2]
@@ -52,6 +67,11 @@ class NatsCluster:
             f"nats-server {version}, nodes: {count}, stream of as many replicas in files, {policy}"
         )
         directory.mkdir()
+        self.tls: Tls | None = None
+        certificates = LocalCertificates(directory.absolute() / "certs", "bench") if secure else None
+        if certificates is not None:
+            self.tls = certificates.client()
+            self.conditions += ", mutual TLS, an account with permissions and a storage limit"
         self._count = count
         ports = free_ports(2 * count)
         names = [f"s{number + 1}" for number in range(count)]
@@ -60,6 +80,12 @@ class NatsCluster:
         self._processes: dict[str, PeerProcess] = {}
         for name, peer in zip(names, ports[count:], strict=True):
             config = directory / f"{name}.conf"
+            tls = ""
+            if certificates is not None:
+                files = certificates.settings(name)
+                tls = _TLS.format(
+                    ca=files["tls.authority"], cert=files["tls.certificate"], key=files["tls.key"]
+                )
             config.write_text(
                 (_CONFIG + _CLUSTER if count > 1 else _CONFIG).format(
                     name=name,
@@ -68,7 +94,9 @@ class NatsCluster:
                     data=directory / name,
                     sync=_ALWAYS if sync else "",
                     routes=routes,
+                    tls=tls,
                 )
+                + (f"{tls}\n{_ACCOUNTS}" if secure else "")
             )
             self._processes[name] = PeerProcess(name, [program, "-c", str(config)], directory)
         if sync and "unknown field" in output_of(program, "-t", "-c", str(directory / "s1.conf")):
@@ -101,7 +129,7 @@ class NatsCluster:
             while True:
                 try:
                     addresses = list(self._addresses.values())
-                    self.streams = await self._closing.enter_async_context(connected(addresses))
+                    self.streams = await self._closing.enter_async_context(connected(addresses, tls=self.tls))
                     await self.target()
                 except (NatsError, OSError, TimeoutError):
                     for process in self._processes.values():
@@ -125,7 +153,7 @@ class NatsCluster:
         leader = await self.leader()
         return [self._addresses[name] for name in sorted(self._addresses, key=lambda name: name != leader)]
 
-    async def target(self) -> str:
+    async def target(self, *, atomic: bool = False) -> str:
         """Create a stream, wait for its leader, and return its subject. Clients may read from any replica."""
         name = f"bench-{next(_numbers)}"
         config = api.StreamConfig(
@@ -134,6 +162,7 @@ class NatsCluster:
             num_replicas=self._count,
             storage=api.StorageType.FILE,
             allow_direct=True,
+            allow_atomic=atomic or None,
         )
         async with asyncio.timeout(_CALL_S):
             await self.streams.add_stream(config)
@@ -177,6 +206,10 @@ class NatsCluster:
     def start(self, name: str) -> None:
         """Start a server that was killed."""
         self._processes[name].start()
+
+    def pid_of(self, name: str) -> int:
+        """Return the id of a server's process."""
+        return self._processes[name].pid
 
     async def _info(self) -> api.StreamInfo | None:
         try:

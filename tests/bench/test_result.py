@@ -88,19 +88,18 @@ def test_a_change_of_leader_takes_a_vote_and_a_write_at_least() -> None:
     assert (limits.started().value, limits.memory().value) == (90.0, 14.0)
 
 
-def test_a_part_of_the_cases_replaces_its_own_results_only(tmp_path: Path) -> None:
+def test_a_file_never_mixes_the_results_of_two_runs(tmp_path: Path) -> None:
     def result(case: str, value: float) -> Result:
         return Result(case, "ms", "lower", series(value), "")
 
     path = tmp_path / "results" / "latest.json"
     ResultFile(path, {}).add([result("a", 1.0), result("b", 1.0)])
-    again = ResultFile(path, {"fdatasync_ms": 2.0})
+    again = ResultFile(path, {"commit": "abc"})
     again.add([result("c", 2.0)])
     again.add([result("a", 2.0)])
     kept = json.loads(path.read_text())
-    assert [(case["case"], case["value"]) for case in kept["cases"]] == [("a", 2.0), ("b", 1.0), ("c", 2.0)]
-    assert kept["limits"]["fdatasync_ms"] == 2.0
-    assert [case["case"] for case in again.new] == ["c", "a"]
+    assert [(case["case"], case["value"]) for case in kept["cases"]] == [("c", 2.0), ("a", 2.0)]
+    assert kept["commit"] == "abc"
 
 
 def test_a_table_has_a_row_for_each_case_in_aligned_columns() -> None:
