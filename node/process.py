@@ -23,7 +23,7 @@ _OTHER_DESCRIPTORS: Final = 1024
 _KEEP_ALIVE_S: Final = 1.0
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3  # mallopt(3)
 _REUSED_BUFFER_BYTES_MAX: Final = 2 << 20  # a request with a batch of the default size fits
-_FREE_HEAP_BYTES_MAX: Final = 12 << 20  # a producer's window of such batches, and the copies being parsed
+_FREE_HEAP_BYTES_MAX: Final = 8 << 20  # a producer's window of five such batches, and their copies
 
 
 class ServiceManager:
