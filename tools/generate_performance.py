@@ -1,7 +1,8 @@
-"""Fills the tables of docs/performance.md from bench/results/latest.json, or checks them with `--check`.
+"""Fills the tables of docs/performance.md and README.md from bench/results/latest.json.
 
-A row that begins with the name of a case keeps its description. The other cells are generated.
-A result without a row is not published.
+A row of the page that begins with the name of a case keeps its description; its other cells are generated.
+`--check` only checks both files, and `--cases` prints the cases of the page. All figures must come from one
+run of one commit, with an optimized Python.
 """
 
 from __future__ import annotations
@@ -14,14 +15,26 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 PAGE = ROOT / "docs" / "performance.md"
+README = ROOT / "README.md"
 RESULTS = ROOT / "bench" / "results" / "latest.json"
 
 _ROW = re.compile(r"^\| `(?P<case>[a-z0-9-]+)` \| (?P<work>[^|]+) \|.*$", re.MULTILINE)
-_PEERS = {"nats": "NATS", "nats-memory": "NATS without fsync", "1 files": "1 file"}
-# Bulk writes are not comparable with the one call per record that NATS gets in these cases.
-_BULK = ("produce-pipelined-", "growth-nodes-")
-# Random timeouts spread these results, so the median alone would mislead.
-_WITH_RANGE = ("failover", "kafka-failover")
+_SECTION = re.compile(r"(<!-- begin (\w+):.*?-->\n).*?(<!-- end \2 -->)", re.DOTALL)
+_PEERS = {"nats": "NATS", "nats-memory": "NATS without fsync"}
+_SYSTEMS = ("nats", "etcd")  # the peers with the same durability, in the order of the README's columns
+_LIMITS = {"produce-pipelined-1k": "plain files", "failover-frozen": "the election alone"}
+_VERSION = re.compile(r"\b(?:nats-server|etcd) \d[\d.]*")
+_HEADLINES = {
+    "produce-per-record": "pipelined writes, one call per record",
+    "produce-batches": "bulk writes, 1,000 records per call",
+    "consume-follower": "reads of records that were written in bulk",
+    "produce-awaited": "one write at a time, over the [fast wire](docs/wire.md)",
+    "produce-production": "the same with TLS and access control",
+    "produce-at-rate": "one write, at 100 per second",
+    "failover": "pause of writes when the leader is killed",
+    "failover-frozen": "pause of writes when the leader freezes",
+    "memory-idle": "memory of an idle node",
+}
 
 
 def number(value: float) -> str:
@@ -30,31 +43,78 @@ def number(value: float) -> str:
 
 
 def row(result: dict[str, Any], work: str) -> str:
-    """Return the row of one case."""
+    """Return the page's row of one case."""
+    case, peers = result["case"], result["peers"]
     ours = f"**{number(result['value'])}** {result['unit']}"
     if "memory_mb" in result["figures"]:
         ours += f", in {number(result['figures']['memory_mb'])} MB"
-    if result["case"] in _WITH_RANGE:
-        ours += f", from {number(result['min'])} to {number(result['max'])}"
-    peers = [f"{_PEERS.get(name, name)}: {number(each['value'])}" for name, each in result["peers"].items()]
-    if result["case"].startswith(_BULK):
-        peers = []
-    return f"| `{result['case']}` | {work} | {ours} | {'; '.join(peers)} | {len(result['values'])} |"
+    if len(result["values"]) > 1:
+        ours += f" ({number(result['min'])} to {number(result['max'])})"
+    others = [f"{_PEERS.get(name, name)}: {number(each['value'])}" for name, each in peers.items()]
+    if case in _LIMITS:
+        others.append(f"{_LIMITS[case]}: {number(result['limit'])}")
+    systems = {_PEERS.get(name, name): peers[name] for name in _SYSTEMS if name in peers}
+    loads = [
+        f"{name} {each['figures']['client_cores']:.0%}".lstrip()
+        for name, each in {"": result, **systems}.items()
+        if systems and not case.startswith(("memory", "failover"))
+    ]
+    return f"| `{case}` | {work} | {ours} | {'; '.join(others)} | {'; '.join(loads)} |"
+
+
+def headlines(results: dict[str, Any]) -> str:
+    """Return the README's table, with the best value of each row in bold."""
+    lines = ["| | quorumlog | NATS JetStream | etcd |", "|---|--:|--:|--:|"]
+    for case, work in _HEADLINES.items():
+        result = results[case]
+        values = [result["value"], *(result["peers"].get(name, {}).get("value") for name in _SYSTEMS)]
+        best = number((max if result["better"] == "higher" else min)(filter(None, values)))
+        shown = [number(each) if each else "" for each in values]
+        cells = [f"**{each}**" if each == best else each for each in shown]
+        lines.append(f"| {work}, {result['unit']} | {' | '.join(cells)} |")
+    return "\n".join(lines) + "\n"
+
+
+def provenance(run: dict[str, Any]) -> str:
+    """Return where the figures come from."""
+    peers = sorted({each for result in run["cases"] for each in _VERSION.findall(result["conditions"])})
+    return (
+        f"Commit {run['commit']}, measured on {run['measured'][:10]} on {run['machine']}, beside\n"
+        f"{' and '.join(peers)}. An fdatasync took {run['limits']['fdatasync_ms']:.2f} ms.\n"
+    )
+
+
+def why_unpublishable(run: dict[str, Any], cases: list[str]) -> str:
+    """Return what is wrong with a run, or ""."""
+    if missing := {*cases, *_HEADLINES} - {each["case"] for each in run["cases"]}:
+        return f"no result for {', '.join(sorted(missing))}"
+    if not re.fullmatch("[0-9a-f]+", run["commit"]):
+        return f"expected the results of an unchanged commit, got {run['commit']}"
+    return "expected the results of an optimized Python" if "without" in run["machine"] else ""
 
 
 def main() -> int:
-    """Write or check the page; return the exit code."""
-    results = {each["case"]: each for each in json.loads(RESULTS.read_text())["cases"]}
-    before = PAGE.read_text()
-    if missing := {match["case"] for match in _ROW.finditer(before)} - results.keys():
-        print(f"{PAGE.name}: no result for {', '.join(sorted(missing))}", file=sys.stderr)
+    """Write or check both files; return the exit code."""
+    cases = [match["case"] for match in _ROW.finditer(PAGE.read_text())]
+    if "--cases" in sys.argv[1:]:
+        print(",".join(cases))
+        return 0
+    run = json.loads(RESULTS.read_text())
+    if problem := why_unpublishable(run, cases):
+        print(f"{RESULTS.name}: {problem}; run `make bench PUBLISH=1`", file=sys.stderr)
         return 1
-    after = _ROW.sub(lambda match: row(results[match["case"]], match["work"]), before)
-    if "--check" not in sys.argv[1:]:
-        PAGE.write_text(after)
-    elif after != before:
-        print(f"{PAGE.name} is stale: run `make generate`", file=sys.stderr)
-        return 1
+    results = {each["case"]: each for each in run["cases"]}
+    sections = {"provenance": provenance(run), "headlines": headlines(results)}
+    for path in (PAGE, README):
+        before = path.read_text()
+        after = _SECTION.sub(lambda match: match[1] + sections[match[2]] + match[3], before)
+        if path == PAGE:
+            after = _ROW.sub(lambda match: row(results[match["case"]], match["work"]), after)
+        if "--check" not in sys.argv[1:]:
+            path.write_text(after)
+        elif after != before:
+            print(f"{path.name} is stale: run `make generate`", file=sys.stderr)
+            return 1
     return 0
 
 
