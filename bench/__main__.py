@@ -35,9 +35,10 @@ async def measure(cases: Sequence[Case], run: Run, results: ResultFile) -> list[
     for case in cases:
         run.say(f"{', '.join(case.names)} ...")
         run.syncs_ms.clear()
+        repeats = run.repeats * case.repeat_factor
         try:
-            async with asyncio.timeout(case.timeout_s * max(1, run.repeats / REPEATS)):
-                found = await case.work(run)
+            async with asyncio.timeout(case.timeout_s * max(1, repeats / REPEATS)):
+                found = await case.work(dataclasses.replace(run, repeats=repeats))
         except Exception:  # noqa: BLE001  measure the other cases, too
             traceback.print_exc()
             failed.append(case.names[0])

@@ -51,6 +51,7 @@ class Case:
     work: Callable[[Run], Awaitable[Sequence[Result]]]
     timeout_s: float = 120.0
     only_by_name: bool = False  # it takes very long
+    repeat_factor: int = 1  # more repeats, since the sides differ by less than their noise
 
     def is_selected(self, wanted: Sequence[str]) -> bool:
         """Return whether the user asks for it, by a whole name or the part before a hyphen."""
@@ -62,15 +63,15 @@ class Case:
 
 
 CASES = (
-    Case(("produce-awaited",), writes.awaited),
+    Case(("produce-awaited",), writes.awaited, repeat_factor=4),
     Case(("produce-keyed",), writes.keyed),
-    Case(("produce-transports",), writes.transports),
-    Case(("produce-production",), production.awaited),
+    Case(("produce-transports",), writes.transports, repeat_factor=4),
+    Case(("produce-production",), production.awaited, repeat_factor=4),
     Case(("produce-busy",), writes.awaited_busy),
     Case(("produce-calls",), calls.produces),
-    Case(("produce-at-rate",), writes.at_rate),
+    Case(("produce-at-rate",), writes.at_rate, repeat_factor=2),
     Case(("produce-concurrent",), writes.concurrent),
-    Case(("produce-connections",), processes.connections),
+    Case(("produce-connections",), processes.connections, timeout_s=240),
     Case(("produce-per-record",), pipelined.per_record),
     Case(("produce-batches",), pipelined.batches),
     Case(("produce-pipelined-100",), pipelined.small),
@@ -94,15 +95,15 @@ CASES = (
     Case(("kafka-idle-1000",), kafka.idle, timeout_s=400),
     Case(("encrypted-pipelined", "encrypted-consume", "encrypted-awaited"), encryption.cost),
     Case(("consume-follower", "consume-follower-batches", "consume-follower-cold"), consume.from_start),
-    Case(("consume-tail",), consume.tail),
-    Case(("consume-tail-100",), processes.tails),
+    Case(("consume-tail",), consume.tail, repeat_factor=2),
+    Case(("consume-tail-100",), processes.tails, timeout_s=240),
     Case(("group-join-1", "group-join-10", "group-join-100"), groups.joins),
     Case(("group-move",), groups.moves),
     Case(("group-killed",), groups.losses),
     Case(("group-commit-100",), groups.commits),
     Case(("group-idle-1000",), groups.idle, timeout_s=400),
     Case(("processor",), groups.processing),
-    Case(("queue-jobs",), queues.jobs),
+    Case(("queue-jobs",), queues.jobs, timeout_s=300),
     Case(("bystander-tiny-records",), bystanders.tiny_records),
     Case(("bystander-many-partitions",), bystanders.many_partitions, timeout_s=240),
     Case(("idle-queues",), idle_objects.queues),
