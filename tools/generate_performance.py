@@ -46,8 +46,6 @@ def row(result: dict[str, Any], work: str) -> str:
     """Return the page's row of one case."""
     case, peers = result["case"], result["peers"]
     ours = f"**{number(result['value'])}** {result['unit']}"
-    if "memory_mb" in result["figures"]:
-        ours += f", in {number(result['figures']['memory_mb'])} MB"
     if len(result["values"]) > 1:
         ours += f" ({number(result['min'])} to {number(result['max'])})"
     others = [f"{_PEERS.get(name, name)}: {number(each['value'])}" for name, each in peers.items()]

@@ -58,7 +58,7 @@ async def _compacted(run: Run, case: str, keys: int) -> Sequence[Result]:
     what = (
         f"{keys:,} keys, each written {_TIMES} times on average, values of 100 B: {size >> 20} MiB; in a "
         "process without a speed limit; MB/s of what it reads once, though it reads twice; memory_mb: peak, "
-        "with mapped files; left: the part of the bytes that stays"
+        "with mapped files, valid only if no other case ran before; left: the part of the bytes that stays"
     )
     return [Result(case, "MB/s", "higher", series, what)]
 
