@@ -122,7 +122,7 @@ class TestReads:
 class TestWeakSyncPolicies:
     @pytest.mark.integration
     @pytest.mark.parametrize("more", [0, 60])
-    @pytest.mark.parametrize("seed", [1, 2, 5, 9])  # if the power loss takes enough of both
+    @pytest.mark.parametrize("seed", [1, 3, 5, 9])  # if the power loss takes enough of both
     def test_who_remembers_what_a_majority_lost_stops_and_the_majority_goes_on(
         self, seed: int, more: int
     ) -> None:

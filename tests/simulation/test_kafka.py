@@ -9,8 +9,8 @@ DELAYED = "Produce", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn", "TxnOffs
 
 @pytest.mark.integration
 def test_transactions_survive_delayed_requests_fencing_and_lost_leaders() -> None:
-    outcomes = [run(seed, 3, 15.0, "transactions") for seed in range(3)]
-    assert [each.violation for each in outcomes] == [None] * 3
+    outcomes = [run(seed, 3, 15.0, "transactions") for seed in (0, 1, 2, 5)]
+    assert [each.violation for each in outcomes] == [None] * 4
     assert outcomes[0].digest == run(0, 3, 15.0, "transactions", traced=True).digest
     expected = ["committed", "aborted", "fenced", *(f"delayed-{api}" for api in DELAYED)]
     assert {"lose-leader-at-end-txn", *(f"kafka-{each}" for each in expected)} <= {
