@@ -94,8 +94,10 @@ def cli(address: str, *words: str) -> str:
 def test_doctor_is_clean_on_the_host(nodes: ComposeCluster) -> None:
     checks = [line.split() for line in cli(nodes.addresses["n1"], "doctor").splitlines()]
     assert [each[2] for each in checks if each[:2] == ["ok", "address"]] == list(NODES)
-    problems = {each[1] for each in checks if each and each[0] in ("warning", "unknown", "failed")}
-    assert problems <= {"disk", "fsync", "clock", "round"}, checks  # these describe the test machine
+    failing = [each for each in checks if each and each[0] in ("warning", "unknown", "failed")]
+    problems = {each[3] if each[1] == "alarm" else each[1] for each in failing}
+    # These describe the test machine.
+    assert problems <= {"disk", "fsync", "clock", "round", "OVERLOADED"}, checks
 
 
 @pytest.mark.parametrize("host", ["localhost", "127.0.0.1"])
