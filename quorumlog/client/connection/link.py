@@ -52,6 +52,10 @@ class ResponseStream(Protocol):
         """Let `take` handle responses on arrival, if the transport can. Those it declines go to read()."""
         return
 
+    def is_superseded(self) -> bool:
+        """Return whether a faster transport to the node is available now, which a new stream would use."""
+        return False
+
 
 class ProduceStream(ResponseStream, Protocol):
     """A bidirectional stream of produce requests and their responses, in the same order."""

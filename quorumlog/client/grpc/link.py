@@ -195,6 +195,10 @@ class GrpcStream(ProduceStream):
         self._has_written = False
         self._is_open = False  # the last write succeeded, and write() is not running
         self._putting: asyncio.Task[bool] | None = None
+        self.has_fast_wire: Callable[[], bool] = lambda: False
+
+    def is_superseded(self) -> bool:
+        return self.has_fast_wire()
 
     async def accepted(self) -> bool:
         try:

@@ -2,7 +2,7 @@
 
 The first request to a node uses gRPC. A node advertises its fast wire address in its status, and the link
 connects to it in the background. Requests use gRPC until that succeeds, which may be never if a firewall
-allows only one port.
+allows only one port. A gRPC stream then reports that it is superseded, so that its owner can reopen it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from quorumlog.client.base import errors, forking
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ProduceStream, Response, ResponseStream, lost
 from quorumlog.client.connection.tls import Tls, authorization_of
-from quorumlog.client.grpc.link import GrpcLink
+from quorumlog.client.grpc.link import GrpcLink, GrpcStream
 from quorumlog.client.grpc.methods import CALLS, STREAMS
 from quorumlog.client.wire.connection import ClientConnection
 from quorumlog.proto import service_pb2
@@ -100,8 +100,13 @@ class WireLink:
         return self._open_both_ways(target, Method.PRODUCE_STREAM, decode, self._slow.open_produce)
 
     def open_join(self, target: Target) -> ProduceStream:
+        """Open a group member's stream. It is never reopened, so it does not wait out a dial's backoff."""
+        if target.address in self._not_before_s:
+            self._not_before_s[target.address] = 0.0
         decode = service_pb2.GroupMessage.FromString
-        return self._open_both_ways(target, Method.JOIN_GROUP, decode, self._slow.open_join)
+        return self._open_both_ways(
+            target, Method.JOIN_GROUP, decode, self._slow.open_join, awaits_retry=True
+        )
 
     async def close(self) -> None:
         self._is_closed = True
@@ -193,33 +198,41 @@ class WireLink:
         target: Target,
         method: Method,
         decode: Callable[[bytes], Any],
-        slow: Callable[[Target], ProduceStream],
+        slow: Callable[[Target], GrpcStream],
+        *,
+        awaits_retry: bool = False,
     ) -> ProduceStream:
         return self._open(
             target,
             lambda wire: wire.open(method.number, b"", decode, no_forward=target.no_forward),
             lambda: slow(target),
+            awaits_retry=awaits_retry,
         )
 
     def _open(
         self,
         target: Target,
         fast: Callable[[ClientConnection], ProduceStream],
-        slow: Callable[[], Any],  # a stream that is only read has no write()
+        slow: Callable[[], GrpcStream],
+        *,
+        awaits_retry: bool = False,
     ) -> ProduceStream:
+        def fall_back() -> ProduceStream:
+            stream = slow()
+            stream.has_fast_wire = lambda: self._connected(target.address) is not None
+            return stream
+
         connection = self._connected(target.address)
         if connection is not None:
             return fast(connection)
-        dialling = self._first_dial(target.address)
+        dialling = self._dialling.get(target.address) if awaits_retry else self._first_dial(target.address)
         if dialling is None:
-            opened: ProduceStream = slow()
-            return opened
+            return fall_back()
 
         async def choose() -> ProduceStream:
             await asyncio.wait([dialling], timeout=_LATE_S)
             connection = self._connected(target.address)
-            chosen: ProduceStream = fast(connection) if connection is not None else slow()
-            return chosen
+            return fast(connection) if connection is not None else fall_back()
 
         return LazyStream(target.address, choose())
 
@@ -241,6 +254,10 @@ class LazyStream(ProduceStream):
     def offer_to(self, take: Callable[[Any], bool]) -> None:
         if (chosen := self._ready()) is not None:
             chosen.offer_to(take)
+
+    def is_superseded(self) -> bool:
+        chosen = self._ready()
+        return chosen is not None and chosen.is_superseded()
 
     async def write(self, request: bytes) -> bool:
         return await (await self._chosen()).write(request)

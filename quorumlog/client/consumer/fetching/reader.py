@@ -258,6 +258,8 @@ class Reader:
                 self._is_at_tail = False
                 return  # the response is requested again when there is buffer space
             self._arrived(cursor, response)
+            if stream.is_superseded():
+                return
 
     def _taken_at_once(self, cursor: Cursor, target: Target, response: service_pb2.FetchResponse) -> bool:
         """Buffer a streamed response without waking the fetch task. Return False if the buffer is full."""
