@@ -139,7 +139,7 @@ class Side:
 
 
 async def _listening(port: int) -> None:
-    """Wait for a node. A client that fails to connect to the leader may keep writing through a follower."""
+    """Wait for a node. An older client that fails to reach the leader keeps writing through a follower."""
     while True:
         try:
             _, writer = await asyncio.open_connection("127.0.0.1", port)

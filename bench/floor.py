@@ -4,6 +4,9 @@ The same processes, sockets, file writes and syncs as a cluster of three, and no
 messages to encode, no retries. The leader answers when its own sync and that of one follower are done. So the
 distance from here to our nodes is our own work, and the distance to zero is Python's and the kernel's.
 
+If a consumer subscribes, the leader also tells the first follower of each commit, and that follower passes
+the write on from memory.
+
 `python -m bench.floor FILE [PORT PORT]` is one of the processes: the leader, if it gets the ports of the
 followers. It prints its own port, and ends when its stdin is closed.
 """
@@ -17,18 +20,20 @@ import struct
 import sys
 import threading
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 import uvloop
 
+DESCRIPTION: Final = "the same writes, syncs and round trips in plain asyncio"
 _SIZE: Final = struct.Struct("<I")
 _COUNT: Final = struct.Struct("<Q")
 _FILE_BYTES: Final = 64 << 20
 _MARK: Final = bytes(24)  # a log also writes down how far it is durable
+_SUBSCRIBE, _COMMITTED = b"s", b"c"  # all other frames of clients and of the leader are writes
 
 Take = Callable[["Frames", bytes], None]
 
@@ -110,11 +115,22 @@ class Follower:
     def __init__(self, path: Path) -> None:
         self._file = SyncedFile(path, lambda count: self._leader.send(_COUNT.pack(count)))
         self._leader: Frames
+        self._consumer: Frames | None = None
+        self._uncommitted: deque[bytes] = deque()
 
     def take(self, sender: Frames, frame: bytes) -> None:
-        """Append a frame of the leader."""
-        self._leader = sender
-        self._file.append(frame)
+        """Handle a subscription, a commit, or a write."""
+        if frame == _SUBSCRIBE:
+            self._consumer = sender
+            sender.send(b"")
+        elif frame == _COMMITTED:
+            assert self._consumer is not None
+            self._consumer.send(self._uncommitted.popleft())
+        else:
+            self._leader = sender
+            self._file.append(frame)
+            if self._consumer is not None:
+                self._uncommitted.append(frame)
 
 
 class Leader:
@@ -127,17 +143,19 @@ class Leader:
         self._holds: dict[str, int] = {}  # how many frames are durable, by the follower's port; "": here
         self._waiting: deque[Frames] = deque()
         self._answered = 0
+        self._has_consumer = False
 
     async def follow(self, port: str) -> None:
         """Connect to a follower."""
-        _, connection = await asyncio.get_running_loop().create_connection(
-            lambda: Frames(lambda _, frame: self._held(port, _COUNT.unpack(frame)[0])), "127.0.0.1", int(port)
-        )
+        connection = await _connect(port, lambda _, frame: self._held(port, _COUNT.unpack(frame)[0]))
         self._followers.append(connection)
         self._ports.append(port)
 
     def take(self, sender: Frames, frame: bytes) -> None:
-        """Take a write of a client."""
+        """Handle a subscription or a write."""
+        if frame == _SUBSCRIBE:
+            self._has_consumer = True
+            return
         self._waiting.append(sender)
         self._file.append(frame)
         for follower in self._followers:
@@ -149,7 +167,14 @@ class Leader:
         committed = min(own, max(others))
         while self._answered < committed and self._waiting:
             self._answered += 1
+            if self._has_consumer:
+                self._followers[0].send(_COMMITTED)
             self._waiting.popleft().send(b"")
+
+
+async def _connect(port: str, take: Take) -> Frames:
+    loop = asyncio.get_running_loop()
+    return (await loop.create_connection(lambda: Frames(take), "127.0.0.1", int(port)))[1]
 
 
 async def _serve(path: Path, ports: Sequence[str]) -> None:
@@ -169,6 +194,7 @@ class Floor:
     pids: list[int]
     connection: Frames
     answers: deque[asyncio.Future[None]]
+    follower_port: str
 
     async def write(self, payload: bytes) -> None:
         """Write, and return when it is answered."""
@@ -176,6 +202,17 @@ class Floor:
         self.answers.append(answer)
         self.connection.send(payload)
         await answer
+
+    @asynccontextmanager
+    async def consumer(self) -> AsyncIterator[Callable[[], Awaitable[bytes]]]:
+        """Subscribe at a follower, once and between writes. Yield a function that reads the next write."""
+        arrived: asyncio.Queue[bytes] = asyncio.Queue()
+        connection = await _connect(self.follower_port, lambda _, frame: arrived.put_nowait(frame))
+        with closing(connection.transport):
+            connection.send(_SUBSCRIBE)
+            await arrived.get()
+            self.connection.send(_SUBSCRIBE)
+            yield arrived.get
 
 
 @asynccontextmanager
@@ -200,11 +237,9 @@ async def floor(directory: Path) -> AsyncIterator[Floor]:
     async with AsyncExitStack() as stack:
         followers = [await started(stack), await started(stack)]
         port = await started(stack, *followers)
-        transport, connection = await asyncio.get_running_loop().create_connection(
-            lambda: Frames(lambda _, __: answers.popleft().set_result(None)), "127.0.0.1", int(port)
-        )
-        stack.callback(transport.close)
-        yield Floor(pids, connection, answers)
+        connection = await _connect(port, lambda _, __: answers.popleft().set_result(None))
+        stack.callback(connection.transport.close)
+        yield Floor(pids, connection, answers, followers[0])
 
 
 if __name__ == "__main__":

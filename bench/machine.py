@@ -35,10 +35,21 @@ def loop_cpu_s(pid: int) -> float:
 
 def anonymous_mb(pid: int) -> float:
     """Return the resident memory of a process in MB, without file pages."""
+    found = _status_mb(pid, "RssAnon")
+    assert found, f"no RssAnon of process {pid}"
+    return found
+
+
+def peak_mb(pid: int) -> float:
+    """Return the peak resident memory of a process in MB, with file pages; 0 once it has exited."""
+    return _status_mb(pid, "VmHWM")
+
+
+def _status_mb(pid: int, field: str) -> float:
     for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-        if line.startswith("RssAnon:"):
+        if line.startswith(f"{field}:"):
             return int(line.split()[1]) * 1024 / 1e6
-    raise AssertionError(f"no RssAnon of process {pid}")
+    return 0.0
 
 
 def free_bytes(directory: Path) -> int:

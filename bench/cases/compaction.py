@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-import resource
+import select
 import shutil
 import subprocess
 import time
@@ -14,6 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from bench import machine
 from bench.measure import Sample
 from bench.result import Result
 from bench.run import Run
@@ -31,6 +32,7 @@ _VALUE: Final = os.urandom(100)
 _TIMES: Final = 2  # so often each key was written, on average
 _FILE_BYTES: Final = 256 << 20
 _UNLIMITED: Final = 1 << 40
+_POLL_S: Final = 0.05
 
 
 async def million_keys(run: Run) -> Sequence[Result]:
@@ -58,7 +60,7 @@ async def _compacted(run: Run, case: str, keys: int) -> Sequence[Result]:
     what = (
         f"{keys:,} keys, each written {_TIMES} times on average, values of 100 B: {size >> 20} MiB; in a "
         "process without a speed limit; MB/s of what it reads once, though it reads twice; memory_mb: peak, "
-        "with mapped files, valid only if no other case ran before; left: the part of the bytes that stays"
+        "with mapped files; left: the part of the bytes that stays"
     )
     return [Result(case, "MB/s", "higher", series, what)]
 
@@ -95,10 +97,12 @@ def _condense(group: Path, order: RewriteRequest, size: int) -> Sample:
         assert process.stdout is not None
         process.stdin.write(order.to_json() + "\n\n")
         process.stdin.flush()
+        peak_mb = 0.0  # polled, since getrusage() includes this process and its earlier children
+        while not select.select([process.stdout], [], [], _POLL_S)[0]:
+            peak_mb = max(peak_mb, machine.peak_mb(process.pid))
         made = outcome_from_json(process.stdout.readline())
         elapsed = time.perf_counter() - began
     assert isinstance(made, RewriteResult), made
-    peak_mb = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
     for name in made.names:
         (group / "archive" / name).unlink()
     return Sample(size / 1e6 / elapsed, [elapsed], {"memory_mb": peak_mb, "left": sum(made.sizes) / size})

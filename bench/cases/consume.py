@@ -6,15 +6,17 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing
+from functools import partial
 
 from bench import machine
-from bench.load.readers import reader
+from bench.floor import DESCRIPTION, floor
+from bench.load.readers import Read, reader
 from bench.load.stamps import age_s, stamp
 from bench.measure import Sample, Series, open_loop
 from bench.peers.nats import NatsCluster
 from bench.peers.nats_client import connected
-from bench.result import Result
-from bench.run import Run, Sides
+from bench.result import Limit, Result
+from bench.run import Once, Run, Sides
 from bench.sides import Ours, Side
 from quorumlog.local.process import NodeProcess
 
@@ -118,6 +120,8 @@ async def tail(run: Run) -> Sequence[Result]:
         topic = await sides.ours.target()
         producer = await stack.enter_async_context(sides.ours.client.producer())
         follower = (await sides.ours.followers())[0]
+        least = await stack.enter_async_context(floor(run.directory))
+        read_least = await stack.enter_async_context(least.consumer())
 
         async def once(side: Side) -> Sample:
             if isinstance(side, NatsCluster):
@@ -129,13 +133,14 @@ async def tail(run: Run) -> Sequence[Result]:
                 values = (record.value async for record in consumer)
                 return await _timed(values, lambda payload: producer.send(topic, payload))
 
-        series = await run.alternate(sides, once)
+        works: dict[str, Once] = {side.name: partial(once, side) for side in sides}
+        series = await run.in_turn({**works, "floor": lambda: _timed(_values(read_least), least.write)})
         what = (
             f"100 B, one producer at {_PER_S:g}/s for {_SECONDS:g} s (open loop), one consumer of a follower "
             "at the end of the topic; value is the median latency from the planned time of sending to reading"
             "; NATS: a push consumer, connected to a follower"
         )
-        limit = run.awaited_limit()
+        limit = Limit(series.pop("floor").value, DESCRIPTION)
         return [run.result("consume-tail", "ms", "lower", series, sides, what, limit=limit)]
 
 
@@ -164,9 +169,9 @@ async def _tail_of_nats(side: NatsCluster) -> Sample:
     """Publish to the leader, and read from a follower by a push consumer, which needs no requests."""
     addresses = await side.addresses()
     async with connected(addresses) as stream, reader(side.kind, addresses[1:], side.stream) as read:
+        return await _timed(_values(read), lambda payload: stream.publish(side.stream, payload))
 
-        async def values() -> AsyncIterator[bytes | None]:
-            while True:
-                yield await read()
 
-        return await _timed(values(), lambda payload: stream.publish(side.stream, payload))
+async def _values(read: Read) -> AsyncIterator[bytes | None]:
+    while True:
+        yield await read()

@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
 from bench import machine
-from bench.floor import floor
+from bench.floor import DESCRIPTION, floor
 from bench.load.writers import Write, writer
 from bench.measure import Sample, closed_loop, open_loop
 from bench.result import Limit, Result
@@ -67,7 +67,7 @@ async def _awaited(run: Run, case: str, conditions: str) -> Result:
         works = {side.name: partial(_singly, writes[side.name], side.pids) for side in sides}
         series = await run.in_turn({**works, "floor": partial(_singly, least.write, least.pids)})
         lowest = series.pop("floor")
-        limit = Limit(lowest.value, "the same writes, syncs and round trips in plain asyncio")
+        limit = Limit(lowest.value, DESCRIPTION)
         figures = {f"floor_{name}": lowest.figure(name) for name in lowest.figures}
         what = f"{conditions}100 B, batch 1, one client, one at a time, {_COUNT} per repeat"
         what += "; value is the median latency"
@@ -146,15 +146,15 @@ async def neighbours(count: int) -> AsyncIterator[None]:
 
 async def at_rate(run: Run) -> Sequence[Result]:
     """Measure writes at a fixed rate; latency counts from the planned time of each."""
-    async with run.sides(*_PEERS) as sides, connected(sides) as writes:
+    async with run.sides(*_PEERS) as sides, connected(sides) as writes, floor(run.directory) as least:
 
-        async def once(side: Side) -> Sample:
-            write = writes[side.name]
+        async def once(write: Write) -> Sample:
             return (await open_loop(lambda: write(PAYLOAD), per_s=_PER_S, seconds=_SECONDS)).latency()
 
-        series = await run.alternate(sides, once)
+        writes["floor"] = least.write
+        series = await run.in_turn({name: partial(once, write) for name, write in writes.items()})
         what = f"100 B, one client, open loop at {_PER_S:g}/s for {_SECONDS:g} s; value is the median latency"
-        limit = run.awaited_limit()
+        limit = Limit(series.pop("floor").value, DESCRIPTION)
         return [run.result("produce-at-rate", "ms", "lower", series, sides, what, limit=limit)]
 
 
