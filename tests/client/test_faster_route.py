@@ -8,7 +8,9 @@ import itertools
 import pytest
 
 from quorumlog.client import AsyncClient
+from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.wire import link
+from quorumlog.proto import service_pb2
 from tests.client.conftest import addresses
 from tests.support.local_node import LocalNode, config_for, until
 
@@ -77,11 +79,25 @@ async def test_a_producer_and_a_consumer_move_to_the_fast_wire_and_keep_the_orde
 async def test_a_group_member_joins_over_the_fast_wire_right_after_a_failed_dial(gate, monkeypatch):
     monkeypatch.setattr(link, "_AGAIN_S", 3600)
     monkeypatch.setattr(link, "_LATE_S", 20)
-    async with AsyncClient(gate.node.address) as client:
+    async with asyncio.timeout(30), AsyncClient(gate.node.address) as client:
         await until(lambda: bool(client._connection._link._not_before_s))
         gate.is_open = True
         async with client.queue("orders", group="workers"):
             assert gate.streams == 1
+
+
+async def test_a_group_member_asks_the_leader_for_its_fast_wire_before_it_joins(gate, monkeypatch):
+    monkeypatch.setattr(link, "_LATE_S", 20)
+    gate.is_open = True
+    wire_link = link.WireLink("worker", None)
+    follower = service_pb2.NodeStatus(node_id="n2", client_address="n2:9650", wire_address="n2:9653")
+    wire_link._learn("n3:9650", service_pb2.StatusResponse(nodes=[follower, service_pb2.NodeStatus()]))
+    stream = wire_link.open_join(Target(gate.node.address))
+    try:
+        await asyncio.wait_for(until(lambda: gate.streams == 1), 30)
+    finally:
+        stream.cancel()
+        await wire_link.close()
 
 
 async def test_a_producer_leaves_a_follower_once_the_leader_responds(near):

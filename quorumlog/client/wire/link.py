@@ -13,6 +13,7 @@ import ssl
 import time
 import weakref
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -100,13 +101,17 @@ class WireLink:
         return self._open_both_ways(target, Method.PRODUCE_STREAM, decode, self._slow.open_produce)
 
     def open_join(self, target: Target) -> ProduceStream:
-        """Open a group member's stream. It is never reopened, so it does not wait out a dial's backoff."""
-        if target.address in self._not_before_s:
-            self._not_before_s[target.address] = 0.0
+        """Open a group member's stream. It cannot move later, so it first tries to reach the fast wire."""
         decode = service_pb2.GroupMessage.FromString
-        return self._open_both_ways(
-            target, Method.JOIN_GROUP, decode, self._slow.open_join, awaits_retry=True
-        )
+        join = partial(self._open_both_ways, target, Method.JOIN_GROUP, decode, self._slow.open_join)
+        if not self._wires or self._connected(target.address) is not None:
+            return join()
+
+        async def join_after_dial() -> ProduceStream:
+            await self._dial_now(target.address)
+            return join()
+
+        return LazyStream(target.address, join_after_dial())
 
     async def close(self) -> None:
         self._is_closed = True
@@ -168,6 +173,16 @@ class WireLink:
         """Return the task that is connecting to `address`, or None if there is none or it is a retry."""
         return self._dialling.get(address) if address not in self._not_before_s else None
 
+    async def _dial_now(self, address: str) -> None:
+        """Connect even if the fast wire's address is not known yet, or the last dial failed. Wait briefly."""
+        if address not in self._wires:
+            with suppress(errors.QuorumlogError):
+                await self._slow_call(Target(address), service_pb2.StatusRequest(local=True), _LATE_S)
+        if address in self._not_before_s:
+            self._not_before_s[address] = 0.0
+        if self._connected(address) is None and address in self._dialling:
+            await asyncio.wait([self._dialling[address]], timeout=_LATE_S)
+
     async def _dial(self, address: str) -> None:
         wire, _ = self._wires[address]
         host, _, port = wire.rpartition(":")
@@ -199,14 +214,11 @@ class WireLink:
         method: Method,
         decode: Callable[[bytes], Any],
         slow: Callable[[Target], GrpcStream],
-        *,
-        awaits_retry: bool = False,
     ) -> ProduceStream:
         return self._open(
             target,
             lambda wire: wire.open(method.number, b"", decode, no_forward=target.no_forward),
             lambda: slow(target),
-            awaits_retry=awaits_retry,
         )
 
     def _open(
@@ -214,8 +226,6 @@ class WireLink:
         target: Target,
         fast: Callable[[ClientConnection], ProduceStream],
         slow: Callable[[], GrpcStream],
-        *,
-        awaits_retry: bool = False,
     ) -> ProduceStream:
         def fall_back() -> ProduceStream:
             stream = slow()
@@ -225,7 +235,7 @@ class WireLink:
         connection = self._connected(target.address)
         if connection is not None:
             return fast(connection)
-        dialling = self._dialling.get(target.address) if awaits_retry else self._first_dial(target.address)
+        dialling = self._first_dial(target.address)
         if dialling is None:
             return fall_back()
 
