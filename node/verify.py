@@ -349,8 +349,11 @@ class _Replay:
         if offset_index is not None:
             self._report.views_replayed += 1
             replayed = sealable.offset_index.to_bytes(after)
-            if offset_index != as_of_first_release(replayed):
-                self._compare(base, "view", offset_index, replayed)
+            if offset_index not in (replayed, as_of_first_release(replayed)):
+                # The node may have had another snapshot schedule: see _from_first_release.
+                sealable.offset_index.is_before_snapshot ^= True
+                if offset_index != sealable.offset_index.to_bytes(after):
+                    self._compare(base, "view", offset_index, replayed)
         state = self._read(after, "state")
         if state is not None:
             self._report.states_replayed += 1
@@ -359,7 +362,7 @@ class _Replay:
             inherited = _from_first_release(state, after, expected)
             if inherited is not None:
                 machine.sealed(base)
-                machine.restore(after, inherited)  # as the node did: later snapshots build on this one
+                machine.restore(after, inherited)  # later snapshots usually build on this one
                 return
             self._compare(after, "state", state, encode_snapshot(after, expected))
         machine.sealed(base)
@@ -394,17 +397,21 @@ def _from_first_release(file: bytes, base: int, expected: bytes) -> bytes | None
     """Compare a snapshot file with `expected`, the result of a log replay, allowing for an old format.
 
     quorumlog's first release did not store some fields, such as the birth id, so they may differ on an
-    upgraded node. Return the file's snapshot if all other fields are equal, and otherwise None.
+    upgraded node. Those that only schedule snapshots and purges can differ even between snapshots with a
+    birth id: a node that joined later keeps its own values, beside a snapshot that it copied from an upgraded
+    peer. Return the file's snapshot if only such fields differ, and otherwise None.
     """
     try:
         state = decode_snapshot(file, base, file_name(base, "state"))
         found, replayed = StateSnapshot.FromString(state), StateSnapshot.FromString(expected)
     except (Corrupt, DecodeError):
         return None
-    if found.birth_id and replayed.birth_id:
+    if found == replayed:
         return None
+    lacks_birth_id = not (found.birth_id and replayed.birth_id)
     for each in (found, replayed):
-        each.birth_id = b""
+        if lacks_birth_id:
+            each.birth_id = b""
         each.deleted_before = each.deleted_ms = each.previous_state_bytes = 0
     return state if found == replayed else None
 

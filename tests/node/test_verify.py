@@ -13,9 +13,10 @@ from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.verify import main
+from quorumlog.proto.entry_pb2 import StateSnapshot
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
-from quorumlog.storage.snapshot import encode_snapshot
+from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
 from tests.support.commands import MachineOnLog, append, create
 
 OPTIONS = LogOptions(segment_bytes=1 << 20, segment_entries=5, reserve_bytes=0)
@@ -132,6 +133,28 @@ def test_a_state_that_is_whole_but_not_what_the_log_gives_is_found_by_the_replay
     code, report = verify(directory, capsys)
     assert code == 1
     assert "replay" in report["findings"][0]["reason"]  # type: ignore[index]
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"deleted_before": 4, "deleted_ms": 1_000}, 0),
+        ({"previous_state_bytes": 12_345}, 0),
+        ({"birth_id": b"b" * 16}, 1),
+        ({"time_ms": 5}, 1),
+    ],
+    ids=["purge", "schedule", "birth-id", "time"],
+)
+def test_a_snapshot_of_an_upgraded_peer_may_differ_only_in_its_scheduling_fields(
+    directory, capsys, changes, expected
+):
+    for path in directory.rglob("*.state"):
+        base = int(path.stem)
+        snapshot = StateSnapshot.FromString(decode_snapshot(path.read_bytes(), base, ""))
+        snapshot.birth_id = b"a" * 16  # the replay adopts it from the first snapshot
+        snapshot.MergeFrom(StateSnapshot(**changes if base == 16 else {}))
+        path.write_bytes(encode_snapshot(base, snapshot.SerializeToString(deterministic=True)))
+    assert verify(directory, capsys)[0] == expected
 
 
 def test_a_missing_segment_is_named(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
