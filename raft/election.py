@@ -326,12 +326,20 @@ class HardStateReserve:
     it.
     """
 
-    def __init__(self, context: ReplicaContext, leader: Leader, would_block: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        context: ReplicaContext,
+        leader: Leader,
+        would_block: Callable[[], bool],
+        is_slow: Callable[[], bool],
+    ) -> None:
         """Set up the disk space reserve for saving votes. `would_block()` tells if the disk is stalled."""
         self._hard_state = context.hard_state
         self._alarms = context.alarms
         self._leader = leader
         self._would_block = would_block
+        self._is_slow = is_slow
+        self._term = context.hard_state.term  # at the last tick
         self._prepare_at = 0.0
 
     def has(self, saves: int = SPARES) -> bool:
@@ -352,4 +360,7 @@ class HardStateReserve:
     def tick(self, now: float) -> None:
         """Preallocate spare term files, so that a vote can be saved even on a full disk."""
         self._prepare_at = now + PREPARE_S
-        self.has()
+        has_just_saved, self._term = self._term != self._hard_state.term, self._hard_state.term
+        # On a slow disk both block the event loop for seconds, so clients get a turn between them.
+        if not (has_just_saved and self._is_slow()):
+            self.has()

@@ -123,6 +123,16 @@ class TestSlowDisk:
         assert up(old).context.hard_state.term == before
         assert up(old).proposer.proposals.deadline() == float("inf")
 
+    def test_clients_get_a_turn_between_saving_the_term_and_replacing_its_spare_file(self, cluster):
+        old, before = cluster.await_leader(), term(cluster)
+        hard_state = up(old).context.hard_state
+        old.disk_delay = (1.5, 1.5)
+        load(cluster, 3.5)
+        cluster.run_until(lambda: hard_state.term > before, 10)
+        cluster.run(0.5)
+        assert not hard_state.is_prepared
+        cluster.run_until(lambda: hard_state.is_prepared, 10)
+
     @pytest.mark.parametrize("sync_s", [(0.5, 0.5), (0.01, 1.0)])
     def test_the_leader_stays_if_all_disks_are_slow(
         self, cluster: Cluster, sync_s: tuple[float, float]
