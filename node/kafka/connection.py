@@ -142,7 +142,14 @@ class KafkaConnection(asyncio.Protocol):
         if not self._listener.register(self):
             self.transport.abort()
         elif self.is_unauthenticated:
-            self._timer = asyncio.get_running_loop().call_later(_SIGN_IN_S, self.transport.abort)
+            self._timer = asyncio.get_running_loop().call_later(_SIGN_IN_S, self._expire_sign_in)
+
+    def _expire_sign_in(self) -> None:
+        """Disconnect a client that has not signed in, unless its password waits in this node's queue."""
+        if self.sasl.is_verifying:
+            self._timer = asyncio.get_running_loop().call_later(_SIGN_IN_S, self._expire_sign_in)
+        else:
+            self.transport.abort()
 
     def data_received(self, data: bytes) -> None:
         self._buffer += data

@@ -29,6 +29,7 @@ class Sasl:
         self.mechanism = ""  # from the handshake
         self.user: Principal | None = None
         self.has_failed = False
+        self.is_verifying = False  # the client waits for this node
         self._logins = logins
         self._peer = peer
         self._challenge: Challenge | None = None
@@ -38,6 +39,7 @@ class Sasl:
         """Take the client's next message and return the server's. Raises Refusal."""
         logins = self._logins
         assert logins is not None, "a SASL exchange requires password logins to be enabled"
+        self.is_verifying = True
         try:
             if self.mechanism == PLAIN:
                 return await self._plain(logins, message.decode())
@@ -46,6 +48,8 @@ class Sasl:
             return (await self._final(logins, self._challenge, message.decode())).encode()
         except ValueError:
             raise Refusal(Reason.UNAUTHENTICATED, f"not a valid {self.mechanism} message") from None
+        finally:
+            self.is_verifying = False
 
     async def _plain(self, logins: Logins, message: str) -> bytes:
         acting_as, user, password = message.split("\0")
