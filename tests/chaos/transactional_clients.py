@@ -123,8 +123,7 @@ class Clients:
         fields |= {"isolation_level": 1, "max_wait": 200, "min_bytes": 1}
         found = (await connection.call("Fetch", 12, fields)).responses[0].partitions[0]
         if found.error_code:
-            is_trimmed = found.error_code == ErrorCode.offset_out_of_range
-            return max(offset, found.log_start_offset) if is_trimmed else offset, math.inf
+            return offset, math.inf
         batches = wire.batches_of(found)
         end = batches[-1].next_offset if batches else offset
         records = {
@@ -188,6 +187,8 @@ class Clients:
             while offset < end:
                 offset, end = await self._fetch(connection, place, offset, 1 << 20)
                 await asyncio.sleep(_BACKOFF_S if end == math.inf else 0)
+                if end == math.inf:  # retention may have passed it, and the error has no log start offset
+                    offset = max(offset, (await client.beginning_offsets(place[0]))[place[1]])
         self.note(CommittedRead(f"Kafka at {node}", *place, offset, math.inf, _now(), {}))
 
 
