@@ -23,6 +23,7 @@ _SECTION = re.compile(r"(<!-- begin (\w+):.*?-->\n).*?(<!-- end \2 -->)", re.DOT
 _PEERS = {"nats": "NATS", "nats-memory": "NATS without fsync"}
 _SYSTEMS = ("nats", "etcd")  # the peers with the same durability, in the order of the README's columns
 _LIMITS = {"produce-pipelined-1k": "plain files", "failover-frozen": "the election alone"}
+_FLOOR = "plain asyncio"  # ends the description of a limit that bench/floor.py has measured
 _VERSION = re.compile(r"\b(?:nats-server|etcd) \d[\d.]*")
 _HEADLINES = {
     "produce-per-record": "pipelined writes, one call per record",
@@ -51,6 +52,8 @@ def row(result: dict[str, Any], work: str) -> str:
     others = [f"{_PEERS.get(name, name)}: {number(each['value'])}" for name, each in peers.items()]
     if case in _LIMITS:
         others.append(f"{_LIMITS[case]}: {number(result['limit'])}")
+    elif (result["limit_is"] or "").endswith(_FLOOR):
+        others.append(f"{_FLOOR}: {number(result['limit'])}")
     systems = {_PEERS.get(name, name): peers[name] for name in _SYSTEMS if name in peers}
     loads = [
         f"{name} {each['figures']['client_cores']:.0%}".lstrip()
