@@ -2,7 +2,7 @@
 
 The first request to a node uses gRPC. A node advertises its fast wire address in its status, and the link
 connects to it in the background. Requests use gRPC until that succeeds, which may be never if a firewall
-allows only one port. A gRPC stream then reports that it is superseded, so that its owner can reopen it.
+allows only one port. Once it succeeds, gRPC streams report that they are superseded, and are reopened.
 """
 
 from __future__ import annotations
