@@ -92,7 +92,7 @@ class Channels:
         self._renew()
         channel = self._by_address.pop(address, None)
         if channel is None:
-            channel = self._opened(address)
+            channel = self.open(address)
         self._by_address[address] = channel
         if len(self._by_address) > _CHANNELS_MAX:
             self._close(self._by_address.pop(next(iter(self._by_address))))
@@ -123,7 +123,7 @@ class Channels:
                 return channel
         for other in [each for each in self._for_streams if each != address]:
             self._close_idle(other)
-        channels.append(self._opened(address))
+        channels.append(self.open(address))
         return channels[-1]
 
     def _close_idle(self, address: str) -> None:
@@ -155,7 +155,8 @@ class Channels:
             self._close(channel)
         await asyncio.gather(*self._closing)
 
-    def _opened(self, address: str) -> grpc.aio.Channel:
+    def open(self, address: str) -> grpc.aio.Channel:
+        """Return a new channel with a connection of its own. The caller must close it."""
         if self._shown is None:
             return grpc.aio.insecure_channel(address, options=_OPTIONS)
         return grpc.aio.secure_channel(address, self._shown, options=_OPTIONS)

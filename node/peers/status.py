@@ -169,16 +169,26 @@ class StatusCollector:
     async def _status_at(
         self, address: str, request: service_pb2.StatusRequest, timeout_s: float
     ) -> service_pb2.StatusResponse:
-        """Request a node's status. Retry once: a broken idle connection fails the first call that uses it."""
-        method: UnaryCallable = self._channels.to(address).unary_unary(Method.STATUS)
-        raw, deadline = request.SerializeToString(), Deadline.after(timeout_s)
+        """Request a node's status. Retry once: a broken idle connection fails the first call that uses it.
+
+        The retry has its own channel, because gRPC may still route calls to the connection that just failed.
+        """
+        deadline = Deadline.after(timeout_s)
+
+        async def call(channel: grpc.aio.Channel) -> service_pb2.StatusResponse:
+            method: UnaryCallable = channel.unary_unary(Method.STATUS)
+            response = await method(request.SerializeToString(), timeout=deadline.left_s)
+            return service_pb2.StatusResponse.FromString(response)
+
+        shared = self._channels.to(address)
+        is_known_down = shared.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE
         try:
-            response = await method(raw, timeout=timeout_s)
+            return await call(shared)
         except grpc.aio.AioRpcError as error:
-            if error.code() is not grpc.StatusCode.UNAVAILABLE or deadline.is_over:
+            if error.code() is not grpc.StatusCode.UNAVAILABLE or is_known_down or deadline.is_over:
                 raise
-            response = await method(raw, timeout=deadline.left_s)
-        return service_pb2.StatusResponse.FromString(response)
+        async with self._channels.open(address) as channel:
+            return await call(channel)
 
     async def _ask(self, peer: PeerState, timeout_s: float) -> tuple[service_pb2.NodeStatus, int]:
         """Return a peer's status and the feature level that it has applied."""

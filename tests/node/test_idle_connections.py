@@ -64,6 +64,13 @@ async def test_status_reconnects(proxied):
     assert proxy.was_reset.is_set()
 
 
+async def test_the_retry_never_uses_the_broken_connection(proxied):
+    client, proxy = proxied
+    for _ in range(300):  # gRPC notices the failure in another thread, usually in time
+        proxy.invalidate()
+        assert (await client.status()).node("n2").error == ""
+
+
 async def test_keepalive_finds_a_broken_connection_without_a_call(proxied):
     _, proxy = proxied
     await asyncio.sleep(0.2)
