@@ -75,6 +75,7 @@ def _assemble(
         leader_wait_s = _ELECTIONS * config.raft.election_timeout_s_max
         raft_group = RaftGroup(consensus, machine, log, executor, leader_wait_s)
         raft_group.encryption.keyring = keyring
+        raft_group.may_tier = isinstance(provider, Network)
         raft_group.tracer = tracer_of(config.node_id)
         channels = Channels(certificates.channel_credentials if certificates is not None else None)
         router = Router(raft_group, channels, config.limits.produce_timeout_s)

@@ -129,6 +129,7 @@ class Node:
         self._tasks.append(
             asyncio.create_task(keep_catalogue_loaded(group.reader, group.machine.offset_indexes))
         )
+        self._tasks.append(asyncio.create_task(self.services.tiering_monitor.run()))
         logger.info("serving clients at %s, peers at %s", self.client_address, self.peer_address)
 
     async def until_leading(self) -> None:
@@ -166,6 +167,7 @@ class Node:
         for listener in parts.listeners:
             await listener.stop(self._config.limits.shutdown_grace_s)
         await parts.channels.close()
+        parts.raft_group.reader.remote.close()
         await self._consensus.stop()
         parts.executor.shutdown()
         logger.info("stopped")

@@ -96,7 +96,7 @@ class Command(_message.Message):
     def __init__(self, operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ...) -> None: ...
 
 class Operation(_message.Message):
-    __slots__ = ("append", "create_topic", "delete_topic", "open_producer", "set_sync_policy", "move_log_start", "set_feature_level", "guard", "transaction", "commit_offsets", "settle", "create_group", "join_group", "leave_group", "assign_partitions", "take_partitions", "seek_group", "configure_group", "delete_group", "configure_topic", "add_partitions", "move_starts", "archive_topic", "settle_archive", "redact", "set_quota", "forget_producers", "set_log_limit", "add_grant", "remove_grant", "set_role", "use_key", "set_user", "sync_group", "init_transactions", "add_to_transaction", "stage_offsets", "end_transaction", "abort_transaction")
+    __slots__ = ("append", "create_topic", "delete_topic", "open_producer", "set_sync_policy", "move_log_start", "set_feature_level", "guard", "transaction", "commit_offsets", "settle", "create_group", "join_group", "leave_group", "assign_partitions", "take_partitions", "seek_group", "configure_group", "delete_group", "configure_topic", "add_partitions", "move_starts", "archive_topic", "settle_archive", "redact", "set_quota", "forget_producers", "set_log_limit", "add_grant", "remove_grant", "set_role", "use_key", "set_user", "sync_group", "init_transactions", "add_to_transaction", "stage_offsets", "end_transaction", "abort_transaction", "set_bucket")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     DELETE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -136,6 +136,7 @@ class Operation(_message.Message):
     STAGE_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     END_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     ABORT_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
+    SET_BUCKET_FIELD_NUMBER: _ClassVar[int]
     append: Append
     create_topic: CreateTopic
     delete_topic: DeleteTopic
@@ -175,7 +176,8 @@ class Operation(_message.Message):
     stage_offsets: StageOffsets
     end_transaction: EndTransaction
     abort_transaction: AbortTransaction
-    def __init__(self, append: _Optional[_Union[Append, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., open_producer: _Optional[_Union[OpenProducer, _Mapping]] = ..., set_sync_policy: _Optional[_Union[SetSyncPolicy, _Mapping]] = ..., move_log_start: _Optional[_Union[MoveLogStart, _Mapping]] = ..., set_feature_level: _Optional[_Union[SetFeatureLevel, _Mapping]] = ..., guard: _Optional[_Union[Guard, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsets, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., create_group: _Optional[_Union[CreateGroup, _Mapping]] = ..., join_group: _Optional[_Union[JoinGroup, _Mapping]] = ..., leave_group: _Optional[_Union[LeaveGroup, _Mapping]] = ..., assign_partitions: _Optional[_Union[AssignPartitions, _Mapping]] = ..., take_partitions: _Optional[_Union[TakePartitions, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroup, _Mapping]] = ..., configure_group: _Optional[_Union[ConfigureGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., configure_topic: _Optional[_Union[ConfigureTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., move_starts: _Optional[_Union[MoveStarts, _Mapping]] = ..., archive_topic: _Optional[_Union[ArchiveTopic, _Mapping]] = ..., settle_archive: _Optional[_Union[SettleArchive, _Mapping]] = ..., redact: _Optional[_Union[Redact, _Mapping]] = ..., set_quota: _Optional[_Union[SetQuota, _Mapping]] = ..., forget_producers: _Optional[_Union[ForgetProducers, _Mapping]] = ..., set_log_limit: _Optional[_Union[SetLogLimit, _Mapping]] = ..., add_grant: _Optional[_Union[Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[NamedRole, _Mapping]] = ..., use_key: _Optional[_Union[UseKey, _Mapping]] = ..., set_user: _Optional[_Union[User, _Mapping]] = ..., sync_group: _Optional[_Union[SyncGroup, _Mapping]] = ..., init_transactions: _Optional[_Union[InitTransactions, _Mapping]] = ..., add_to_transaction: _Optional[_Union[AddToTransaction, _Mapping]] = ..., stage_offsets: _Optional[_Union[StageOffsets, _Mapping]] = ..., end_transaction: _Optional[_Union[EndTransaction, _Mapping]] = ..., abort_transaction: _Optional[_Union[AbortTransaction, _Mapping]] = ...) -> None: ...
+    set_bucket: SetBucket
+    def __init__(self, append: _Optional[_Union[Append, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., open_producer: _Optional[_Union[OpenProducer, _Mapping]] = ..., set_sync_policy: _Optional[_Union[SetSyncPolicy, _Mapping]] = ..., move_log_start: _Optional[_Union[MoveLogStart, _Mapping]] = ..., set_feature_level: _Optional[_Union[SetFeatureLevel, _Mapping]] = ..., guard: _Optional[_Union[Guard, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsets, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., create_group: _Optional[_Union[CreateGroup, _Mapping]] = ..., join_group: _Optional[_Union[JoinGroup, _Mapping]] = ..., leave_group: _Optional[_Union[LeaveGroup, _Mapping]] = ..., assign_partitions: _Optional[_Union[AssignPartitions, _Mapping]] = ..., take_partitions: _Optional[_Union[TakePartitions, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroup, _Mapping]] = ..., configure_group: _Optional[_Union[ConfigureGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., configure_topic: _Optional[_Union[ConfigureTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., move_starts: _Optional[_Union[MoveStarts, _Mapping]] = ..., archive_topic: _Optional[_Union[ArchiveTopic, _Mapping]] = ..., settle_archive: _Optional[_Union[SettleArchive, _Mapping]] = ..., redact: _Optional[_Union[Redact, _Mapping]] = ..., set_quota: _Optional[_Union[SetQuota, _Mapping]] = ..., forget_producers: _Optional[_Union[ForgetProducers, _Mapping]] = ..., set_log_limit: _Optional[_Union[SetLogLimit, _Mapping]] = ..., add_grant: _Optional[_Union[Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[NamedRole, _Mapping]] = ..., use_key: _Optional[_Union[UseKey, _Mapping]] = ..., set_user: _Optional[_Union[User, _Mapping]] = ..., sync_group: _Optional[_Union[SyncGroup, _Mapping]] = ..., init_transactions: _Optional[_Union[InitTransactions, _Mapping]] = ..., add_to_transaction: _Optional[_Union[AddToTransaction, _Mapping]] = ..., stage_offsets: _Optional[_Union[StageOffsets, _Mapping]] = ..., end_transaction: _Optional[_Union[EndTransaction, _Mapping]] = ..., abort_transaction: _Optional[_Union[AbortTransaction, _Mapping]] = ..., set_bucket: _Optional[_Union[SetBucket, _Mapping]] = ...) -> None: ...
 
 class Append(_message.Message):
     __slots__ = ("topic_id", "partition", "batch", "key_hashes", "transactional_id")
@@ -202,7 +204,7 @@ class CreateTopic(_message.Message):
     def __init__(self, name: _Optional[str] = ..., partitions: _Optional[int] = ..., settings: _Optional[_Union[TopicSettings, _Mapping]] = ...) -> None: ...
 
 class TopicSettings(_message.Message):
-    __slots__ = ("retention_ms", "retention_bytes", "retention_records", "cleanup", "min_compaction_lag_ms", "max_compaction_lag_ms", "delete_retention_ms", "max_record_bytes", "key_guards", "kafka_batch_bytes", "kafka_configs")
+    __slots__ = ("retention_ms", "retention_bytes", "retention_records", "cleanup", "min_compaction_lag_ms", "max_compaction_lag_ms", "delete_retention_ms", "max_record_bytes", "key_guards", "kafka_batch_bytes", "kafka_configs", "local_retention_ms", "local_retention_bytes")
     RETENTION_MS_FIELD_NUMBER: _ClassVar[int]
     RETENTION_BYTES_FIELD_NUMBER: _ClassVar[int]
     RETENTION_RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -214,6 +216,8 @@ class TopicSettings(_message.Message):
     KEY_GUARDS_FIELD_NUMBER: _ClassVar[int]
     KAFKA_BATCH_BYTES_FIELD_NUMBER: _ClassVar[int]
     KAFKA_CONFIGS_FIELD_NUMBER: _ClassVar[int]
+    LOCAL_RETENTION_MS_FIELD_NUMBER: _ClassVar[int]
+    LOCAL_RETENTION_BYTES_FIELD_NUMBER: _ClassVar[int]
     retention_ms: int
     retention_bytes: int
     retention_records: int
@@ -225,10 +229,12 @@ class TopicSettings(_message.Message):
     key_guards: bool
     kafka_batch_bytes: int
     kafka_configs: str
-    def __init__(self, retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., retention_records: _Optional[int] = ..., cleanup: _Optional[_Union[Cleanup, str]] = ..., min_compaction_lag_ms: _Optional[int] = ..., max_compaction_lag_ms: _Optional[int] = ..., delete_retention_ms: _Optional[int] = ..., max_record_bytes: _Optional[int] = ..., key_guards: bool = ..., kafka_batch_bytes: _Optional[int] = ..., kafka_configs: _Optional[str] = ...) -> None: ...
+    local_retention_ms: int
+    local_retention_bytes: int
+    def __init__(self, retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., retention_records: _Optional[int] = ..., cleanup: _Optional[_Union[Cleanup, str]] = ..., min_compaction_lag_ms: _Optional[int] = ..., max_compaction_lag_ms: _Optional[int] = ..., delete_retention_ms: _Optional[int] = ..., max_record_bytes: _Optional[int] = ..., key_guards: bool = ..., kafka_batch_bytes: _Optional[int] = ..., kafka_configs: _Optional[str] = ..., local_retention_ms: _Optional[int] = ..., local_retention_bytes: _Optional[int] = ...) -> None: ...
 
 class ArchiveTopic(_message.Message):
-    __slots__ = ("topic_id", "replaces", "next_base", "files", "sizes", "records", "tombstones", "newest_only", "tombstones_before", "deletes_gone", "redacted_through", "keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written", "progress")
+    __slots__ = ("topic_id", "replaces", "next_base", "files", "sizes", "records", "tombstones", "newest_only", "tombstones_before", "deletes_gone", "redacted_through", "keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written", "progress", "uploaded", "bucket")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
     NEXT_BASE_FIELD_NUMBER: _ClassVar[int]
@@ -247,6 +253,8 @@ class ArchiveTopic(_message.Message):
     YOUNG_FROM_FIELD_NUMBER: _ClassVar[int]
     RECORDS_WRITTEN_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    UPLOADED_FIELD_NUMBER: _ClassVar[int]
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     replaces: int
     next_base: int
@@ -265,7 +273,9 @@ class ArchiveTopic(_message.Message):
     young_from: int
     records_written: int
     progress: CompactionProgress
-    def __init__(self, topic_id: _Optional[int] = ..., replaces: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., newest_only: bool = ..., tombstones_before: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., redacted_through: _Optional[int] = ..., keeps_undo: bool = ..., undo: _Optional[_Union[UndoFiles, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., young_from: _Optional[int] = ..., records_written: _Optional[int] = ..., progress: _Optional[_Union[CompactionProgress, _Mapping]] = ...) -> None: ...
+    uploaded: _containers.RepeatedScalarFieldContainer[int]
+    bucket: str
+    def __init__(self, topic_id: _Optional[int] = ..., replaces: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., newest_only: bool = ..., tombstones_before: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., redacted_through: _Optional[int] = ..., keeps_undo: bool = ..., undo: _Optional[_Union[UndoFiles, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., young_from: _Optional[int] = ..., records_written: _Optional[int] = ..., progress: _Optional[_Union[CompactionProgress, _Mapping]] = ..., uploaded: _Optional[_Iterable[int]] = ..., bucket: _Optional[str] = ...) -> None: ...
 
 class CompactionProgress(_message.Message):
     __slots__ = ("next_base", "group_size", "pending", "tombstones_before", "young_from", "young", "ends", "records", "tombstones")
@@ -911,7 +921,7 @@ class Member(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., peer_address: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., learner: bool = ..., number: _Optional[int] = ...) -> None: ...
 
 class StateSnapshot(_message.Message):
-    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "key_counts", "users", "previous_state_bytes", "rewinds", "clock_steps", "epoch_starts", "partition_transactions", "pending_offsets")
+    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "key_counts", "users", "previous_state_bytes", "rewinds", "clock_steps", "epoch_starts", "partition_transactions", "pending_offsets", "bucket")
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
@@ -940,6 +950,7 @@ class StateSnapshot(_message.Message):
     EPOCH_STARTS_FIELD_NUMBER: _ClassVar[int]
     PARTITION_TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
     PENDING_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
     raft_index: int
     time_ms: int
     feature_level: int
@@ -968,7 +979,8 @@ class StateSnapshot(_message.Message):
     epoch_starts: _containers.RepeatedCompositeFieldContainer[EpochStart]
     partition_transactions: _containers.RepeatedCompositeFieldContainer[PartitionTransactions]
     pending_offsets: _containers.RepeatedCompositeFieldContainer[PendingOffset]
-    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., key_counts: _Optional[_Iterable[_Union[KeyCount, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ..., rewinds: _Optional[_Iterable[_Union[Rewind, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ..., epoch_starts: _Optional[_Iterable[_Union[EpochStart, _Mapping]]] = ..., partition_transactions: _Optional[_Iterable[_Union[PartitionTransactions, _Mapping]]] = ..., pending_offsets: _Optional[_Iterable[_Union[PendingOffset, _Mapping]]] = ...) -> None: ...
+    bucket: str
+    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., key_counts: _Optional[_Iterable[_Union[KeyCount, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ..., rewinds: _Optional[_Iterable[_Union[Rewind, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ..., epoch_starts: _Optional[_Iterable[_Union[EpochStart, _Mapping]]] = ..., partition_transactions: _Optional[_Iterable[_Union[PartitionTransactions, _Mapping]]] = ..., pending_offsets: _Optional[_Iterable[_Union[PendingOffset, _Mapping]]] = ..., bucket: _Optional[str] = ...) -> None: ...
 
 class PartitionTransactions(_message.Message):
     __slots__ = ("topic_id", "partition", "open", "aborted")
@@ -1121,7 +1133,7 @@ class KeyCount(_message.Message):
     def __init__(self, key_id: _Optional[int] = ..., encryptions: _Optional[int] = ...) -> None: ...
 
 class ArchivedTopicState(_message.Message):
-    __slots__ = ("topic_id", "raft_index", "next_base", "files", "sizes", "records", "tombstones", "alone_before", "alone_since", "alone_since_ms", "deletes_gone", "deletes_since", "archived_ms", "redacted_through", "before", "dirty_bytes", "dirty_since_ms", "progress")
+    __slots__ = ("topic_id", "raft_index", "next_base", "files", "sizes", "records", "tombstones", "alone_before", "alone_since", "alone_since_ms", "deletes_gone", "deletes_since", "archived_ms", "redacted_through", "before", "dirty_bytes", "dirty_since_ms", "progress", "remote")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     NEXT_BASE_FIELD_NUMBER: _ClassVar[int]
@@ -1140,6 +1152,7 @@ class ArchivedTopicState(_message.Message):
     DIRTY_BYTES_FIELD_NUMBER: _ClassVar[int]
     DIRTY_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    REMOTE_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     raft_index: int
     next_base: int
@@ -1158,7 +1171,42 @@ class ArchivedTopicState(_message.Message):
     dirty_bytes: int
     dirty_since_ms: int
     progress: CompactionProgress
-    def __init__(self, topic_id: _Optional[int] = ..., raft_index: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., alone_before: _Optional[int] = ..., alone_since: _Optional[int] = ..., alone_since_ms: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., deletes_since: _Optional[int] = ..., archived_ms: _Optional[int] = ..., redacted_through: _Optional[int] = ..., before: _Optional[_Union[ArchivedTopicState, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., progress: _Optional[_Union[CompactionProgress, _Mapping]] = ...) -> None: ...
+    remote: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_id: _Optional[int] = ..., raft_index: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., alone_before: _Optional[int] = ..., alone_since: _Optional[int] = ..., alone_since_ms: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., deletes_since: _Optional[int] = ..., archived_ms: _Optional[int] = ..., redacted_through: _Optional[int] = ..., before: _Optional[_Union[ArchivedTopicState, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., progress: _Optional[_Union[CompactionProgress, _Mapping]] = ..., remote: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class Stub(_message.Message):
+    __slots__ = ("birth_id", "size", "index_position", "block_bytes", "crcs", "planned_after", "next_base", "first_append_time_ms", "last_append_time_ms", "ends", "sizes", "largest_ms")
+    BIRTH_ID_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    INDEX_POSITION_FIELD_NUMBER: _ClassVar[int]
+    BLOCK_BYTES_FIELD_NUMBER: _ClassVar[int]
+    CRCS_FIELD_NUMBER: _ClassVar[int]
+    PLANNED_AFTER_FIELD_NUMBER: _ClassVar[int]
+    NEXT_BASE_FIELD_NUMBER: _ClassVar[int]
+    FIRST_APPEND_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    LAST_APPEND_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    ENDS_FIELD_NUMBER: _ClassVar[int]
+    SIZES_FIELD_NUMBER: _ClassVar[int]
+    LARGEST_MS_FIELD_NUMBER: _ClassVar[int]
+    birth_id: bytes
+    size: int
+    index_position: int
+    block_bytes: int
+    crcs: _containers.RepeatedScalarFieldContainer[int]
+    planned_after: int
+    next_base: int
+    first_append_time_ms: int
+    last_append_time_ms: int
+    ends: _containers.RepeatedScalarFieldContainer[int]
+    sizes: _containers.RepeatedScalarFieldContainer[int]
+    largest_ms: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, birth_id: _Optional[bytes] = ..., size: _Optional[int] = ..., index_position: _Optional[int] = ..., block_bytes: _Optional[int] = ..., crcs: _Optional[_Iterable[int]] = ..., planned_after: _Optional[int] = ..., next_base: _Optional[int] = ..., first_append_time_ms: _Optional[int] = ..., last_append_time_ms: _Optional[int] = ..., ends: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., largest_ms: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class SetBucket(_message.Message):
+    __slots__ = ("url",)
+    URL_FIELD_NUMBER: _ClassVar[int]
+    url: str
+    def __init__(self, url: _Optional[str] = ...) -> None: ...
 
 class ProducerState(_message.Message):
     __slots__ = ("producer_id", "epoch", "streams", "name", "identity", "mark", "last_transaction", "opener", "opened_ms", "kafka", "lost_streams", "transactional")

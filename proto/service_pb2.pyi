@@ -491,7 +491,7 @@ class ListTopicsResponse(_message.Message):
     def __init__(self, topics: _Optional[_Iterable[_Union[TopicDescription, _Mapping]]] = ..., applied_index: _Optional[int] = ..., token: _Optional[bytes] = ...) -> None: ...
 
 class TopicDescription(_message.Message):
-    __slots__ = ("name", "topic_id", "created_ms", "partitions", "raft_group", "settings", "archived", "redacted_at")
+    __slots__ = ("name", "topic_id", "created_ms", "partitions", "raft_group", "settings", "archived", "redacted_at", "tiered")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     CREATED_MS_FIELD_NUMBER: _ClassVar[int]
@@ -500,6 +500,7 @@ class TopicDescription(_message.Message):
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     ARCHIVED_FIELD_NUMBER: _ClassVar[int]
     REDACTED_AT_FIELD_NUMBER: _ClassVar[int]
+    TIERED_FIELD_NUMBER: _ClassVar[int]
     name: str
     topic_id: int
     created_ms: int
@@ -508,7 +509,18 @@ class TopicDescription(_message.Message):
     settings: _entry_pb2.TopicSettings
     archived: Archived
     redacted_at: int
-    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ..., created_ms: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[PartitionDescription, _Mapping]]] = ..., raft_group: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.TopicSettings, _Mapping]] = ..., archived: _Optional[_Union[Archived, _Mapping]] = ..., redacted_at: _Optional[int] = ...) -> None: ...
+    tiered: TieredBytes
+    def __init__(self, name: _Optional[str] = ..., topic_id: _Optional[int] = ..., created_ms: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[PartitionDescription, _Mapping]]] = ..., raft_group: _Optional[int] = ..., settings: _Optional[_Union[_entry_pb2.TopicSettings, _Mapping]] = ..., archived: _Optional[_Union[Archived, _Mapping]] = ..., redacted_at: _Optional[int] = ..., tiered: _Optional[_Union[TieredBytes, _Mapping]] = ...) -> None: ...
+
+class TieredBytes(_message.Message):
+    __slots__ = ("local_bytes", "remote_bytes", "backlog_bytes")
+    LOCAL_BYTES_FIELD_NUMBER: _ClassVar[int]
+    REMOTE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    BACKLOG_BYTES_FIELD_NUMBER: _ClassVar[int]
+    local_bytes: int
+    remote_bytes: int
+    backlog_bytes: int
+    def __init__(self, local_bytes: _Optional[int] = ..., remote_bytes: _Optional[int] = ..., backlog_bytes: _Optional[int] = ...) -> None: ...
 
 class Archived(_message.Message):
     __slots__ = ("records", "bytes", "time_ms", "may_be_undone")
@@ -1638,21 +1650,23 @@ class StatePiece(_message.Message):
     def __init__(self, data: _Optional[bytes] = ..., is_leased: bool = ...) -> None: ...
 
 class SumSegmentsRequest(_message.Message):
-    __slots__ = ("first_base", "bytes_per_second", "through_index", "node_id", "with_archive")
+    __slots__ = ("first_base", "bytes_per_second", "through_index", "node_id", "with_archive", "with_remote")
     FIRST_BASE_FIELD_NUMBER: _ClassVar[int]
     BYTES_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
     THROUGH_INDEX_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     WITH_ARCHIVE_FIELD_NUMBER: _ClassVar[int]
+    WITH_REMOTE_FIELD_NUMBER: _ClassVar[int]
     first_base: int
     bytes_per_second: int
     through_index: int
     node_id: str
     with_archive: bool
-    def __init__(self, first_base: _Optional[int] = ..., bytes_per_second: _Optional[int] = ..., through_index: _Optional[int] = ..., node_id: _Optional[str] = ..., with_archive: bool = ...) -> None: ...
+    with_remote: bool
+    def __init__(self, first_base: _Optional[int] = ..., bytes_per_second: _Optional[int] = ..., through_index: _Optional[int] = ..., node_id: _Optional[str] = ..., with_archive: bool = ..., with_remote: bool = ...) -> None: ...
 
 class SegmentSum(_message.Message):
-    __slots__ = ("base", "last_index", "bytes", "crc32c", "chain", "error", "archive_file", "archive_checked")
+    __slots__ = ("base", "last_index", "bytes", "crc32c", "chain", "error", "archive_file", "archive_checked", "is_remote")
     BASE_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
     BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -1661,6 +1675,7 @@ class SegmentSum(_message.Message):
     ERROR_FIELD_NUMBER: _ClassVar[int]
     ARCHIVE_FILE_FIELD_NUMBER: _ClassVar[int]
     ARCHIVE_CHECKED_FIELD_NUMBER: _ClassVar[int]
+    IS_REMOTE_FIELD_NUMBER: _ClassVar[int]
     base: int
     last_index: int
     bytes: int
@@ -1669,4 +1684,5 @@ class SegmentSum(_message.Message):
     error: str
     archive_file: str
     archive_checked: bool
-    def __init__(self, base: _Optional[int] = ..., last_index: _Optional[int] = ..., bytes: _Optional[int] = ..., crc32c: _Optional[int] = ..., chain: _Optional[int] = ..., error: _Optional[str] = ..., archive_file: _Optional[str] = ..., archive_checked: bool = ...) -> None: ...
+    is_remote: bool
+    def __init__(self, base: _Optional[int] = ..., last_index: _Optional[int] = ..., bytes: _Optional[int] = ..., crc32c: _Optional[int] = ..., chain: _Optional[int] = ..., error: _Optional[str] = ..., archive_file: _Optional[str] = ..., archive_checked: bool = ..., is_remote: bool = ...) -> None: ...

@@ -4,6 +4,7 @@
       NoSpace          the disk is full or no file can be opened; nothing was changed: retry later
       OutOfLog         the entry is not here: dropped by retention, truncated, or not yet appended
       NotReplicated    an archive file has not yet been copied from another node
+        StoreUnavailable the object store of tiered storage fails or does not respond: retry later
       KeyMissing       a batch needs an encryption key that is not here
       NotAuthentic     an encrypted batch was altered, checksums included
       Corrupt          a checksum or a structure is wrong; the file is quarantined: fetch it from a peer
@@ -42,6 +43,10 @@ class OutOfLog(StorageError):
 
 class NotReplicated(StorageError):
     """A file has not yet been copied from another node."""
+
+
+class StoreUnavailable(NotReplicated):
+    """A request to the object store failed. The message names the store."""
 
 
 class Corrupt(StorageError):

@@ -232,6 +232,7 @@ DIRECTORY_ID_BYTES = 16
 
 ARCHIVE_HEADER = struct.Struct("<8sHHIQQ")
 ARCHIVE_MAGIC = b"QLOGARC\0"
+STUB_MAGIC = b"QLOGSTB\0"  # the same header, then entry_pb2.Stub and its SUM; see archive/stub.py
 ARCHIVE_HEADER_BYTES = ARCHIVE_HEADER.size + 4
 ARCHIVE_FOOTER = struct.Struct("<Q")
 ARCHIVE_FOOTER_BYTES = ARCHIVE_FOOTER.size + 4

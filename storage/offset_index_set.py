@@ -18,6 +18,7 @@ from typing import Protocol, TypeAlias
 from quorumlog.proto.invariants import checked
 from quorumlog.storage.archive.archive import Archive
 from quorumlog.storage.archive.batch_file import BatchFile
+from quorumlog.storage.catalogue.archived import FileSummary
 from quorumlog.storage.catalogue.extents import Extents
 from quorumlog.storage.catalogue.segments import SegmentCatalogue
 from quorumlog.storage.errors import Corrupt, NotReplicated
@@ -230,6 +231,32 @@ class OffsetIndexSet:
             and offset < self._archive_end(topic_id, partition)
         )
 
+    def remote_at(self, topic_id: int, partition: int, offset: int) -> FileSummary | None:
+        """Return the summary of the remote file that covers an offset, or None if the offset is local."""
+        archived = self.archive.topics.get(topic_id)
+        if archived is None or not archived.remote:
+            return None
+        files = self.archive.files_of(topic_id)
+        file = files.partition(partition)[0].file_at(offset)
+        if file is None or file not in archived.remote:
+            return None
+        summary = files.summaries[file]
+        index = summary.next_base - 1
+        return summary._replace(
+            first_append_time_ms=rewound_ms(self.rewinds, index, summary.first_append_time_ms),
+            last_append_time_ms=rewound_ms(self.rewinds, index, summary.last_append_time_ms),
+        )
+
+    def remote_end(self, topic_id: int, partition: int) -> int:
+        """Return the offset after a partition's last remote file, or 0. Raises Corrupt, NotReplicated."""
+        archived = self.archive.topics.get(topic_id)
+        if archived is None or not archived.remote:
+            return 0
+        self.archive.require_all(topic_id)
+        extents, _ = self.archive.files_of(topic_id).partition(partition)
+        newest_first = zip(reversed(extents.files), reversed(extents.ends), strict=True)
+        return next((end for file, end in newest_first if file in archived.remote), 0)
+
     def _archive_end(self, topic_id: int, partition: int) -> int:
         """Return the offset after a partition's archived records.
 
@@ -265,23 +292,30 @@ class OffsetIndexSet:
         return start
 
     def offset_at_time(
-        self, topic_id: int, partition: int, append_time_ms: int, start: int = 0
+        self, topic_id: int, partition: int, append_time_ms: int, start: int = 0, *, is_local: bool = False
     ) -> tuple[int, int] | None:
         """Find the first batch from offset `start` on that was appended at or after `append_time_ms`.
 
-        Returns its base offset and append time, or None if there is none. Raises Corrupt, NotReplicated.
+        Returns its base offset and append time, or None if there is none. With `is_local`, a remote file is
+        not read, and counts as one batch with the time of its last record. Raises Corrupt, NotReplicated.
         """
         key, offset = (topic_id, partition), start
-        while offset_index := self._offset_index_at(
-            key, offset := self._skip_older(key, offset, append_time_ms)
-        ):
+        while True:
+            offset = self._skip_older(key, offset, append_time_ms)
+            if is_local and (remote := self.remote_at(*key, offset)):
+                self.archive.require_all(topic_id)
+                if remote.sizes[partition] and remote.last_append_time_ms >= append_time_ms:
+                    return offset, remote.last_append_time_ms
+                offset = remote.ends[partition]
+                continue
+            if (offset_index := self._offset_index_at(key, offset)) is None:
+                return None
             row = offset_index.row_at_time(topic_id, partition, append_time_ms)
             if row is not None and row.next_offset <= offset:
                 row = next(iter(offset_index.rows(topic_id, partition, offset, 0, 1)), None)
             if row is not None and (time_ms := rewound(self.rewinds, row).append_time_ms) >= append_time_ms:
                 return row.base_offset, time_ms
             offset = offset_index.next_offset(topic_id, partition) or 0
-        return None
 
     def _skip_older(self, key: PartitionKey, offset: int, time_ms: int) -> int:
         """Advance an offset past the files that have only batches from before a time."""

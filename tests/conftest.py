@@ -18,6 +18,7 @@ from quorumlog.client.base.log_relay import log_relay
 from quorumlog.proto.invariants import enforce
 from tests.support.compose import build_image, compose_command
 from tests.support.nodes import NodeCluster
+from tests.support.object_store import WEED, Seaweed
 
 pytest_plugins = ["tests.skips", "tests.tiers"]
 
@@ -149,3 +150,12 @@ class RelayedLogCapture:
 @pytest.fixture
 def caplog(caplog: pytest.LogCaptureFixture) -> RelayedLogCapture:
     return RelayedLogCapture(caplog)
+
+
+@pytest.fixture(scope="module")
+def seaweed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seaweed]:
+    """A real S3-compatible store."""
+    if WEED is None:
+        pytest.skip("no weed on PATH: see tests/support/object_store.py")
+    with Seaweed(tmp_path_factory.mktemp("weed")) as store:
+        yield store

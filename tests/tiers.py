@@ -17,7 +17,7 @@ import pytest
 _CLUSTER_FOLDERS = {"abuse", "cluster"}
 # The tests in these folders, or with these fixtures, need programs that a contributor may not have.
 _INTEGRATION_FOLDERS = {"deploy", "operate"}
-_INTEGRATION_FIXTURES = {"browser", "bucket", "docker_engine", "postgres"}
+_INTEGRATION_FIXTURES = {"browser", "seaweed", "docker_engine", "postgres"}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -17,6 +17,7 @@ from quorumlog.node.cleaner.facts import Facts
 from quorumlog.node.cleaner.plan import Plan, Rewrite
 from quorumlog.node.cleaner.rewriter import Rewriter, run_each
 from quorumlog.node.cleaner.survey import Survey
+from quorumlog.node.cleaner.sweeper import Sweeper
 from quorumlog.node.config.node_config import LogConfig
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -69,7 +70,8 @@ class _Term:
         self._log = raft_group.log
         self._config = config
         self._stats = stats
-        self._survey = Survey(raft_group)
+        self._survey = Survey(raft_group, config.segment_bytes)
+        self._sweeper = Sweeper(raft_group, stats)
         self._rewriter = Rewriter(raft_group, config.clean_bytes_per_s, stats)
         self._loop = asyncio.get_running_loop()
         self._woken = asyncio.Event()  # something has changed that allows the next step
@@ -77,6 +79,8 @@ class _Term:
         self._round: asyncio.Task[None] | None = None
         self._busy: frozenset[int] = frozenset()  # the topics of that round
         self._compacted_at = self._moved_at = 0
+        self._was_uploading = False
+        self._store_retry_at = 0.0
         self._failures: dict[int, tuple[str, float]] = {}  # by topic id: the error, and when to retry
         # For how long it has been blocked, and when that was measured.
         self._blocked: tuple[float, float] | None = None
@@ -86,6 +90,8 @@ class _Term:
     def stop(self) -> None:
         if self._round is not None:
             self._round.cancel()
+        self._sweeper.stop()
+        self._stats.transfer_problem = ""
         self._report([])
 
     async def repeat(self) -> None:
@@ -109,6 +115,7 @@ class _Term:
 
     async def _pass(self) -> list[str]:
         """Run one cleaning pass, and return the problems that block the cleaner."""
+        self._sweeper.poll()
         if self._config.clean_bytes_per_s and not self._busy:
             await self._rewriter.abandon_unpublished()
         rewinds = tuple(self._machine.clock_changes.rewinds)
@@ -120,6 +127,10 @@ class _Term:
         self._pause_s += _SHARE * (self._loop.time() - began_s)
         blockers = [*plan.blockers, *self._survey.problems, *(why for why, _ in self._failures.values())]
         blockers += self._rewriter.problems
+        if facts.purges and (problem := self._stats.transfer_problem or self._stats.delete_problem):
+            blockers.insert(0, f"redacted or deleted records remain: {problem}")
+        if not (facts.busy or facts.is_store_resting or plan.rewrites):
+            self._stats.transfer_problem = ""  # nothing is left to retry
         blockers += self._raft_group.backup_leases.problems
         is_paused = facts.why_no_rewrites or facts.is_backing_up
         blockers += self._lag.problems(0 if is_paused else plan.due_bytes, began_s)
@@ -178,6 +189,7 @@ class _Term:
         facts.busy = busy
         facts.resting = {each for each, (_, retry_at) in self._failures.items() if retry_at > looked_s}
         facts.compacted_at, facts.moved_at = self._compacted_at, self._moved_at
+        facts.is_store_resting, facts.was_uploading = self._store_retry_at > looked_s, self._was_uploading
         return facts
 
     def _why_no_rewrites(self) -> str:
@@ -195,13 +207,17 @@ class _Term:
         return any(topic is not None and topic.settings is not known.settings for topic, known in topics)
 
     def _finished_redactions(self) -> Iterator[entry_pb2.Operation]:
-        """Yield operations that mark redactions as done, once no file on this node holds their bytes."""
+        """Yield operations that mark redactions as done, once no local file or object has their bytes."""
         redactions = self._machine.redactions
         unremoved = self._survey.unremoved() if redactions.topics else {}
         for topic_id, hidden in redactions.topics.items():
             for index in (hidden.raft_index, hidden.oldest.raft_index):
                 is_removed = self._log.first_index > index and unremoved.get(topic_id, index) >= index
-                if is_removed and redactions.is_done(topic_id, index):
+                if (
+                    is_removed
+                    and redactions.is_done(topic_id, index)
+                    and self._sweeper.is_erased(topic_id, index)
+                ):
                     through = index if self._machine.feature_level >= 3 else 0
                     done = entry_pb2.Redact(topic_id=topic_id, done=True, through=through)
                     yield entry_pb2.Operation(redact=done)
@@ -216,13 +232,26 @@ class _Term:
                 logger.exception("cleaner: rewrite failed")
             failures = dict.fromkeys(self._busy, str(error))
         now_s = self._loop.time()
-        self._note(plan.rewrites, failures, now_s + max(REST_PAUSES * PAUSE_S, now_s - began_s))
+        retry_at = now_s + max(REST_PAUSES * PAUSE_S, now_s - began_s)
+        self._note_transfers([each for each in plan.rewrites if each.remote_bytes], failures, retry_at)
+        self._note(plan.rewrites, failures, retry_at)
+        self._was_uploading = any(piece.uploads for piece in plan.rewrites[0].layout.pieces)
         if plan.rewrites[0].compaction is not None or plan.rewrites[0].layout.progress is not None:
             self._compacted_at = self._machine.applied_index
-        else:
+        elif not self._was_uploading:
             self._moved_at = self._machine.applied_index
         self._busy, self._round = frozenset(), None
         self._woken.set()
+
+    def _note_transfers(self, rewrites: Sequence[Rewrite], failures: dict[int, str], retry_at: float) -> None:
+        """Take the failures of rewrites that needed the object store, so that only such rewrites back off."""
+        topics = [each.topic for each in rewrites]
+        problems = [f"topic {x.name}: {failures.pop(x.topic_id)}" for x in topics if x.topic_id in failures]
+        if problems:
+            self._store_retry_at = retry_at
+            logger.warning("cleaner: %s", problems[0])
+        if rewrites:
+            self._stats.transfer_problem = next(iter(problems), "")
 
     def _note(self, rewrites: Sequence[Rewrite], failures: Mapping[int, str], retry_at: float) -> None:
         for topic in (each.topic for each in rewrites):

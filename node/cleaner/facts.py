@@ -52,6 +52,7 @@ class File(NamedTuple):
     next_base: int  # its records are from segments before this one
     sizes: Sequence[int] = ()  # body bytes by partition
     planned_after: int = 0  # it reflects the redactions and key rotations up to this raft index
+    is_remote: bool = False  # `sum` is that of its stub
 
 
 class Backlog(NamedTuple):
@@ -61,6 +62,17 @@ class Backlog(NamedTuple):
     size: int = 0
     since_ms: int = 0
     sizes: Sequence[int] = ()  # by partition
+
+
+class LocalWindow(NamedTuple):
+    """What a tiered topic stores locally, and which of that is beyond its local retention."""
+
+    object_bytes: int = 0  # a file of this size is uploaded instead of merged; 0: the topic is not tiered
+    local_bytes: int = 0
+    due_files: Sequence[int] = ()  # the archive files to upload, oldest first
+    due_file_bytes: int = 0
+    due_base: int = 0  # its records in the segments before this one are to be archived, and then uploaded
+    due_log_bytes: int = 0
 
 
 @dataclass(slots=True)
@@ -82,6 +94,7 @@ class TopicFacts:
     log_young_from: Sequence[int] = ()
     sized_from: Sequence[int] = ()
     counted_from: Sequence[int] = ()  # likewise for its record limit; empty: every offset counts as a record
+    window: LocalWindow = field(default_factory=LocalWindow)
 
     def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
         """Return whether a range of records in segment `base` is neither fully trimmed nor archived yet."""
@@ -117,6 +130,8 @@ class Facts:
     resting: Set[int] = frozenset()  # topics that are backing off after a failed rewrite
     compacted_at: int = 0  # the applied index when the last round of compactions, and of moves, ended
     moved_at: int = 0
+    is_store_resting: bool = False  # rewrites that need the object store are backing off after a failure
+    was_uploading: bool = False  # in the last round
 
     def runs_of(self, segment: Segment) -> Iterator[tuple[TopicFacts, Run]]:
         """Yield (topic, record range) for each partition in the segment, skipping deleted topics."""

@@ -64,11 +64,13 @@ def moved(
     files: Mapping[int, File],
     logged: LoggedRecords | None,
     step_bytes: int,
+    download_bytes: int = 0,
 ) -> Layout | None:
     """Plan how to add records from log segments (`logged`) to a topic's archive files (`archived`).
 
     The plan also rewrites about `step_bytes` of the files that hold redacted records, to erase those records;
-    later plans rewrite the rest. Return None if a corrupt file makes this impossible.
+    later plans rewrite the rest. Of remote files it rewrites at most `download_bytes`, for that reason or
+    because tiering was turned off. Return None if a corrupt file makes this impossible.
     """
     kept = _kept(topic, archived, files)
     running = archived.running_compaction
@@ -81,8 +83,11 @@ def moved(
         first = len(whole)
         if logged is not None and grouping is None:
             clean = highest(topic.starts, archived.progress.ends if archived.progress else ())
-            first -= _merge_count(whole, clean, logged.size, is_eager=len(files) >= MANY_FILES)
+            small_bytes = topic.window.object_bytes or SMALL_BYTES
+            first -= _merge_count(whole, clean, logged.size, small_bytes, is_eager=len(files) >= MANY_FILES)
         parts, is_unclean = _cleaned(topic, archived, whole[:first], step_bytes)
+        if archived.remote:
+            is_unclean |= _limit_downloads(topic, whole[:first], parts, download_bytes)
         tail = Piece(whole[first:], reached(topic.starts, whole[:first]), takes_log=True)
     elif is_unclean or archived is not topic.archived:
         return None
@@ -102,6 +107,28 @@ def moved(
         dirty_bytes=archived.dirty_bytes + logged.size,
         dirty_since_ms=archived.dirty_since_ms or logged.since_ms,
     )
+
+
+def uploadable(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:
+    """Return a topic's files that are due for upload, except those that a redaction must rewrite first."""
+    due = list(filter(None, map(files.get, topic.window.due_files)))
+    if not due or topic.hidden is None or topic.archived.redacted_through >= topic.hidden.raft_index:
+        return due
+    begins: Sequence[int] = [0] * len(topic.starts)
+    unclean = set()
+    for file in filter(None, map(files.get, topic.archived.files)):
+        if not file.is_remote and _is_unclean(topic, topic.archived, begins, file):
+            unclean.add(file.sum)
+        begins = highest(begins, file.ends)
+    return [file for file in due if file.sum not in unclean]
+
+
+def uploaded(topic: TopicFacts, files: Sequence[File]) -> Layout:
+    """Plan to replace these archive files of a topic with stubs."""
+    pieces = {file.sum: Piece((file,), topic.starts, takes_log=False, uploads=True) for file in files}
+    archived = topic.archived
+    pairs = zip(archived.files, archived.sizes, strict=True)
+    return _unchanged(archived, [pieces.get(sum_, (sum_, size)) for sum_, size in pairs])
 
 
 def untrimmed(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:
@@ -166,20 +193,22 @@ def _kept(topic: TopicFacts, archived: ArchivedTopic, files: Mapping[int, File])
     return kept
 
 
-def _merge_count(kept: Sequence[File], clean: Sequence[int], size: int, *, is_eager: bool) -> int:
+def _merge_count(
+    kept: Sequence[File], clean: Sequence[int], size: int, small_bytes: int, *, is_eager: bool
+) -> int:
     """Return how many of the newest archive files to merge with `size` bytes of newly archived records.
 
     Files that end at or before the offsets in `clean` are already compacted, and are never merged.
     """
     merged = largest = 0
     for number, file in enumerate(reversed(kept), start=1):
-        if _covers(clean, file.ends) or file.size >= SMALL_BYTES:
+        if _covers(clean, file.ends) or file.size >= small_bytes or file.is_remote:
             break
         is_tiny = file.size < (max(_EAGER_BYTES, 2 * size) if is_eager else TINY_BYTES)
         size, largest = size + file.size, max(largest, file.size)
-        if size >= min(FAN_IN * largest, SMALL_BYTES) or (is_tiny and merged == number - 1):
+        if size >= min(FAN_IN * largest, small_bytes) or (is_tiny and merged == number - 1):
             merged = number
-        if size >= 2 * SMALL_BYTES:
+        if size >= 2 * small_bytes:
             break
     return merged
 
@@ -209,6 +238,30 @@ def _cleaned(
         # A new file records the topic's last archive entry. An empty step first moves that past `index`.
         pieces = {number: pieces[number] for number in old[:fitting] if topic.archived.raft_index >= index}
     return [pieces.get(number, part) for number, part in enumerate(parts)], is_partial
+
+
+def _limit_downloads(
+    topic: TopicFacts, kept: Sequence[File], parts: list[tuple[int, int] | Piece], left_bytes: int
+) -> bool:
+    """Postpone the rewrites of remote files in `parts` beyond `left_bytes`, and return whether there are any.
+
+    If tiering is off, the remaining bytes are used to bring other remote files back.
+    """
+    rewritten = [
+        number for number, file in enumerate(kept) if file.is_remote and isinstance(parts[number], Piece)
+    ]
+    is_postponed = False
+    for number in sorted(rewritten, key=lambda each: kept[each].planned_after):  # none starves
+        if (left_bytes := left_bytes - kept[number].size) < 0:
+            parts[number], is_postponed = (kept[number].sum, kept[number].size), True
+    begins = topic.starts
+    for number, file in enumerate(() if topic.settings.is_tiered else kept):
+        if file.is_remote and number not in rewritten:
+            if (left_bytes := left_bytes - file.size) < 0:
+                break
+            parts[number] = Piece((file,), begins, takes_log=False)
+        begins = highest(begins, file.ends)
+    return is_postponed
 
 
 def _is_unclean(topic: TopicFacts, archived: ArchivedTopic, begins: Sequence[int], file: File) -> bool:

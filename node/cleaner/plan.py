@@ -17,6 +17,7 @@ class Piece(NamedTuple):
     starts: Sequence[int]  # by partition: the first offset to keep
     takes_log: bool  # whether it includes the topic's records in the log, up to Layout.log_end
     partitions: range | None = None  # None: all
+    uploads: bool = False  # its one file moves to the object store unchanged, and the new file is a stub
 
 
 class Layout(NamedTuple):
@@ -54,6 +55,12 @@ class Rewrite(NamedTuple):
     layout: Layout
     undo: Layout | None = None  # for the files of the topic's undo
     compaction: Compaction | None = None
+
+    @property
+    def remote_bytes(self) -> int:
+        """The size of the files that it uploads or downloads."""
+        pieces = self.layout.pieces
+        return sum(file.size for piece in pieces for file in piece.files if piece.uploads or file.is_remote)
 
 
 class Drop(NamedTuple):

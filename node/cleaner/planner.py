@@ -9,6 +9,7 @@
   that none is left. It starts when the state machine holds too many aborted ranges.
 - The files that a compaction replaced are kept for a while, so that it can be undone. The log's limits do not
   delete them, except that below feature level 3 they may delete replaced segments.
+- A remote file counts as an archive file for every limit. tiering.py has the rules for the object store.
 """
 
 from __future__ import annotations
@@ -16,10 +17,11 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from typing import Final
 
-from quorumlog.node.cleaner import compaction_steps, layout
+from quorumlog.node.cleaner import compaction_steps, layout, tiering
 from quorumlog.node.cleaner.facts import Facts, Segment, TopicFacts
 from quorumlog.node.cleaner.layout import LoggedRecords, highest
 from quorumlog.node.cleaner.plan import Compaction, Drop, Plan, Rewrite
@@ -61,9 +63,15 @@ def plan(facts: Facts) -> Plan:
     compactions = _compactions(facts, result)
     if movable_base := _worthwhile_base(facts):
         result.due_bytes += sum(each.needed for each in facts.usage if each.next_base <= movable_base)
+    result.due_bytes += sum(topic.window.due_file_bytes for topic in facts.topics.values())
     if not facts.busy:
         moves = _moves(_after(facts, result), result, is_limit_waiting=is_limit_waiting)
         _choose(facts, result, [] if is_held else compactions, moves)
+        uploads = (
+            [] if facts.why_no_rewrites else tiering.uploads(facts, partial(_is_free, facts, result=result))
+        )
+        if uploads and not (result.rewrites and facts.was_uploading):  # they alternate with other rewrites
+            result.rewrites, result.keep_free_bytes = uploads, 0
     return result
 
 
@@ -100,7 +108,7 @@ def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[
         facts.compacted_at < each for each in facts.purges
     )
     if facts.why_no_rewrites:
-        if moves and facts.purges:
+        if (moves and facts.purges) or any(topic.window.due_files for topic in facts.topics.values()):
             result.blockers.append(facts.why_no_rewrites)
     elif compactions and (has_turn or not moves):
         result.rewrites, result.keep_free_bytes = compactions, KEEP_FREE_BYTES
@@ -367,7 +375,7 @@ def _dirty(facts: Facts, topic: TopicFacts, young_after_ms: int) -> tuple[int, i
 
 def _may_compact(facts: Facts, topic: TopicFacts, young_after_ms: int) -> bool:
     if facts.feature_level >= 3:
-        return True
+        return not topic.archived.remote  # tiering was turned off, and they are being brought back
     files = filter(None, map(facts.files.get, topic.archived.files))
     return topic.hidden is None and not any(0 < young_after_ms < file.last_ms for file in files)
 
@@ -396,12 +404,15 @@ def _moves(facts: Facts, result: Plan, *, is_limit_waiting: bool) -> list[Rewrit
     logged, undo_logged = _logged(facts, segments)
     moves: list[Rewrite] = []
     rewritten_bytes = 0
+    # A remote file takes space twice while it is rewritten.
+    download_bytes = min(tiering.STEP_BYTES, (facts.free_bytes - _keep_free_bytes(facts)) // 2)
     for topic in facts.topics.values():
         is_wanted = only is None or topic.topic_id in only
         own, undone = (each.get(topic.topic_id) if is_wanted else None for each in (logged, undo_logged))
-        move = _move(facts, topic, own, undone, result)
+        move = _move(facts, topic, own, undone, result, download_bytes)
         if move is not None and _is_free(facts, topic, result):
             moves.append(move)
+            download_bytes -= move.remote_bytes
             pieces = move.layout.pieces + (move.undo.pieces if move.undo else [])
             rewritten_bytes += sum(file.size for piece in pieces for file in piece.files)
             if len(moves) == STEP_TOPICS or rewritten_bytes >= STEP_BYTES:
@@ -415,25 +426,33 @@ def _move(
     logged: LoggedRecords | None,
     undo_logged: LoggedRecords | None,
     result: Plan,
+    download_bytes: int,
 ) -> Rewrite | None:
     archived, index = topic.archived, topic.hidden.raft_index if topic.hidden else 0
     undo = archived.before if facts.feature_level >= 3 else None
     if logged is None and layout.has_gap(topic, facts.files):
         logged = LoggedRecords(archived.next_base, 0, 0, [])
     moves_undo = undo is not None and (undo_logged is not None or undo.redacted_through < index)
-    if logged is None and archived.redacted_through >= index and not moves_undo:
+    is_returning = bool(archived.remote) and not topic.settings.is_tiered
+    if logged is None and archived.redacted_through >= index and not (moves_undo or is_returning):
         return None
-    own = layout.moved(topic, archived, facts.files, logged, STEP_BYTES)
+    allowed_bytes = tiering.download_bytes(facts, topic, download_bytes)
+    own = layout.moved(topic, archived, facts.files, logged, STEP_BYTES, allowed_bytes)
     undone = layout.moved(topic, undo, facts.files, undo_logged, STEP_BYTES) if undo and moves_undo else None
     if own is None or (moves_undo and undone is None):
         result.blockers.append(_corrupt(topic))
+        return None
+    if archived.remote and own == layout.unchanged(archived) and archived.raft_index >= index and not undone:
+        if 0 < allowed_bytes < tiering.STEP_BYTES and facts.free_bytes < 2 * (tiering.STEP_BYTES + LOW_BYTES):
+            result.blockers.append(f"topic {topic.name}: not enough disk space to download a remote file")
         return None
     return Rewrite(topic, own, undone)
 
 
 def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
-    """Return the oldest segments to archive and delete, either to erase data or to free disk space."""
-    last_purge, worthwhile_base = max(facts.purges, default=0), _worthwhile_base(facts)
+    """Return the oldest segments to archive and delete, to erase data, free disk space or upload."""
+    last_purge = max(facts.purges, default=0)
+    worthwhile_base = max(_worthwhile_base(facts), _tiered_base(facts))
     segments: list[Segment] = []
     for group in _groups(facts.oldest_segments):
         is_purged = group[0].base <= last_purge
@@ -462,6 +481,18 @@ def _worthwhile_base(facts: Facts) -> int:
             break
         if freed >= least_bytes and 2 * freed >= size:
             found = each.next_base
+    return found
+
+
+def _tiered_base(facts: Facts) -> int:
+    """Return the Raft index up to which the next round archives segments for tiered topics, or 0."""
+    due_base, found, size = tiering.due_base(facts), 0, 0
+    for group in _groups(facts.oldest_segments) if due_base else ():
+        size += sum(segment.size for segment in group)
+        is_kept = facts.log_bytes - size < _replay_bytes(facts)
+        if is_kept or group[-1].next_base > due_base or (found and size > tiering.STEP_BYTES):
+            break
+        found = group[-1].next_base
     return found
 
 

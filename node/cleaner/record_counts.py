@@ -10,7 +10,6 @@ from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.storage.offset_index import BatchRow
 
 _STEPS: Final = 64  # index lookups per call and direction; until all batches are counted, more is retained
-_ANY_BYTES: Final = 1 << 40
 
 
 @dataclass(slots=True)
@@ -50,7 +49,7 @@ class CountedRange:
 
 async def _select(reader: Reader, place: TopicPartition, offset: int) -> Selection:
     await yield_now()
-    return await reader.select(place, offset, _ANY_BYTES, Isolation.COMMITTED)
+    return await reader.select_rows(place, offset, Isolation.COMMITTED)
 
 
 def _count_from(row: BatchRow, offset: int) -> int:

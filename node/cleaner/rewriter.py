@@ -3,6 +3,8 @@
 1. The leader writes the new archive files in a child process.
 2. A majority of the nodes copies the files.
 3. The leader *publishes* the files: it commits each topic's new file list in an ArchiveTopic entry.
+
+An upload takes the same steps. Its new file is a stub, written once the store has confirmed the object.
 """
 
 from __future__ import annotations
@@ -11,12 +13,14 @@ import asyncio
 import logging
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from typing import Final, TypeAlias
 
 from quorumlog.node.cleaner import rewrite_process
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
+from quorumlog.node.cleaner.facts import File, TopicFacts
 from quorumlog.node.cleaner.layout import highest, unchanged
 from quorumlog.node.cleaner.plan import Compaction, Layout, Piece, Rewrite
 from quorumlog.node.machine.feature_level import MERGE_LEVEL, TIMESTAMPS_LEVEL
@@ -103,6 +107,7 @@ class Rewriter:
         Raises StorageError, OSError, raft.errors.
         """
         orders: list[list[RewriteRequest]] = []
+        bucket = self._machine.tiering.bucket
         for rewrite in rewrites:
             orders.append([order async for order in self._orders(rewrite, keep_free_bytes)])
             await yield_now()
@@ -124,7 +129,7 @@ class Rewriter:
             self._stats.written_bytes += sum(each.sizes)
         if flat:
             written = await self._copy_to_majority(written)
-        return failures | await self._publish([each for each in written if self._is_wanted(each[0])])
+        return failures | await self._publish([each for each in written if self._is_wanted(each[0])], bucket)
 
     async def _orders(self, rewrite: Rewrite, keep_free_bytes: int) -> AsyncIterator[RewriteRequest]:
         topic, compaction = rewrite.topic, rewrite.compaction or Compaction(0, 0)
@@ -133,6 +138,9 @@ class Rewriter:
             for piece in layout.pieces if layout else ():
                 assert layout is not None
                 assert archived is not None
+                if piece.uploads:
+                    yield self._upload(topic, piece.files[0])
+                    continue
                 ends = await self._raft_group.reader.look_up(partial(self._ends, rewrite, layout, piece))
                 extents = tuple((min(start, end), end) for start, end in zip(piece.starts, ends, strict=True))
                 transactions = self._machine.transaction_index
@@ -161,9 +169,18 @@ class Rewriter:
                     rewinds=tuple(self._machine.clock_changes.rewinds),
                     with_timestamps=self._machine.feature_level >= TIMESTAMPS_LEVEL,
                     aborted=aborted,
+                    bucket=self._machine.tiering.bucket
+                    if any(file.is_remote for file in piece.files)
+                    else "",
                 )
                 if aborted:
                     await yield_now()
+
+    def _upload(self, topic: TopicFacts, file: File) -> RewriteRequest:
+        request = RewriteRequest(
+            topic.topic_id, topic.archived.raft_index, (file.sum,), (), file.next_base, ()
+        )
+        return replace(request, bucket=self._machine.tiering.bucket, uploads_for=self._machine.birth_id.hex())
 
     def _aborted(
         self, topic_id: int, extents: Sequence[tuple[int, int]]
@@ -232,13 +249,18 @@ class Rewriter:
         # A partition that was added during the survey may have records in the segments that it covers.
         return topic.settings == rewrite.topic.settings and len(topic.partitions) == len(rewrite.topic.starts)
 
-    async def _publish(self, written: Sequence[_Written]) -> dict[int, str]:
-        changes = [self._change(rewrite, rewritten) for rewrite, rewritten in written]
+    async def _publish(self, written: Sequence[_Written], bucket: str) -> dict[int, str]:
+        changes = [self._change(rewrite, rewritten, bucket) for rewrite, rewritten in written]
         operations = [entry_pb2.Operation(archive_topic=change) for change in changes]
         failures: dict[int, str] = {}
         refusals = await run_each(self._raft_group, operations)
         for (rewrite, rewritten), change, refusal in zip(written, changes, refusals, strict=True):
-            if refusal is None and rewritten:
+            if refusal is None and change.uploaded:
+                size = rewrite.remote_bytes
+                logger.info(
+                    "topic %s: uploaded %d file(s), %d bytes", rewrite.topic.name, len(rewritten), size
+                )
+            elif refusal is None and rewritten:
                 done = "compacted" if rewrite.compaction else "archived"
                 size = sum(sum(each.sizes) for each in rewritten)
                 logger.info(
@@ -252,10 +274,15 @@ class Rewriter:
                 failures[change.topic_id] = str(refusal)
         return failures
 
-    def _change(self, rewrite: Rewrite, rewritten: Sequence[RewriteResult]) -> entry_pb2.ArchiveTopic:
+    def _change(
+        self, rewrite: Rewrite, rewritten: Sequence[RewriteResult], bucket: str
+    ) -> entry_pb2.ArchiveTopic:
         topic, results = rewrite.topic, iter(rewritten)
         change = entry_pb2.ArchiveTopic(topic_id=topic.topic_id, replaces=topic.archived.raft_index)
         _fill(change, rewrite.layout, results)
+        if any(piece.uploads for piece in rewrite.layout.pieces):  # then all are uploads
+            change.uploaded.extend(file for each in rewritten for file in each.files)
+            change.bucket = bucket
         if rewrite.undo is not None:
             _fill(change.undo, rewrite.undo, results)
         if rewrite.compaction is not None:

@@ -15,8 +15,9 @@ from itertools import pairwise, takewhile, zip_longest
 from typing import Final, TypeAlias
 
 from quorumlog.node.cleaner import planner
-from quorumlog.node.cleaner.facts import Backlog, Facts, File, Run, Segment, TopicFacts, Usage
+from quorumlog.node.cleaner.facts import Backlog, Facts, File, LocalWindow, Run, Segment, TopicFacts, Usage
 from quorumlog.node.cleaner.layout import highest
+from quorumlog.node.cleaner.local_window import local_window, object_bytes_for
 from quorumlog.node.cleaner.record_counts import CountedRange
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.feature_level import CLEANER_LEVEL
@@ -50,8 +51,10 @@ _Unexpired: TypeAlias = dict[tuple[object, ...], dict[int, tuple[int, int]]]
 class Survey:
     """Inspects the log before each cleaning pass. It caches what it reads from immutable files."""
 
-    def __init__(self, raft_group: RaftGroup) -> None:
+    def __init__(self, raft_group: RaftGroup, segment_bytes: int) -> None:
         self.problems: list[str] = []  # what the last survey could not read
+        self._raft_group = raft_group
+        self._object_bytes = object_bytes_for(segment_bytes)
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._log = raft_group.log
@@ -105,6 +108,7 @@ class Survey:
         facts.topics = await self._topics(self._oldest_topics if facts.oldest_segments else set())
         facts.files = await self._intact_files(facts)
         await self._add_backlogs(facts)
+        await self._add_windows(facts)
         self.problems += await self._limits.add_to(facts)
         return facts
 
@@ -286,7 +290,6 @@ class Survey:
         for archived in filter(None, (files.archived, files.archived.before)):
             for sum_, size in zip(archived.files, archived.sizes, strict=True):
                 if sum_ not in self._files and (summary := files.summaries.get(sum_)):
-                    _, replaces = self._log.archive.origins.get(sum_, (0, 0))
                     self._files[sum_] = File(
                         sum_,
                         size,
@@ -294,10 +297,25 @@ class Survey:
                         *self._times(summary),
                         summary.next_base,
                         summary.sizes,
-                        replaces,
+                        summary.planned_after,
+                        summary.remote is not None,
                     )
                     self._origins[sum_] = topic_id, archived.redacted_through
                     await self._files_budget.spend(_ITEM_US)
+
+    async def _add_windows(self, facts: Facts) -> None:
+        machine = self._machine
+        if not (machine.tiering.bucket and machine.birth_id and self._raft_group.may_tier):
+            return
+        for each in [each for each in facts.topics.values() if each.settings.is_tiered]:
+            await yield_now()
+            if (topic := machine.topics.with_id(each.topic_id)) is not None:
+                lookup = partial(local_window, machine, topic, facts.now_ms, self._object_bytes)
+                window = await self._look_up(lookup)
+                if machine.archives.topics.get(each.topic_id, NOT_ARCHIVED) is each.archived:
+                    each.window = window
+                else:  # a round has just ended
+                    each.window = LocalWindow(window.object_bytes)
 
     async def _add_backlogs(self, facts: Facts) -> None:
         """Count the uncompacted records that compacted topics have in the log."""
@@ -431,7 +449,9 @@ class LimitSurvey:
     async def _young_from(
         self, topic: Topic, facts: TopicFacts, age_ms: int, known: _Unexpired
     ) -> Sequence[int]:
-        key = topic.topic_id, topic.thinned_at, age_ms, *self._machine.clock_changes.rewinds
+        # A remote file expires as a whole, but may become local.
+        version = facts.archived.raft_index if facts.archived.remote else 0
+        key = topic.topic_id, topic.thinned_at, version, age_ms, *self._machine.clock_changes.rewinds
         unexpired = self._unexpired[key] = known.get(key, {})
         since_ms, offsets = self._now_ms - age_ms + 1, []
         for number, (start, end) in enumerate(zip(facts.starts, facts.ends, strict=True)):

@@ -122,6 +122,11 @@ class KafkaCall:
         """The brokers and the leader, with the addresses for this client."""
         return self.context.brokers.view(self.client.listener)
 
+    @property
+    def has_bucket(self) -> bool:
+        """Whether the cluster has a bucket for tiered storage."""
+        return bool(self.context.raft_group.machine.tiering.bucket)
+
     def topic(self, name: str) -> Topic:
         """Return a topic, after checking the caller's permission. Raises Refusal."""
         self.caller.require(name)

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
+from quorumlog.node.machine.archive.tiering import NOT_WITH_COMPACTION
 from quorumlog.node.machine.feature_level import TIMESTAMPS_LEVEL
 from quorumlog.node.machine.topics import KAFKA_CONFIGS_BYTES, UNLIMITED, TopicSettings
 from quorumlog.proto import entry_pb2
@@ -79,12 +80,16 @@ CONFIGS: Final = {
     "unclean.leader.election.enable": Config(BOOLEAN, "false"),
 }
 _RETENTION: Final = ("retention.ms", "retention.bytes")
+_REMOTE: Final = "remote.storage.enable"
+_LOCAL: Final = {"local.retention.ms": "local_retention_ms", "local.retention.bytes": "local_retention_bytes"}
 _ZEROS: Final = {"max.compaction.lag.ms": str(_LONG_MAX), "delete.retention.ms": "0"}  # for a setting of 0
 
 
-def configs_of(settings: TopicSettings) -> dict[str, str]:
+def configs_of(settings: TopicSettings, *, has_bucket: bool = False) -> dict[str, str]:
     """Return the configs that are set for a topic; the others have their defaults."""
     configs = _stored(settings.kafka_configs)
+    if has_bucket:
+        _show_tiering(configs, settings)
     policy = items(configs.get(POLICY, "delete"))
     has_limit = settings.retention_ms or settings.retention_bytes
     if settings.is_compacted != ("compact" in policy) or (has_limit and "delete" not in policy):
@@ -99,9 +104,16 @@ def configs_of(settings: TopicSettings) -> dict[str, str]:
 
 
 def changes_for(
-    configs: Mapping[str, str], feature_level: int, present: TopicSettings = UNLIMITED
+    configs: Mapping[str, str],
+    feature_level: int,
+    present: TopicSettings = UNLIMITED,
+    *,
+    has_bucket: bool = False,
 ) -> entry_pb2.TopicSettings:
-    """Return the settings change that gives a topic exactly these configs. Raises KafkaError."""
+    """Return the settings change that gives a topic exactly these configs. Raises KafkaError.
+
+    Without a bucket, the configs of tiered storage are stored and have no effect.
+    """
     for name, text in configs.items():
         _check(name, text)
     if configs.get(TIMESTAMP_TYPE) == "LogAppendTime" and 0 < feature_level < TIMESTAMPS_LEVEL:
@@ -113,6 +125,10 @@ def changes_for(
             ErrorCode.invalid_config, f"topic configs are limited to {KAFKA_CONFIGS_BYTES} bytes per topic"
         )
     wanted = {**_effects(configs), "kafka_configs": stored}
+    if has_bucket:
+        wanted |= _tiering(configs)
+        if _is_remote(configs) and wanted["cleanup"] == entry_pb2.CLEANUP_COMPACT:
+            raise KafkaError(ErrorCode.invalid_config, f"{_REMOTE}: {NOT_WITH_COMPACTION}")
     return entry_pb2.TopicSettings(
         **{name: each for name, each in wanted.items() if each != getattr(present, name)}
     )
@@ -156,6 +172,32 @@ def _effects(configs: Mapping[str, str]) -> dict[str, Any]:
             number = 0 if name == "max.compaction.lag.ms" else _FOR_EVER
         effects[config.setting] = 0 if (name, number) == ("max.message.bytes", BATCH_BYTES) else number
     return effects
+
+
+def _is_remote(configs: Mapping[str, str]) -> bool:
+    return configs.get(_REMOTE, "").strip().lower() == "true"
+
+
+def _tiering(configs: Mapping[str, str]) -> dict[str, int]:
+    """Translate the configs of tiered storage. Without a local limit, records stay local until deleted."""
+    if not _is_remote(configs):
+        return dict.fromkeys(_LOCAL.values(), 0)
+    given = {setting: int(configs.get(name, -2)) for name, setting in _LOCAL.items()}
+    limits = {setting: min(max(each, 1), _FOR_EVER) if each >= 0 else 0 for setting, each in given.items()}
+    return limits if any(limits.values()) else limits | {"local_retention_ms": _FOR_EVER}
+
+
+def _show_tiering(configs: dict[str, str], settings: TopicSettings) -> None:
+    """Make `configs` describe the tiering that is in effect.
+
+    A `true` that was stored without a bucket is dropped, or the next change of any config would apply it.
+    """
+    if settings.is_tiered != _is_remote(configs):
+        configs[_REMOTE] = str(settings.is_tiered).lower()
+    if settings.is_tiered and any(
+        getattr(settings, name) != each for name, each in _tiering(configs).items()
+    ):
+        configs |= {name: str(getattr(settings, setting) or -2) for name, setting in _LOCAL.items()}
 
 
 def _check(name: str, text: str) -> None:

@@ -11,7 +11,7 @@ is raised by a dedicated entry, and only after every member supports it.
     level 4   the upgrade entry carries the cluster's id; incremental compaction; merging of archived batches;
               topics store their last write; the log's size limit counts indexes and snapshots; timestamps in
               offset indexes; higher group limits and group expiry; recently used producers are not evicted;
-              Kafka leader epochs and LogAppendTime; the role `describe`; Kafka transactions
+              Kafka leader epochs and LogAppendTime; the role `describe`; Kafka transactions; tiered storage
 
 A released level never changes. Even a new field of an existing operation needs a new level.
 """
@@ -36,6 +36,7 @@ BIRTH_ID_LEVEL: Final = 4
 EPOCHS_LEVEL: Final = 4
 TIMESTAMPS_LEVEL: Final = 4  # offset indexes store the largest timestamps; an older scrub rejects that
 TRANSACTIONS_LEVEL: Final = 4  # those of Kafka producers
+TIERING_LEVEL: Final = 4
 MERGE_LEVEL: Final = 4  # archive files and backups may hold merged batches
 
 

@@ -238,6 +238,11 @@ class KeyChosen:
 
 
 @dataclass(frozen=True, slots=True)
+class BucketSet:
+    """The bucket of tiered storage was changed."""
+
+
+@dataclass(frozen=True, slots=True)
 class LogLimitSet:
     """A retention limit that applies to the whole log, not to one topic, was changed."""
 
@@ -272,6 +277,7 @@ OperationResult: TypeAlias = (
     | PolicySet
     | KeyChosen
     | LogLimitSet
+    | BucketSet
     | AccessChanged
     | QuotaSet
     | LogStartMoved

@@ -16,7 +16,7 @@ from functools import partial
 from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
-from quorumlog.node.machine.feature_level import KAFKA_LEVEL
+from quorumlog.node.machine.feature_level import KAFKA_LEVEL, TIERING_LEVEL
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import Refused, TopicConfigured, TopicCreated, TopicDeleted, table_full
 from quorumlog.proto import entry_pb2
@@ -32,7 +32,10 @@ MAX_PARTITIONS_PER_TOPIC = 1_000
 # Each takes 200 B here and 48 B in every segment's offset index: 20,000 take 4 MB of memory.
 MAX_PARTITIONS = 20_000
 KAFKA_CONFIGS_BYTES: Final = 2_048
-_KAFKA_FIELDS: Final = dict.fromkeys(("settings.kafka_batch_bytes", "settings.kafka_configs"), KAFKA_LEVEL)
+_FIELD_LEVELS: Final = {
+    **dict.fromkeys(("settings.kafka_batch_bytes", "settings.kafka_configs"), KAFKA_LEVEL),
+    **dict.fromkeys(("settings.local_retention_ms", "settings.local_retention_bytes"), TIERING_LEVEL),
+}
 
 
 def check_name(name: str) -> Refused | None:
@@ -66,6 +69,13 @@ class TopicSettings(NamedTuple):
     key_guards: bool = False  # appends carry the hashes of their keys
     kafka_batch_bytes: int = 0  # see entry.proto
     kafka_configs: str = ""
+    local_retention_ms: int = 0  # older records move to the object store
+    local_retention_bytes: int = 0  # so do those before this many bytes per partition
+
+    @property
+    def is_tiered(self) -> bool:
+        """Whether older records move to the object store."""
+        return bool(self.local_retention_ms or self.local_retention_bytes)
 
     @property
     def is_compacted(self) -> bool:
@@ -173,6 +183,7 @@ class Topics(Part):
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
         self.on_deleted: Callable[[Topic, Context], None] = lambda topic, context: None  # for Redactions
+        self.why_invalid: Callable[[TopicSettings], Refused | None] = lambda settings: None  # for Tiering
         self._by_id: dict[int, Topic] = {}  # ascending: ids only rise
         self._by_name: dict[str, Topic] = {}
         self._partition_count = 0
@@ -269,10 +280,10 @@ class Topics(Part):
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
             "create_topic": Handler(
-                self._check_creation, self._create, field_levels={"settings": 2, **_KAFKA_FIELDS}
+                self._check_creation, self._create, field_levels={"settings": 2, **_FIELD_LEVELS}
             ),
             "configure_topic": Handler(
-                self._check_settings, self._configure, level=2, field_levels=_KAFKA_FIELDS
+                self._check_settings, self._configure, level=2, field_levels=_FIELD_LEVELS
             ),
             "delete_topic": Handler(self._check_deletion, self._delete),
         }
@@ -302,7 +313,9 @@ class Topics(Part):
 
     def _check_creation(self, creation: entry_pb2.CreateTopic, context: Context) -> Refused | None:
         refused = self.check_creation(context.raft_index, creation.name, creation.partitions)
-        return refused or _why_bad(creation.settings)
+        return (
+            refused or _why_bad(creation.settings) or self.why_invalid(UNLIMITED.changed(creation.settings))
+        )
 
     def _create(self, creation: entry_pb2.CreateTopic, _finding: None, context: Context) -> TopicCreated:
         topic = self.create(context.raft_index, creation.name, creation.partitions, context.time_ms)
@@ -312,7 +325,9 @@ class Topics(Part):
         return TopicCreated(topic.topic_id)
 
     def _check_settings(self, change: entry_pb2.ConfigureTopic, _context: Context) -> Topic | Refused:
-        return _why_bad(change.settings) or self._by_id.get(change.topic_id) or unknown_id(change.topic_id)
+        if (topic := self._by_id.get(change.topic_id)) is None:
+            return _why_bad(change.settings) or unknown_id(change.topic_id)
+        return _why_bad(change.settings) or self.why_invalid(topic.settings.changed(change.settings)) or topic
 
     def _configure(self, change: entry_pb2.ConfigureTopic, topic: Topic, context: Context) -> TopicConfigured:
         before, topic.settings = topic.settings, topic.settings.changed(change.settings)

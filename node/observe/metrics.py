@@ -62,6 +62,7 @@ class Metrics:
     ) -> None:
         """Set up the node's metrics. Disk metrics describe the file system of the directory `data`."""
         self._work = WorkMetrics(raft_group, services)
+        self._raft_group = raft_group
         self._readiness = raft_group.readiness
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
@@ -193,6 +194,7 @@ class Metrics:
             "Size of the archive files in bytes.",
             [({}, sum(sum(topic.all_sizes) for topic in archives))],
         )
+        yield from self._about_tiering()
         yield gauge("disk_free_bytes", "Free bytes on the log disk.", [({}, disk.f_bavail * disk.f_frsize)])
         yield gauge("disk_size_bytes", "Size of the log disk.", [({}, disk.f_blocks * disk.f_frsize)])
         yield counter(
@@ -209,6 +211,20 @@ class Metrics:
             "Seconds by which the log's checksum scan is overdue.",
             [({}, scrub.overdue_s)],
         )
+
+    def _about_tiering(self) -> Iterator[Metric]:
+        topics, reader = self._raft_group.tiered_bytes.values(), self._raft_group.reader
+        for name, about in (
+            ("local_bytes", "Bytes of tiered topics on this node's disk."),
+            ("remote_bytes", "Bytes of tiered topics in the object store."),
+            ("backlog_bytes", "Bytes of archive files that are due for upload."),
+        ):
+            yield gauge(f"tiering_{name}", about, [({}, sum(getattr(each, name) for each in topics))])
+        yield gauge(
+            "tiering_cache_bytes", "Size of the cache of remote files.", [({}, reader.remote.size_bytes)]
+        )
+        downloaded: list[tuple[Labels, float]] = [({}, reader.store.downloaded_bytes)]
+        yield counter("tiering_downloaded_bytes", "Bytes downloaded for readers and checks.", downloaded)
 
     def _about_calls(self) -> Iterator[Metric]:
         calls = self._calls

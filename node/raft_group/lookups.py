@@ -12,12 +12,14 @@ from typing import Final
 
 from quorumlog.node.raft_group.conversion import AppendTimes
 from quorumlog.node.raft_group.reader import Reader, TopicPartition
+from quorumlog.node.raft_group.remote_cache import RemoteBatchFile
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.merging import first_append_time_ms
 from quorumlog.storage.errors import StorageError
+from quorumlog.storage.offset_index import PartitionKey
 from quorumlog.storage.offset_index_set import Located, OffsetIndexSet
 
 _APPEND_TIMES_KEPT = 1_024  # at most 8 MiB; queue expiry and group lag ask about the same batches repeatedly
@@ -38,26 +40,34 @@ class Lookups:
         self._append_times: OrderedDict[Hashable, AppendTimes] = OrderedDict()  # least recently used first
 
     async def offset_at_time(
-        self, place: TopicPartition, time_ms: int, *, or_earlier: bool = False
+        self, place: TopicPartition, time_ms: int, *, or_earlier: bool = False, waits: bool = True
     ) -> tuple[int, int]:
         """Return the first retained offset appended at or after `time_ms`, and its append time.
 
         If there is none, return the end offset and 0. If the batch that holds the answer cannot be read,
-        `or_earlier` returns that batch's first offset instead of failing. Raises StorageError, Refusal.
+        `or_earlier` returns that batch's first offset instead of failing. It also never reads the object
+        store: see `is_local` in OffsetIndexSet.offset_at_time. For `waits`, see Reader.look_up.
+
+        Raises StorageError, Refusal.
         """
         offset_indexes = self._offset_indexes
 
         def lookup(offset: int) -> tuple[int, int, Sequence[Located]]:
             self._reader.check_topic(place)
             start = max(offset, self._reader.stored_start(place))
-            if not (found := offset_indexes.offset_at_time(*place.key, time_ms, start)):
+            if not (found := offset_indexes.offset_at_time(*place.key, time_ms, start, is_local=or_earlier)):
                 return place.partition.next_offset, 0, ()
             offset = max(start, found[0])
-            return offset, found[1], offset_indexes.rows(*place.key, offset, 0, 1)
+            if or_earlier and offset_indexes.remote_at(*place.key, offset):
+                return offset, found[1], ()
+            located = offset_indexes.rows(*place.key, offset, 0, 1)
+            if located and located[0][1].encoding == ENCODING_MERGED:
+                return offset, found[1], self._reader.remote.with_bodies(place.key, offset, located)
+            return offset, found[1], located
 
         offset = 0
         while True:
-            offset, found_ms, located = await self._reader.look_up(partial(lookup, offset))
+            offset, found_ms, located = await self._reader.look_up(partial(lookup, offset), waits=waits)
             if not located or (row := located[0][1]).encoding != ENCODING_MERGED:
                 return offset, found_ms
             first_ms = first_append_time_ms(row)
@@ -72,6 +82,23 @@ class Lookups:
             if part is not None:
                 return max(offset, part[0]), part[1]
             offset = row.next_offset  # its later parts have lost their records
+
+    async def time_at(self, key: PartitionKey, offset: int, *, backwards: bool = False) -> int:
+        """Return the append time at `offset`, or 0 if there is no record. Raises StorageError.
+
+        To need no object store, it returns the first or last time of the file if the record is remote.
+        """
+
+        def lookup() -> Located | int:
+            if remote := self._offset_indexes.remote_at(*key, offset):
+                return remote.last_append_time_ms if backwards else remote.first_append_time_ms
+            return next(iter(self._offset_indexes.rows(*key, offset, 0, 1)), 0)
+
+        if isinstance(located := await self._reader.look_up(lookup), int):
+            return located
+        if isinstance(located[0], RemoteBatchFile):  # the offset is in a gap before it
+            return first_append_time_ms(located[1])
+        return await self.append_time_ms(located, offset, backwards=backwards)
 
     async def append_time_ms(self, located: Located, offset: int, *, backwards: bool = False) -> int:
         """Return the append time of the record at `offset`, or an estimate if its batch is unreadable."""
@@ -102,11 +129,11 @@ class Lookups:
         Raises Corrupt, NotReplicated, Refusal.
         """
         await yield_now()  # callers measure many partitions in a row
-        measure, edges = await self._reader.look_up(partial(self._measure, place))
+        measure = await self._reader.look_up(partial(self._measure, place))
         start, end = place.partition.start_offset, place.partition.next_offset
-        if edges:
-            measure.first_append_time_ms = await self.append_time_ms(edges[0], start)
-            measure.last_append_time_ms = await self.append_time_ms(edges[-1], end - 1, backwards=True)
+        if start < end and (first_ms := await self.time_at(place.key, start)):
+            last_ms = await self.time_at(place.key, end - 1, backwards=True)
+            measure.first_append_time_ms, measure.last_append_time_ms = first_ms, last_ms or first_ms
         return measure
 
     async def size(self, place: TopicPartition) -> int:
@@ -117,22 +144,10 @@ class Lookups:
             lambda: offset_indexes.sizes(*place.key, place.partition.start_offset)[0]
         )
 
-    def _measure(self, place: TopicPartition) -> tuple[service_pb2.PartitionMeasure, list[Located]]:
-        """Return a partition's size statistics, and the locations of its first and last batch if present."""
+    def _measure(self, place: TopicPartition) -> service_pb2.PartitionMeasure:
         self._reader.check_topic(place)
-        measure = service_pb2.PartitionMeasure(partition=place.number)
-        offset_indexes, offset, end = (
-            self._offset_indexes,
-            self._reader.stored_start(place),
-            place.partition.next_offset,
-        )
-        measure.bytes, measure.dead_bytes = offset_indexes.sizes(*place.key, offset)
-        if offset >= end:
-            return measure, []
-        return measure, [
-            *offset_indexes.rows(*place.key, offset, 0, 1),
-            *offset_indexes.rows(*place.key, end - 1, 0, 1),
-        ]
+        retained, dead = self._offset_indexes.sizes(*place.key, self._reader.stored_start(place))
+        return service_pb2.PartitionMeasure(partition=place.number, bytes=retained, dead_bytes=dead)
 
 
 async def keep_catalogue_loaded(reader: Reader, offset_indexes: OffsetIndexSet) -> None:

@@ -7,6 +7,7 @@ import platform
 import sys
 from bisect import bisect_left, bisect_right
 from collections.abc import AsyncIterator
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
@@ -14,14 +15,17 @@ from typing import Final
 from quorumlog.node.logs.output import recent
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reader import Reader
 from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.proto import service_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
-from quorumlog.storage.archive.archive import archive_file
+from quorumlog.storage.archive.archive import Archive, archive_file
+from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
+from quorumlog.storage.archive.remote_file import RemoteFile
 from quorumlog.storage.check import FileCheck
-from quorumlog.storage.errors import Corrupt, OutOfLog
+from quorumlog.storage.errors import Corrupt, OutOfLog, StoreUnavailable
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.frame import parse_header
 from quorumlog.storage.log import Log
@@ -47,6 +51,7 @@ class SegmentChecksums:
     def __init__(self, raft_group: RaftGroup) -> None:
         self._consensus = raft_group.consensus
         self._log = raft_group.log
+        self._reader = raft_group.reader
         self._turn = asyncio.Lock()
 
     @handles(Method.SUM_SEGMENTS)
@@ -74,6 +79,10 @@ class SegmentChecksums:
             if request.with_archive:
                 async for checked in _check_archive(log, rate):
                     await call.write(checked.SerializeToString())
+                if request.with_remote:
+                    async for checked in _check_remote(self._reader, log.archive, rate):
+                        await call.write(checked.SerializeToString())
+                await call.write(service_pb2.SegmentSum(archive_checked=True).SerializeToString())
 
 
 async def _check_archive(log: Log, rate: int) -> AsyncIterator[service_pb2.SegmentSum]:
@@ -95,7 +104,35 @@ async def _check_archive(log: Log, rate: int) -> AsyncIterator[service_pb2.Segme
                 continue  # it was deleted or has arrived meanwhile
             error = corruption.reason
         yield service_pb2.SegmentSum(archive_file=file.name, error=error)
-    yield service_pb2.SegmentSum(archive_checked=True)
+
+
+async def _check_remote(reader: Reader, archive: Archive, rate: int) -> AsyncIterator[service_pb2.SegmentSum]:
+    """Download and verify each object of tiered storage, and yield the result for each."""
+
+    def remote_files(topic_id: int) -> list[RemoteFile]:
+        summaries = archive.files_of(topic_id).summaries.values() if topic_id in archive.topics else ()
+        return [each.remote for each in summaries if each.remote is not None]
+
+    for topic_id in [topic_id for topic_id, each in archive.topics.items() if each.remote]:
+        for remote in await reader.look_up(partial(remote_files, topic_id)):
+            error = None
+            for piece in range(len(remote.crcs)):
+                first, end = remote.span(piece)
+                error, _ = await asyncio.gather(
+                    reader.store.check(remote, piece), asyncio.sleep((end - first) / rate)
+                )
+                if error is not None:
+                    break
+            if remote.name.stub not in archive.topics.get(topic_id, NOT_ARCHIVED).remote:
+                continue  # it was deleted or replaced meanwhile
+            url = reader.store.bucket.where(str(remote.name))
+            if isinstance(error, StoreUnavailable):
+                problem = f"neither it nor later objects were checked: {error}"
+                yield service_pb2.SegmentSum(archive_file=url, error=problem, is_remote=True)
+                return
+            yield service_pb2.SegmentSum(
+                archive_file=url, error=error.reason if error else "", is_remote=True
+            )
 
 
 async def _check(log: Log, file: SealedFile, rate: int) -> FileCheck:

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Protocol
 
 from quorumlog.node.cleaner.cleaner import Cleaner
+from quorumlog.node.cleaner.tiering_monitor import TieringMonitor
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.access import AccessService
@@ -15,6 +16,7 @@ from quorumlog.node.service.appending.produce_stream import ProduceStreams
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import TransactService
 from quorumlog.node.service.appending.transaction_timer import TransactionTimer
+from quorumlog.node.service.bucket_setting import BucketSetting
 from quorumlog.node.service.call import Handler, WriteRouter, handlers_of
 from quorumlog.node.service.capacity_monitor import CapacityMonitor
 from quorumlog.node.service.clock_monitor import ClockMonitor
@@ -98,6 +100,7 @@ class Services:
         self.group_streams = GroupStreams(raft_group, group_manager, router)
         keys = KeyService(raft_group, router, statuses)
         self.cleaner = Cleaner(raft_group, config.log)
+        self.tiering_monitor = TieringMonitor(raft_group, config.log, self.cleaner.stats)
         self.classic = ClassicManager(raft_group)
         self._capacity = CapacityMonitor(raft_group)
         self.leader_tasks = LeaderTasks(
@@ -123,7 +126,7 @@ class Services:
             DelayService(raft_group, router),
             DiagnosisService(config.data),
             AccessService(raft_group, router),
-            SettingsService(raft_group, router, config),
+            SettingsService(raft_group, router, config, BucketSetting(raft_group, self.cleaner.stats)),
             QuotaService(raft_group, router),
         )
         assert handlers.keys() == set(Method), f"no handler for {set(Method) - handlers.keys()}"

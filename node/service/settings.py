@@ -11,6 +11,7 @@ from typing import Final
 from quorumlog.node.config.node_config import Config, ShownSetting
 from quorumlog.node.config.parse import BadValue, duration_text, size_text
 from quorumlog.node.config.settings import SETTINGS
+from quorumlog.node.machine.archive.tiering import BUCKET
 from quorumlog.node.machine.feature_level import CAPACITY_LEVEL
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
@@ -18,6 +19,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.session_tokens import raft_index_after, token_at
 from quorumlog.node.service.authorization import audit_request
+from quorumlog.node.service.bucket_setting import BucketSetting
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.clock_monitor import rewind
 from quorumlog.node.service.group.expiry import UNUSED_MS
@@ -50,7 +52,10 @@ pb = service_pb2
 class SettingsService:
     """Lists replicated and local settings, and changes the replicated ones."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter, config: Config) -> None:
+    def __init__(
+        self, raft_group: RaftGroup, router: WriteRouter, config: Config, bucket: BucketSetting
+    ) -> None:
+        self._bucket = bucket
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._router = router
@@ -60,6 +65,8 @@ class SettingsService:
     async def set(self, raw: bytes, call: Call) -> bytes:
         """Change a cluster-wide setting through the replicated log."""
         request = parse(service_pb2.SetSettingRequest, raw)
+        if request.key == BUCKET:
+            self._bucket.operation(request.value)  # a URL with credentials must not reach the audit log
         audit_request(call.caller, request)
         is_rewind = (request.key, request.value) == REWIND
         operation = None if is_rewind else self._operation(request.key, request.value)
@@ -68,6 +75,8 @@ class SettingsService:
             if operation is None:
                 committed = await rewind(self._raft_group, left_s)
             else:
+                if operation.HasField("set_bucket"):
+                    await self._bucket.check(operation.set_bucket.url, left_s * 0.8)
                 committed, _ = await propose_one(self._raft_group, operation, left_s)
             token = token_at(self._machine, committed.index)
             return service_pb2.SetSettingResponse(token=token).SerializeToString()
@@ -107,7 +116,12 @@ class SettingsService:
         )
         return service_pb2.DescribeSettingsResponse(
             node_id=self._config.node_id,
-            settings=[sync, *map(self._described, self._config.settings), self._group_expiry()],
+            settings=[
+                sync,
+                *map(self._described, self._config.settings),
+                self._group_expiry(),
+                self._bucket.describe(),
+            ],
         ).SerializeToString()
 
     def _group_expiry(self) -> service_pb2.Setting:
@@ -148,12 +162,14 @@ class SettingsService:
                 return _sync(value)
             if key == GROUP_EXPIRY:
                 return self._set_group_expiry(value)
+            if key == BUCKET:
+                return self._bucket.operation(value)
             if key in LIMITS:
                 limit = entry_pb2.SetLogLimit(limit=LIMITS[key], value=self._limit(key, value))
                 return entry_pb2.Operation(set_log_limit=limit)
         except BadValue as error:
             raise Refusal(Reason.BAD_REQUEST, f"{key}: {error}, got {value[:64]!r}") from error
-        shared = [SYNC, *LIMITS, GROUP_EXPIRY]
+        shared = [SYNC, *LIMITS, GROUP_EXPIRY, BUCKET]
         if key in SETTINGS:
             problem = f"{key} is a per-node setting; the cluster-wide settings are {', '.join(shared)}"
         else:

@@ -265,6 +265,8 @@ class TopicService:
     def _describe(self, topic: Topic) -> service_pb2.TopicDescription:
         described = describe(topic, self._machine.archives.topics.get(topic.topic_id))
         described.redacted_at = self._machine.redactions.last_index(topic.topic_id)
+        if (tiered := self._raft_group.tiered_bytes.get(topic.topic_id)) is not None:
+            described.tiered.CopyFrom(tiered)
         return described
 
     def _answer(

@@ -5,16 +5,16 @@ from __future__ import annotations
 import re
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, Protocol, cast
+from typing import Final, Protocol, cast
 
 from quorumlog.backup.index import BackupError
 from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.extras import require
+from quorumlog.storage.bucket import S3, Bucket
 from quorumlog.storage.files import FileSystem, OsFiles, write_all
 
-S3: Final = "s3://"
 FILES_AT_ONCE: Final = 8  # so that small files share the wait for a sync or a round trip
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
 _PIECE_BYTES: Final = 1 << 20
@@ -46,7 +46,8 @@ class Target(Protocol):
 def open_target(where: str) -> Target:
     """Open a backup location: a directory, or s3://BUCKET/PREFIX. Raises BackupError, MissingExtra."""
     if where.startswith(S3):
-        return S3Target(where)
+        require("s3", "a backup to S3")
+        return Bucket(where, BackupError, is_patient=True)
     if _URL.match(where):
         raise BackupError(f"expected a directory or {S3}BUCKET/PREFIX, got {where}")
     return DirectoryTarget(Path(where))
@@ -115,70 +116,6 @@ class DirectoryTarget:
         with suppress(FileNotFoundError):
             self._files.unlink(self._path / name)
             self._files.sync_directory((self._path / name).parent)
-
-
-class S3Target:
-    """Stores backups in an S3-compatible bucket, with boto3's default credentials, region and endpoint."""
-
-    def __init__(self, where: str) -> None:
-        """Create a client for s3://BUCKET/PREFIX. Raises MissingExtra, BackupError."""
-        require("s3", "a backup to S3")
-        import boto3
-        from botocore.config import Config
-
-        self._bucket, _, prefix = where.removeprefix(S3).partition("/")
-        if not self._bucket:
-            raise BackupError(f"expected {S3}BUCKET or {S3}BUCKET/PREFIX, got {where}")
-        self._prefix = prefix.strip("/") + "/" if prefix.strip("/") else ""
-        # Some S3-compatible stores refuse the checksums that boto3 adds by default. Files have their own.
-        config = Config(
-            request_checksum_calculation="when_required", response_checksum_validation="when_required"
-        )
-        with _translated_errors(where):
-            self._client: Any = boto3.client("s3", config=config)
-
-    def names(self, folder: str) -> Sequence[str]:
-        return sorted(self.sizes(folder))
-
-    def sizes(self, folder: str) -> dict[str, int]:
-        with _translated_errors(self._where(folder)):
-            pages = self._client.get_paginator("list_objects_v2").paginate(
-                Bucket=self._bucket, Prefix=f"{self._prefix}{folder}/"
-            )
-            found = [each for page in pages for each in page.get("Contents", ())]
-        return {each["Key"].removeprefix(self._prefix): each["Size"] for each in found}
-
-    def pieces(self, name: str) -> Iterator[bytes]:
-        with _translated_errors(self._where(name)):
-            found = self._client.get_object(Bucket=self._bucket, Key=self._prefix + name)
-            with closing(found["Body"]) as body:
-                yield from body.iter_chunks(_PIECE_BYTES)
-
-    def read(self, name: str) -> bytes:
-        return b"".join(self.pieces(name))
-
-    def write(self, name: str, content: bytes | bytearray) -> None:
-        with _translated_errors(self._where(name)):
-            self._client.put_object(Bucket=self._bucket, Key=self._prefix + name, Body=content)
-
-    def delete(self, name: str) -> None:
-        with _translated_errors(self._where(name)):
-            self._client.delete_object(Bucket=self._bucket, Key=self._prefix + name)
-
-    def _where(self, name: str) -> str:
-        return f"{S3}{self._bucket}/{self._prefix}{name}"
-
-
-@contextmanager
-def _translated_errors(where: str) -> Iterator[None]:
-    """Convert boto3's errors to BackupError."""
-    from boto3.exceptions import Boto3Error
-    from botocore.exceptions import BotoCoreError, ClientError
-
-    try:
-        yield
-    except (Boto3Error, BotoCoreError, ClientError) as error:
-        raise BackupError(f"{where}: {error}") from error
 
 
 class _MemoryFile:

@@ -21,6 +21,7 @@ from quorumlog.backup.target import MemoryFiles, Target
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import TopicExists
 from quorumlog.client.producer.outgoing import ProducerRecord
+from quorumlog.node.machine.archive.tiering import BUCKET
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.transaction_index import PartitionTransactions
 from quorumlog.proto import entry_pb2
@@ -100,6 +101,10 @@ class TopicRestorer:
     async def _create(self, topic: entry_pb2.TopicState, new_name: str, *, resumes: bool) -> None:
         config = _config_of(topic)
         config.pop("max_record_bytes", None)  # set last: older records may exceed it
+        if topic.settings.local_retention_ms or topic.settings.local_retention_bytes:
+            settings = {each.key: each.value for each in await self._client.settings()}
+            if settings.get(BUCKET, "none") == "none":  # then all records are local
+                config = {name: value for name, value in config.items() if not name.startswith("local_")}
         try:
             await self._client.create_topic(new_name, len(topic.partitions), config=config)
         except TopicExists:

@@ -1497,6 +1497,8 @@ class Client(Surface):
         delete_retention: Duration | None = None,
         max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
+        local_retention: Duration | None = None,
+        local_retention_bytes: int | str | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
         """Create a topic. Without retention limits, its records are retained indefinitely.
@@ -1515,6 +1517,8 @@ class Client(Surface):
         the nodes' `limits.record_bytes`.
         `key_guards`: track conflicts per key, so that writes to other keys neither delay a table's
         conditional writes nor fail a transaction's expect_unchanged(). The leader then decodes each batch.
+        `local_retention`, `local_retention_bytes`: turn tiered storage on. Records that are older, or before
+        that many bytes per partition, move to the cluster's `tiering.bucket` and stay readable.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
         Raises TopicExists or InvalidName.
         """
@@ -1532,6 +1536,8 @@ class Client(Surface):
                 delete_retention=delete_retention,
                 max_record_bytes=max_record_bytes,
                 key_guards=key_guards,
+                local_retention=local_retention,
+                local_retention_bytes=local_retention_bytes,
                 config=config,
             )
         )
@@ -1550,6 +1556,8 @@ class Client(Surface):
         delete_retention: Duration | None = None,
         max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
+        local_retention: Duration | None = None,
+        local_retention_bytes: int | str | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
         """Change the given settings of a topic; see create_topic(). 0 or "0s" removes a limit.
@@ -1569,6 +1577,8 @@ class Client(Surface):
                 delete_retention=delete_retention,
                 max_record_bytes=max_record_bytes,
                 key_guards=key_guards,
+                local_retention=local_retention,
+                local_retention_bytes=local_retention_bytes,
                 config=config,
             )
         )
@@ -1621,6 +1631,8 @@ class Client(Surface):
         delete_retention: Duration | None = None,
         max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
+        local_retention: Duration | None = None,
+        local_retention_bytes: int | str | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
         """Return a topic, creating it as create_topic() does if necessary. An existing one is unchanged."""
@@ -1638,6 +1650,8 @@ class Client(Surface):
                 delete_retention=delete_retention,
                 max_record_bytes=max_record_bytes,
                 key_guards=key_guards,
+                local_retention=local_retention,
+                local_retention_bytes=local_retention_bytes,
                 config=config,
             )
         )

@@ -107,6 +107,7 @@ async def _compare(options: Options) -> int:
         "incomplete": found.incomplete,
         "archive_files": found.archive_files,
         "archive_damage": found.archive_damage,
+        "remote_files": found.remote_files,
     }
     if not print_structured(as_value, options.output):
         _show(found)
@@ -145,6 +146,8 @@ def _verdict(found: Comparison) -> str:
     what = f"entries {first:,} to {last:,} in {pluralize(len(found.segments), 'segment')}"
     if archived := max(found.archive_files.values(), default=0):
         what += f", and {pluralize(archived, 'archive file')},"
+    if found.remote_files:
+        what += f" and {pluralize(found.remote_files, 'remote file')},"
     how = "all equal" if found.is_good else "NOT all equal"
     if found.is_good and found.incomplete:
         how = f"no difference found, but INCOMPLETE for {', '.join(found.incomplete)}"

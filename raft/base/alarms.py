@@ -35,6 +35,8 @@ class Alarm(enum.StrEnum):
     TABLE_NEARLY_FULL = "TABLE_NEARLY_FULL"  # a state machine table is 80% full; its name follows
     KEY_ROTATION_DUE = "KEY_ROTATION_DUE"  # the key has used a quarter of the encryptions that are safe
     LOG_TIME_AHEAD = "LOG_TIME_AHEAD"  # the log's time is ahead of the clocks, so it stands still
+    TIERING_FAILED = "TIERING_FAILED"  # an upload, download or deletion in the object store failed
+    OBJECT_DAMAGED = "OBJECT_DAMAGED"  # an object of tiered storage is missing or corrupt; its URL follows
 
 
 class Alarms:

@@ -115,12 +115,12 @@ class Retention:
 
     def may_start_at(self, base: int) -> bool:
         """Return whether this leader may now propose that the log starts at segment `base`."""
-        if self._log.archive.lacks_any or not self._is_archive_safe() or self._waits_for_follower(base):
+        if self._log.archive.lacks_any or not self.is_archive_safe() or self._waits_for_follower(base):
             return False
         self._waiting_since = None
         return True
 
-    def _is_archive_safe(self) -> bool:
+    def is_archive_safe(self) -> bool:
         """Return whether a majority has fsynced the log entries that list the current archive files.
 
         Until then a power failure could lose those entries, so the records' original segments must be kept.

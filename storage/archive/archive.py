@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -11,12 +11,14 @@ from typing import Final, NamedTuple
 
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.batch_file import BatchFile
+from quorumlog.storage.archive.remote_file import RemoteFile
 from quorumlog.storage.archive.request import Outcome, RewriteRequest, RewriteResult
+from quorumlog.storage.archive.stub import Stub, open_archive_file
 from quorumlog.storage.archive.writer import name_files
-from quorumlog.storage.catalogue.archived import ArchiveCatalogue, TopicFiles
+from quorumlog.storage.catalogue.archived import ArchiveCatalogue, FileSummary, TopicFiles, summary_of
 from quorumlog.storage.check import PIECE_BYTES, FileCheck, Source, Steps
 from quorumlog.storage.copy import Copy
-from quorumlog.storage.errors import Corrupt, NoSpace, NotReplicated, SyncFailed
+from quorumlog.storage.errors import Corrupt, NoSpace, NotReplicated, StoreUnavailable, SyncFailed
 from quorumlog.storage.files import NO_SPACE_ERRORS, File, OsFiles, opening_to_read
 from quorumlog.storage.format import new_archive_sum
 from quorumlog.storage.loader import Loader
@@ -62,9 +64,9 @@ class Archive:
         self._open: OrderedDict[int, BatchFile] = OrderedDict()
         self._repairs = 0  # part of a read's key, so that a file opened before its repair is not cached
         self.loader = Loader()
-        self.catalogue = ArchiveCatalogue(
-            lambda file: self._opened(file).offset_index, self._is_usable, self.loader
-        )
+        self.catalogue = ArchiveCatalogue(self._summary, self._is_usable, self.loader)
+        # Opens a file in the object store, and may raise StoreUnavailable. The node's Reader sets it.
+        self.open_remote: Callable[[RemoteFile], BatchFile] = _unavailable
 
     def scan(self) -> None:
         """Scan the directory for archive files, and remove unfinished ones. Raises OSError."""
@@ -111,7 +113,8 @@ class Archive:
         if sum_ is None:
             self.require_all(topic_id)
             return None
-        file = self.open(sum_)
+        remote = files.summaries[sum_].remote
+        file = self.open(sum_) if remote is None else self.open_remote(remote)
         if files.holes and (file.offset_index.first_offset(topic_id, partition) or 0) > offset:
             request = files.archived.files
             if request.index(files.holes[0]) < request.index(sum_):
@@ -141,7 +144,9 @@ class Archive:
             return file
         self._require(sum_)
         key = archive_file(sum_), self._repairs
-        file = self._open[sum_] = self.loader.load(key, partial(self._opened, sum_))
+        opened = self.loader.load(key, partial(self._opened, sum_))
+        assert isinstance(opened, BatchFile), f"{archive_file(sum_).name} is a stub, which has no batches"
+        file = self._open[sum_] = opened
         file.offset_index.loader = self.loader
         while len(self._open) > self.directory.files.cache_limit(OPEN_FILES):
             self._open.popitem(last=False)
@@ -155,12 +160,17 @@ class Archive:
             raise NotReplicated(f"{archive_file(sum_).name} has not been copied to this node yet")
         self._quarantine.check(sum_, SUFFIX)
 
-    def _opened(self, sum_: int) -> BatchFile:
+    def _summary(self, sum_: int) -> FileSummary:
+        file = self._opened(sum_)
+        return summary_of(file) if isinstance(file, BatchFile) else file.summary
+
+    def _opened(self, sum_: int) -> BatchFile | Stub:
         """Open the archive file with hash `sum_`, in any thread. Quarantine it if missing or corrupt."""
         path = self.directory.file(sum_, SUFFIX)
         try:
             with opening_to_read(path.name):
-                file = BatchFile.of_archive(self.directory.files, path, self._quarantine.report)
+                content = self.directory.files.open(path, writable=False)
+                file = open_archive_file(content, sum_, self._quarantine.report)
         except FileNotFoundError as error:
             self._require(sum_)  # it may have been deleted on purpose meanwhile
             corruption = Corrupt(path.name, 0, None, "the file is missing")
@@ -295,6 +305,10 @@ def no_archive() -> Archive:
     """Return an empty placeholder archive, for callers that never read records."""
     nowhere = SegmentDirectory(OsFiles(), Path())
     return Archive(nowhere, Quarantine([], lambda _: False))
+
+
+def _unavailable(file: RemoteFile) -> BatchFile:
+    raise StoreUnavailable(f"{file.name} is in the object store, which this process does not read")
 
 
 def _check_sum(source: Source, expected: int) -> Steps:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import compress
 from typing import Final, NamedTuple
 
 
@@ -28,7 +29,7 @@ class ArchivedTopic(NamedTuple):
 
     next_base: int  # records in segments before this one are in the files
     files: tuple[int, ...]  # content hashes, which are also the files' names
-    sizes: tuple[int, ...]  # in bytes
+    sizes: tuple[int, ...]  # in bytes; for a stub, the size of its object
     raft_index: int  # of the entry that recorded this list
     records: int = 0  # in all files
     tombstones: int = 0  # included in `records`
@@ -47,6 +48,7 @@ class ArchivedTopic(NamedTuple):
     dirty_bytes: int = 0
     dirty_since_ms: int = 0
     progress: CompactionProgress | None = None  # if set, a file may end at 0 for partitions that it lacks
+    remote: frozenset[int] = frozenset()  # the stubs among `files`; `before` never has any
 
     @property
     def running_compaction(self) -> CompactionProgress | None:
@@ -60,11 +62,12 @@ class ArchivedTopic(NamedTuple):
 
     @property
     def all_sizes(self) -> tuple[int, ...]:
-        """The size in bytes of each file in `all_files`."""
-        if self.before is None:
+        """The local size in bytes of each file in `all_files`. A stub counts as 0."""
+        if self.before is None and not self.remote:
             return self.sizes
-        pairs = zip((*self.files, *self.before.files), (*self.sizes, *self.before.sizes), strict=True)
-        return tuple(dict(pairs).values())
+        before = self.before or NOT_ARCHIVED
+        sizes = dict(zip((*self.files, *before.files), (*self.sizes, *before.sizes), strict=True))
+        return tuple((sizes | dict.fromkeys(self.remote, 0)).values())
 
     def is_deletion_gone(self, partition: int, offset: int) -> bool:
         """Return whether compaction removed a tombstone that a consumer at `offset` has not read yet."""
@@ -72,8 +75,13 @@ class ArchivedTopic(NamedTuple):
 
     @property
     def size_bytes(self) -> int:
-        """The total size of the topic's current archive files."""
+        """The total size of the topic's current archive files, local and remote."""
         return sum(self.sizes)
+
+    @property
+    def remote_bytes(self) -> int:
+        """The total size of the topic's files in the object store."""
+        return sum(compress(self.sizes, map(self.remote.__contains__, self.files))) if self.remote else 0
 
 
 NOT_ARCHIVED: Final = ArchivedTopic(1, (), (), 0)

@@ -44,18 +44,16 @@ class BatchFile:
     @classmethod
     def of_archive(cls, files: FileSystem, path: Path, report: Report | None = None) -> BatchFile:
         """Open an archive file; `report` gets corruption found later. Raises Corrupt, FileNotFoundError."""
-        file = files.open(path, writable=False)
-        size = file.size()
-        if size < ARCHIVE_HEADER_BYTES + ARCHIVE_FOOTER_BYTES:
-            raise Corrupt(path.name, 0, None, f"size: {size} bytes is too small for an archive file")
-        header = _checked(file, path.name, 0, ARCHIVE_HEADER.size)
-        magic, version, _, _, *origin = ARCHIVE_HEADER.unpack(header)
-        if (magic, version) != (ARCHIVE_MAGIC, VERSION):
-            raise Corrupt(path.name, 0, None, f"unexpected magic {magic!r} or version {version}")
+        return cls.of_file(files.open(path, writable=False), path.name, report)
+
+    @classmethod
+    def of_file(cls, file: File, name: str, report: Report | None = None) -> BatchFile:
+        """Read the header and offset index of an open archive file. Raises Corrupt."""
+        origin, size = read_origin(file, name, ARCHIVE_MAGIC), file.size()
         end = size - ARCHIVE_FOOTER_BYTES
-        (position,) = ARCHIVE_FOOTER.unpack(_checked(file, path.name, end, ARCHIVE_FOOTER.size))
-        offset_index = SealedOffsetIndex(file.map(size)[position:end], path.name, report, (file, position))
-        return cls(path.name, file, offset_index, (origin[0], origin[1]))
+        (position,) = ARCHIVE_FOOTER.unpack(read_checked(file, name, end, ARCHIVE_FOOTER.size))
+        offset_index = SealedOffsetIndex(file.map(size)[position:end], name, report, (file, position))
+        return cls(name, file, offset_index, origin)
 
     @classmethod
     def of_segment(cls, files: FileSystem, log: Path) -> BatchFile:
@@ -67,6 +65,11 @@ class BatchFile:
             files.open(log, writable=False),
             SealedOffsetIndex(mapped.map(mapped.size()), offset_index.name),
         )
+
+    @property
+    def size(self) -> int:
+        """The size of the file in bytes."""
+        return self._file.size()
 
     def read(self, position: int, size: int) -> bytes:
         """Read bytes without verifying their checksums. Raises Corrupt if the file is too short."""
@@ -84,7 +87,18 @@ def check_body(name: str, row: BatchRow, body: bytes) -> None:
     raise Corrupt(name, row.position, row.raft_index, reason)
 
 
-def _checked(file: File, name: str, position: int, size: int) -> bytes:
+def read_origin(file: File, name: str, expected_magic: bytes) -> tuple[int, int]:
+    """Verify the header of an archive file or stub; return its topic id and `replaces`. Raises Corrupt."""
+    if (size := file.size()) < ARCHIVE_HEADER_BYTES + ARCHIVE_FOOTER_BYTES:
+        raise Corrupt(name, 0, None, f"size: {size} bytes is too small for an archive file")
+    header = read_checked(file, name, 0, ARCHIVE_HEADER.size)
+    magic, version, _, _, topic_id, replaces = ARCHIVE_HEADER.unpack(header)
+    if (magic, version) != (expected_magic, VERSION):
+        raise Corrupt(name, 0, None, f"unexpected magic {magic!r} or version {version}")
+    return topic_id, replaces
+
+
+def read_checked(file: File, name: str, position: int, size: int) -> bytes:
     """Read `size` bytes and verify them against the checksum that follows them. Raises Corrupt."""
     data = read_exactly(file, name, position, size + SUM.size)
     (stated,) = SUM.unpack_from(data, size)

@@ -23,8 +23,9 @@ from quorumlog.storage.archive.merging import Merger, must_split, oldest, split
 from quorumlog.storage.archive.newest import NewestRecords
 from quorumlog.storage.archive.request import Outcome, RewriteFailed, RewriteRequest, RewriteResult
 from quorumlog.storage.archive.source import Batch, OpenFiles, TopicSource
+from quorumlog.storage.archive.upload import Uploader
 from quorumlog.storage.archive.writer import FILE_BYTES, ArchiveWriter
-from quorumlog.storage.errors import Corrupt, NoSpace, StorageError
+from quorumlog.storage.errors import Corrupt, NoSpace, StorageError, StoreUnavailable
 from quorumlog.storage.keyring import Keyring
 from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.rewinds import rewound
@@ -37,9 +38,18 @@ def rewrite_all(
 ) -> Iterator[int | Outcome]:
     """Write the archive files for each request. Yield byte counts as progress, then its result or error."""
     archive = opened.archive
+    outage: StoreUnavailable | None = None
     for number, request in enumerate(requests):
+        if request.bucket and outage is not None:  # each would wait for its own timeout
+            yield RewriteFailed(str(outage))
+            continue
         try:
-            rewriter = TopicRewriter(request, opened, f"{number}-{mark}", file_bytes)
+            opened.begin(request)
+            rewriter: Uploader | TopicRewriter
+            if request.uploads_for:
+                rewriter = Uploader(request, opened, f"{number}-{mark}")
+            else:
+                rewriter = TopicRewriter(request, opened, f"{number}-{mark}", file_bytes)
             done = looked = 0
             for size in rewriter.steps():
                 if done >= looked:
@@ -53,6 +63,7 @@ def rewrite_all(
         except (BatchError, MissingExtra) as error:
             yield RewriteFailed(f"a batch cannot be decoded: {error}")
         except (StorageError, OSError) as error:
+            outage = error if isinstance(error, StoreUnavailable) else outage
             yield RewriteFailed(str(error))
         else:
             assert rewriter.rewritten is not None

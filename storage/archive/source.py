@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import starmap
+from itertools import chain, starmap
 from pathlib import Path
 from typing import Final, TypeAlias
 
 from quorumlog.storage.aborted import AbortedRanges, is_skipped
 from quorumlog.storage.archive.batch_file import BatchFile, check_body, runs
+from quorumlog.storage.archive.download import download, spool
+from quorumlog.storage.archive.remote_file import RemoteFile
+from quorumlog.storage.archive.request import RewriteRequest
+from quorumlog.storage.archive.stub import open_archive_file
+from quorumlog.storage.bucket import Bucket
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.keyring import NO_KEYS, Keyring
 from quorumlog.storage.offset_index import BatchRow
@@ -73,9 +78,25 @@ class OpenFiles:
         self._log = log
         self._files: OrderedDict[Place, BatchFile] = OrderedDict()  # least recently used first
         self._mapped = 0  # bytes of their offset indexes
+        self._bucket: Bucket | None = None
+        self._downloaded: list[Place] = []
+
+    @property
+    def bucket(self) -> Bucket:
+        """The object store of the current request."""
+        assert self._bucket is not None, "a request that involves remote files must name the bucket"
+        return self._bucket
+
+    def begin(self, request: RewriteRequest) -> None:
+        """Prepare for the next request, and free the disk space of the previous one's downloads."""
+        while self._downloaded:
+            if file := self._files.pop(self._downloaded.pop(), None):
+                self._mapped -= file.offset_index.size_bytes
+        if request.bucket and self._bucket is None:  # all requests of a process have the same
+            self._bucket = Bucket(request.bucket)
 
     def open(self, place: Place) -> BatchFile:
-        """Open a segment or archive file, or return it from the cache. Raises Corrupt."""
+        """Open a segment or archive file, or return it from the cache. Raises Corrupt, StoreUnavailable."""
         file = self._files.get(place)
         if file is not None:
             self._files.move_to_end(place)
@@ -94,8 +115,17 @@ class OpenFiles:
         if suffix == "data":
             name = self.names.get(base)
             path = self.archive.file(base, suffix) if name is None else self.archive.path / name
-            return BatchFile.of_archive(self.archive.files, path)
+            if name is not None:
+                return BatchFile.of_archive(self.archive.files, path)
+            file = open_archive_file(self.archive.files.open(path, writable=False), base)
+            return file if isinstance(file, BatchFile) else self._download(file.remote)
         return BatchFile.of_segment(self._log.files, self._log.file(base, suffix))
+
+    def _download(self, remote: RemoteFile) -> BatchFile:
+        pieces = (download(self.bucket, remote, piece) for piece in range(len(remote.crcs)))
+        self._downloaded.append((remote.name.stub, "data"))
+        content = spool(self.archive, chain.from_iterable(pieces))
+        return BatchFile.of_file(content, self.bucket.where(str(remote.name)))
 
 
 def _read(file: BatchFile, rows: Sequence[BatchRow]) -> Iterator[Batch]:

@@ -12,11 +12,12 @@ from itertools import islice
 from typing import NamedTuple
 
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
+from quorumlog.storage.archive.batch_file import BatchFile
+from quorumlog.storage.archive.remote_file import RemoteFile
 from quorumlog.storage.catalogue.extents import STEP_EXTENTS, STEP_FILES, Extents
 from quorumlog.storage.errors import Corrupt, NotReplicated, Unreadable
 from quorumlog.storage.loader import Loader
 from quorumlog.storage.offset_index import NO_TIMESTAMP
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
 
 class FileSummary(NamedTuple):
@@ -28,6 +29,8 @@ class FileSummary(NamedTuple):
     ends: array[int]
     sizes: array[int]
     largest_ms: array[int]
+    planned_after: int  # it reflects the redactions and key rotations up to this Raft index
+    remote: RemoteFile | None = None  # set if the file is in the object store
 
 
 class TopicFiles:
@@ -65,16 +68,16 @@ class ArchiveCatalogue:
 
     def __init__(
         self,
-        open_offset_index: Callable[[int], SealedOffsetIndex],
+        summarize: Callable[[int], FileSummary],
         is_usable: Callable[[int], bool],
         loader: Loader,
     ) -> None:
         """Create an empty cache of the offset ranges in each archive file.
 
-        `open_offset_index` opens a file's offset index, and must quarantine the file if it is corrupt.
+        `summarize` reads a file's summary, and must quarantine the file if it is corrupt.
         `is_usable` tells whether a file is on this node and not quarantined.
         """
-        self._open_offset_index = open_offset_index
+        self._summarize = summarize
         self._is_usable = is_usable
         self._loader = loader
         self._summaries: dict[int, FileSummary] = {}
@@ -117,7 +120,7 @@ class ArchiveCatalogue:
         summaries, count = {}, 0
         for file in files:
             try:
-                summaries[file] = summary = _summary_of(self._open_offset_index(file))
+                summaries[file] = summary = self._summarize(file)
             except Unreadable:
                 raise
             except (Corrupt, NotReplicated):
@@ -127,10 +130,12 @@ class ArchiveCatalogue:
         return summaries
 
 
-def _summary_of(offset_index: SealedOffsetIndex) -> FileSummary:
+def summary_of(file: BatchFile) -> FileSummary:
+    """Summarize a local archive file. Raises Corrupt."""
+    offset_index = file.offset_index
     ends = array("Q", [end for _, end in offset_index.partitions()])
     sizes, largest = array("I", [0]) * len(ends), array("q", [NO_TIMESTAMP]) * len(ends)
     for (_, partition), _, size, largest_ms in offset_index.extents():
         sizes[partition], largest[partition] = size, largest_ms
     times = offset_index.first_append_time_ms, offset_index.last_append_time_ms
-    return FileSummary(*times, offset_index.next_base, ends, sizes, largest)
+    return FileSummary(*times, offset_index.next_base, ends, sizes, largest, planned_after=file.origin[1])

@@ -36,7 +36,7 @@ async def kept(node: LocalNode, now_ms: int = 0, **limits: int) -> int:
     """Return how many records the limits keep."""
     topic = node.engine.machine.topics.named("orders")  # type: ignore[attr-defined]
     topic.settings = TopicSettings(**limits)
-    surveyor = survey.Survey(node.node._parts.raft_group)
+    surveyor = survey.Survey(node.node._parts.raft_group, 64 << 20)
     facts = await surveyor.collect(RetentionLimits())
     facts.now_ms = now_ms
     await LimitSurvey(node.raft_group).add_to(facts)
@@ -184,7 +184,7 @@ async def test_a_long_log_is_looked_at_in_parts(
     await until(lambda: all(map(log.has_offset_index, log.bases[:-1])))
     open_offset_index = log.open_offset_index
     monkeypatch.setattr(log, "open_offset_index", lambda base: opened.append(base) or open_offset_index(base))
-    surveyor = survey.Survey(node.node._parts.raft_group)
+    surveyor = survey.Survey(node.node._parts.raft_group, 64 << 20)
     for looks in range(1, 5):
         facts = await surveyor.collect(RetentionLimits(replay_bytes=0))
         assert [each.base for each in facts.oldest_segments] == [*log.bases[:2]]

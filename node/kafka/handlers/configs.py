@@ -113,7 +113,7 @@ async def describe_configs(call: KafkaCall, request: Fields) -> Fields:
         await yield_now()
         if kind == _TOPIC:
             await barrier()
-            entries = config_entries(call, configs_of(call.topic(name).settings))
+            entries = config_entries(call, configs_of(call.topic(name).settings, has_bucket=call.has_bucket))
         elif kind == _BROKER and name in ("", str(call.context.brokers.number)):
             if refused := await admission(call):
                 return refused
@@ -175,8 +175,13 @@ async def _alter(
         async with call.context.altering:  # read-modify-write; clients send these requests to the leader
             await ReadBarrier(call)()
             topic = call.topic(resource["resource_name"])
-            configs = change(configs_of(topic.settings), resource["configs"])
-            settings = changes_for(configs, call.context.raft_group.machine.feature_level, topic.settings)
+            configs = change(configs_of(topic.settings, has_bucket=call.has_bucket), resource["configs"])
+            settings = changes_for(
+                configs,
+                call.context.raft_group.machine.feature_level,
+                topic.settings,
+                has_bucket=call.has_bucket,
+            )
             if not request["validate_only"]:
                 configuring = service_pb2.ConfigureTopicRequest(name=topic.name, settings=settings)
                 await call.native(Method.CONFIGURE_TOPIC, configuring, service_pb2.TopicResponse)

@@ -54,13 +54,17 @@ async def _first_offset_since(raft_group: RaftGroup, place: TopicPartition, raft
 
     The search starts at the end with growing steps, so that it rarely reads old files.
     """
-    reader, rows = raft_group.reader, raft_group.machine.offset_indexes.rows
+    reader, offset_indexes = raft_group.reader, raft_group.machine.offset_indexes
     low = await reader.earliest(place)
     found = high = place.partition.next_offset
     step, is_merged = 1, False
     while (low := max(low, place.partition.start_offset)) < high:
         offset, step = max(high - step, (low + high) // 2), step * 4
-        located = await reader.look_up(partial(rows, *place.key, offset, 0, 1))
+        remote = await reader.look_up(partial(offset_indexes.remote_at, *place.key, offset))
+        if remote is not None and remote.next_base <= raft_index:  # a tailing consumer needs no object store
+            low = remote.ends[place.number]
+            continue
+        located = await reader.look_up(partial(offset_indexes.rows, *place.key, offset, 0, 1))
         if not located:
             high = offset
         elif (row := located[0][1]).raft_index < raft_index:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import struct
+from asyncio import FIRST_COMPLETED
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
@@ -21,6 +22,7 @@ from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.raft_group.leadership import depends_on_state
 from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Selection, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
+from quorumlog.node.raft_group.remote_cache import Download, StillDownloading
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.fetch import MAX_WAIT_S
 from quorumlog.node.service.throttle import READING
@@ -38,8 +40,8 @@ _INT32, _INT64, _NO_SESSION = struct.Struct(">i"), struct.Struct(">q"), struct.S
 _POLL_S: Final = 1.0  # how often a long poll checks whether the node is isolated
 _GRID_S: Final = 0.02
 
-_LATEST, _EARLIEST, _LARGEST_TIMESTAMP, _EARLIEST_LOCAL = -1, -2, -3, -4
-_TIERED: Final = (-5, -6)  # nothing is in remote storage
+_LATEST, _EARLIEST, _LARGEST_TIMESTAMP = -1, -2, -3
+_EARLIEST_LOCAL, _LATEST_TIERED, _EARLIEST_PENDING_UPLOAD = -4, -5, -6
 
 
 class _Bounds(NamedTuple):
@@ -212,15 +214,28 @@ async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s:
     burst = call.context.services.throttle.burst(call.owner, READING) or MAX_BYTES
     while True:
         bytes_left = max(0, min(request["max_bytes"], MAX_BYTES, burst, call.share()))
-        is_ready = await _select(call, wanted, bytes_left, request["min_bytes"])
+        downloads: set[Download] = set()
+        is_ready = await _select(call, wanted, bytes_left, request["min_bytes"], downloads)
         if is_ready or not keys or (left_s := _left_s(call, wait_s)) <= 0:
             return bytes_left
         if all(each.place is None or _bounds(each.place) == each.bounds for each in wanted):  # _select yields
-            await call.context.raft_group.tails.watch(keys, min(left_s, _POLL_S))
+            watcher = call.context.raft_group.tails.watch(keys, min(left_s, _POLL_S))
+            try:
+                await (
+                    asyncio.wait([watcher, *downloads], return_when=FIRST_COMPLETED) if downloads else watcher
+                )
+            finally:
+                watcher.cancel()
 
 
-async def _select(call: KafkaCall, wanted: list[_Wanted], bytes_left: int, min_bytes: int) -> bool:
-    """Choose each partition's batches for a Fetch response. Return False if the fetch should keep waiting."""
+async def _select(
+    call: KafkaCall, wanted: list[_Wanted], bytes_left: int, min_bytes: int, downloads: set[Download]
+) -> bool:
+    """Choose each partition's batches for a Fetch response. Return False if the fetch should keep waiting.
+
+    A partition whose remote batches have not arrived stays empty, so that it delays no other partition. What
+    it waits for is added to `downloads`.
+    """
     size, rows, is_ready, budget = 0, 0, False, YieldBudget()
     reader, redirect = call.context.raft_group.reader, _redirect_error(call)
     for each in wanted:
@@ -236,7 +251,10 @@ async def _select(call: KafkaCall, wanted: list[_Wanted], bytes_left: int, min_b
                 continue
             call.caller.require(place.topic.name)  # the permission may have been revoked during the wait
             most = min(each.max_bytes, bytes_left - size)
-            selected = await reader.select(place, each.offset, max(0, most), each.isolation)
+            selected = await reader.select(place, each.offset, max(0, most), each.isolation, waits=False)
+        except StillDownloading as missed:
+            downloads.update(missed.downloads)
+            continue
         except Exception as error:  # noqa: BLE001 - as above
             each.error, is_ready = error, True
             continue
@@ -346,10 +364,10 @@ async def list_offsets(call: KafkaCall, request: Fields) -> Fields:
             raise error
         if timestamp == _LATEST:
             return {"offset": isolation.end_of(place.partition)}
-        if timestamp in (_EARLIEST, _EARLIEST_LOCAL):
+        if timestamp == _EARLIEST:
             return {"offset": place.partition.start_offset}
-        if timestamp in _TIERED:
-            return None
+        if timestamp in (_EARLIEST_LOCAL, _LATEST_TIERED, _EARLIEST_PENDING_UPLOAD):
+            return await _tiered_offset(call, place, timestamp)
         try:
             found = await (
                 index.largest(place) if timestamp == _LARGEST_TIMESTAMP else index.first_at(place, timestamp)
@@ -361,3 +379,12 @@ async def list_offsets(call: KafkaCall, request: Fields) -> Fields:
         return {"offset": found.offset, "timestamp": found.timestamp_ms}
 
     return {"topics": await by_partition(request["topics"], PARTITIONS, locate)}
+
+
+async def _tiered_offset(call: KafkaCall, place: TopicPartition, which: int) -> Fields | None:
+    """Return the first local offset, or the last remote one. There may be no remote one."""
+    raft_group = call.context.raft_group
+    end = await raft_group.reader.look_up(partial(raft_group.machine.offset_indexes.remote_end, *place.key))
+    if end <= (start := place.partition.start_offset):
+        return {"offset": start} if which == _EARLIEST_LOCAL else None
+    return {"offset": end - 1 if which == _LATEST_TIERED else end}

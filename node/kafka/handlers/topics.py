@@ -46,7 +46,9 @@ async def create_topics(call: KafkaCall, request: Fields) -> Fields:
         creation = pb.CreateTopicRequest(
             name=name,
             partitions=_partitions(call, topic),
-            settings=changes_for(configs, call.context.raft_group.machine.feature_level),
+            settings=changes_for(
+                configs, call.context.raft_group.machine.feature_level, has_bucket=call.has_bucket
+            ),
         )
         entry = {
             "num_partitions": creation.partitions,

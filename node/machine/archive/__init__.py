@@ -1,1 +1,1 @@
-"""The replicated state of archive files and of pending redactions."""
+"""The replicated state of archive files, pending redactions and tiered storage."""

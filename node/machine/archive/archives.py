@@ -7,7 +7,7 @@ from functools import partial
 from itertools import zip_longest
 from typing import Any, Final
 
-from quorumlog.node.machine.feature_level import CLEANER_LEVEL, FeatureLevel
+from quorumlog.node.machine.feature_level import CLEANER_LEVEL, TIERING_LEVEL, FeatureLevel
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import Refused, TopicArchived, table_full
 from quorumlog.node.machine.topics import Topics, unknown_id
@@ -19,7 +19,7 @@ MAX_FILES: Final = 65_536  # across all topics: 20 bytes each in every snapshot
 _LEVEL_3: Final = dict.fromkeys(
     ("keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written"), 3
 )
-_FIELD_LEVELS: Final = _LEVEL_3 | {"progress": CLEANER_LEVEL}
+_FIELD_LEVELS: Final = _LEVEL_3 | {"progress": CLEANER_LEVEL, "uploaded": TIERING_LEVEL}
 
 
 class Archives(Part):
@@ -36,6 +36,7 @@ class Archives(Part):
         self._file_count = 0  # across all topics, excluding undo files
         # CurrentKey counts the encrypted batches.
         self.on_written: Callable[[int], None] = lambda records: None
+        self.is_bucket: Callable[[str], bool] = lambda url: False  # Tiering knows the current one
 
     @property
     def file_count(self) -> int:
@@ -124,6 +125,10 @@ class Archives(Part):
                 Reason.BAD_REQUEST,
                 f"expected one size per archive file: {len(change.files)} files, {len(change.sizes)} sizes",
             )
+        if change.uploaded and not self.is_bucket(change.bucket):
+            return Refused(Reason.BAD_REQUEST, f"{topic.name}: tiering.bucket changed during an upload")
+        if change.newest_only and present is not None and present.remote:
+            return Refused(Reason.BAD_REQUEST, f"cannot compact {topic.name}: it still has remote files")
         others = self._file_count - len((present or NOT_ARCHIVED).files)
         if others + len(change.files) > MAX_FILES:
             return table_full(
@@ -167,6 +172,8 @@ class Archives(Part):
                 archived = archived._replace(before=_moved(present.before, change.undo))
         if change.HasField("progress"):
             archived = archived._replace(progress=_read_progress(change.progress))
+        if stubs := (present or NOT_ARCHIVED).remote.union(change.uploaded):
+            archived = archived._replace(remote=stubs.intersection(archived.files))
         self._put(change.topic_id, archived)
         self.on_written(change.records_written)
         return TopicArchived(change.topic_id)
@@ -260,6 +267,7 @@ def _read(state: entry_pb2.ArchivedTopicState) -> ArchivedTopic:
         state.dirty_bytes,
         state.dirty_since_ms,
         _read_progress(state.progress) if state.HasField("progress") else None,
+        frozenset(state.remote),
     )
 
 
@@ -277,6 +285,7 @@ def _state_of(archived: ArchivedTopic, topic_id: int = 0) -> entry_pb2.ArchivedT
     fields = archived._asdict()
     before = fields.pop("before")
     fields["progress"] = archived.progress and archived.progress._asdict()
+    fields["remote"] = sorted(archived.remote)
     state = entry_pb2.ArchivedTopicState(topic_id=topic_id, **fields)
     if before is not None:
         state.before.CopyFrom(_state_of(before))

@@ -236,13 +236,9 @@ class GroupService:
         if offset >= described.end or self._machine.topics.with_id(topic.topic_id) is None:
             return 0
         try:
-            lookup = partial(
-                self._machine.offset_indexes.rows, topic.topic_id, described.partition, offset, 0, 1
-            )
-            located, *_ = await self._raft_group.reader.look_up(lookup)
-        except (Corrupt, NotReplicated, ValueError):  # ValueError: retention is about to move the group
+            return await self._raft_group.lookups.time_at((topic.topic_id, described.partition), offset)
+        except (Corrupt, NotReplicated):
             return 0
-        return await self._raft_group.lookups.append_time_ms(located, offset)
 
     def _name_of(self, topic_id: int) -> str:
         topic = self._machine.topics.with_id(topic_id)

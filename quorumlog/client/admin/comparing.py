@@ -58,8 +58,9 @@ class Comparison:
     incomplete: dict[str, int] = field(default_factory=dict)
     #: The number of archive files checked, by node id. Nodes before 0.3.0 cannot check them, and are absent.
     archive_files: dict[str, int] = field(default_factory=dict)
-    #: The corrupt or missing archive files, by node id and file name.
+    #: The corrupt or missing archive files, by node id and file name, or URL for an object of tiered storage.
     archive_damage: dict[str, dict[str, str]] = field(default_factory=dict)
+    remote_files: int = 0  #: The number of objects of tiered storage that were checked.
 
     @property
     def equal(self) -> bool:

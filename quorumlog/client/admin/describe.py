@@ -43,6 +43,15 @@ class Archived:
 
 
 @dataclass(frozen=True, slots=True)
+class Tiered:
+    """Where a tiered topic's records are stored, as one node saw it within the last seconds."""
+
+    local_bytes: int  #: On each node's disk.
+    remote_bytes: int  #: In the object store.
+    backlog_bytes: int  #: The part of `local_bytes` that is due for upload.
+
+
+@dataclass(frozen=True, slots=True)
 class Topic:
     """A topic as one node sees it. Retention limits apply per partition, and 0 means no limit."""
 
@@ -60,6 +69,9 @@ class Topic:
     archived: Archived | None = None
     max_record_bytes: int = 0  #: The limit for key, value and headers together; 0 uses the nodes' limit.
     key_guards: bool = False  #: Whether conditional writes detect conflicts per key instead of per partition.
+    local_retention_ms: int = 0  #: Older records move to the object store.
+    local_retention_bytes: int = 0  #: Records before this many bytes move to the object store.
+    tiered: Tiered | None = None  #: None unless the topic is tiered, or still has remote records.
 
     @property
     def created(self) -> dt.datetime:
@@ -272,7 +284,14 @@ def topic_description(message: service_pb2.TopicDescription) -> Topic:
         _archived(message.archived) if message.HasField("archived") else None,
         limits.max_record_bytes,
         limits.key_guards,
+        limits.local_retention_ms,
+        limits.local_retention_bytes,
+        _tiered(message.tiered) if message.HasField("tiered") else None,
     )
+
+
+def _tiered(message: service_pb2.TieredBytes) -> Tiered:
+    return Tiered(message.local_bytes, message.remote_bytes, message.backlog_bytes)
 
 
 def _archived(message: service_pb2.Archived) -> Archived:

@@ -37,7 +37,13 @@ def _segments(responses: list[service_pb2.SegmentSum]) -> list[SegmentSum]:
 
 
 async def _check_node(
-    connection: Connection, node: str, bytes_per_second: int, through_index: int, *, with_archive: bool
+    connection: Connection,
+    node: str,
+    bytes_per_second: int,
+    through_index: int,
+    *,
+    with_archive: bool,
+    with_remote: bool = False,
 ) -> list[service_pb2.SegmentSum]:
     """Fetch a node's checksums, retrying a broken stream until the request timeout."""
     retry = Retry(connection.deadline().at_s, connection.random)
@@ -49,6 +55,7 @@ async def _check_node(
             through_index=through_index,
             node_id=route.node_id,
             with_archive=with_archive,
+            with_remote=with_remote,
         )
         try:
             return await _read_sums(connection, route.address, request)
@@ -85,20 +92,26 @@ async def compare_nodes(connection: Connection, bytes_per_second: int = 0) -> Co
     sums: dict[str, list[SegmentSum]] = {}
     archive_files: dict[str, int] = {}
     archive_damage: dict[str, dict[str, str]] = {}
+    remote_files = 0
     no_answer = {node.node_id: node.error for node in nodes if not node.reachable}
     for node_id in [node.node_id for node in nodes if node.reachable]:
         try:
-            found = await _check_node(connection, node_id, bytes_per_second, through_index, with_archive=True)
+            found = await _check_node(  # all nodes share the objects, so the first checks them
+                connection, node_id, bytes_per_second, through_index, with_archive=True, with_remote=not sums
+            )
         except errors.QuorumlogError as error:
             no_answer[node_id] = error.message
             continue
         sums[node_id] = _segments(found)
         if found and found[-1].archive_checked:
-            archive_files[node_id] = sum(bool(each.archive_file) for each in found)
+            archive_files[node_id] = sum(bool(each.archive_file) and not each.is_remote for each in found)
+        remote_files += sum(each.is_remote for each in found)
         if damage := {each.archive_file: each.error for each in found if each.archive_file and each.error}:
             archive_damage[node_id] = damage
     compared = comparison(sums, no_answer, through_index)
-    return replace(compared, archive_files=archive_files, archive_damage=archive_damage)
+    return replace(
+        compared, archive_files=archive_files, archive_damage=archive_damage, remote_files=remote_files
+    )
 
 
 async def _members(connection: Connection) -> tuple[NodeStatus, ...]:

@@ -21,8 +21,14 @@ _CLEANUPS: Final[Mapping[object, entry_pb2.Cleanup]] = {
     "compact,delete": entry_pb2.CLEANUP_COMPACT,
     "delete,compact": entry_pb2.CLEANUP_COMPACT,
 }
-_COUNTS: Final = ("retention_bytes", "retention_records", "max_record_bytes")
-_DURATIONS: Final = ("retention", "min_compaction_lag", "max_compaction_lag", "delete_retention")
+_COUNTS: Final = ("retention_bytes", "retention_records", "max_record_bytes", "local_retention_bytes")
+_DURATIONS: Final = (
+    "retention",
+    "min_compaction_lag",
+    "max_compaction_lag",
+    "delete_retention",
+    "local_retention",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +48,9 @@ class TopicLimits:
     delete_retention_ms: int | None = None
     max_record_bytes: int | str | None = None
     key_guards: bool | None = None
+    local_retention: Duration | None = None
+    local_retention_ms: int | None = None
+    local_retention_bytes: int | str | None = None
 
     def with_config(self, config: Mapping[str, Any] | None) -> TopicLimits:
         """Return a copy with the options in `config` applied. Raises UnknownOption."""

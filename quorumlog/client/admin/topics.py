@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 from google.protobuf.message import Message
 
@@ -24,10 +24,12 @@ from quorumlog.client.consumer.starts import (
     parse_moment,
     parse_start,
 )
-from quorumlog.proto import service_pb2
+from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
 
 log = logging.getLogger("quorumlog.client")
+
+_TIERING_LEVEL: Final = 4
 
 
 class AsyncTopicAdmin(Surface):
@@ -50,6 +52,8 @@ class AsyncTopicAdmin(Surface):
         delete_retention: Duration | None = None,
         max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
+        local_retention: Duration | None = None,
+        local_retention_bytes: int | str | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
         """Create a topic. Without retention limits, its records are retained indefinitely.
@@ -68,6 +72,8 @@ class AsyncTopicAdmin(Surface):
         the nodes' `limits.record_bytes`.
         `key_guards`: track conflicts per key, so that writes to other keys neither delay a table's
         conditional writes nor fail a transaction's expect_unchanged(). The leader then decodes each batch.
+        `local_retention`, `local_retention_bytes`: turn tiered storage on. Records that are older, or before
+        that many bytes per partition, move to the cluster's `tiering.bucket` and stay readable.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
         Raises TopicExists or InvalidName.
         """
@@ -82,6 +88,8 @@ class AsyncTopicAdmin(Surface):
             delete_retention=delete_retention,
             max_record_bytes=max_record_bytes,
             key_guards=key_guards,
+            local_retention=local_retention,
+            local_retention_bytes=local_retention_bytes,
         )
         return await self._create_topic(name, partitions, limits.with_config(config), None)
 
@@ -93,7 +101,20 @@ class AsyncTopicAdmin(Surface):
         )
         if request.settings.ListFields():
             await self._connection.refuse_first_release("topic settings", deadline)
+        await self._check_tiering(request.settings, deadline)
         return await self._change_topic(name, request, deadline)
+
+    async def _check_tiering(
+        self, settings: entry_pb2.TopicSettings, deadline: Deadline | None = None
+    ) -> None:
+        """Raise Unsupported if the cluster may have nodes that would silently ignore a local retention."""
+        if settings.local_retention_ms or settings.local_retention_bytes:
+            status = await self._connection.call(service_pb2.StatusRequest(local=True), deadline=deadline)
+            if 0 < status.feature_level < _TIERING_LEVEL:
+                problem = f"local_retention needs feature level {_TIERING_LEVEL}"
+                raise errors.Unsupported(
+                    problem, hint="upgrade all nodes, then run: quorumlog cluster upgrade"
+                )
 
     async def _change_topic(self, name: str, request: Message, deadline: Deadline | None = None) -> Topic:
         answer = await self._connection.write(request, deadline)
@@ -116,6 +137,8 @@ class AsyncTopicAdmin(Surface):
         delete_retention: Duration | None = None,
         max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
+        local_retention: Duration | None = None,
+        local_retention_bytes: int | str | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
         """Change the given settings of a topic; see create_topic(). 0 or "0s" removes a limit.
@@ -133,8 +156,11 @@ class AsyncTopicAdmin(Surface):
             delete_retention=delete_retention,
             max_record_bytes=max_record_bytes,
             key_guards=key_guards,
+            local_retention=local_retention,
+            local_retention_bytes=local_retention_bytes,
         )
         settings = limits.with_config(config).to_message()
+        await self._check_tiering(settings)
         request = arguments.request(service_pb2.ConfigureTopicRequest, name=name, settings=settings)
         return await self._change_topic(name, request)
 
@@ -206,6 +232,8 @@ class AsyncTopicAdmin(Surface):
         delete_retention: Duration | None = None,
         max_record_bytes: int | str | None = None,
         key_guards: bool | None = None,
+        local_retention: Duration | None = None,
+        local_retention_bytes: int | str | None = None,
         config: Mapping[str, Any] | None = None,
     ) -> Topic:
         """Return a topic, creating it as create_topic() does if necessary. An existing one is unchanged."""
@@ -221,6 +249,8 @@ class AsyncTopicAdmin(Surface):
             delete_retention=delete_retention,
             max_record_bytes=max_record_bytes,
             key_guards=key_guards,
+            local_retention=local_retention,
+            local_retention_bytes=local_retention_bytes,
         )
         try:
             return await self._create_topic(name, partitions, limits.with_config(config), deadline)

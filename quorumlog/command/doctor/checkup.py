@@ -320,6 +320,14 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
         "failed",
         "fix what blocks the log cleaner; until then, expired and redacted records remain on disk",
     ),
+    "TIERING_FAILED": (
+        "failed",
+        "check the object store, and this node's AWS credentials and endpoint; meanwhile the disks fill up",
+    ),
+    "OBJECT_DAMAGED": (
+        "failed",
+        "restore the object from an earlier version or a replica of the bucket, or trim the topic past it",
+    ),
     "KEY_MISSING": ("failed", "install the cluster's encryption key on this node: see quorumlog key ls"),
     "KEY_NOT_SHARED": ("failed", "encryption starts once every member has the key: quorumlog key ls"),
     "TABLE_NEARLY_FULL": ("warning", "delete unused metadata, such as groups; see docs/limits.md"),

@@ -46,8 +46,8 @@ LIMITS = click.option(
     multiple=True,
     metavar="KEY=VALUE",
     help="a topic setting (may be repeated), such as retention=7d, retention_bytes=10GB, "
-    "retention_records=1000000, cleanup=compact, max_record_bytes=100KB or key_guards=true "
-    "(conditional writes per key); retention"
+    "retention_records=1000000, cleanup=compact, local_retention=1d, max_record_bytes=100KB or "
+    "key_guards=true (conditional writes per key); retention"
     " applies per partition; Kafka's setting names also work",
 )
 _one = click.argument("topic", metavar="NAME", shell_complete=complete_topics)
@@ -117,6 +117,8 @@ def describe_settings(topic: Topic) -> list[str]:
         "delete_retention": exact_duration(topic.delete_retention_ms),
         "max_record_bytes": topic.max_record_bytes and exact_size(topic.max_record_bytes),
         "key_guards": topic.key_guards and "true",
+        "local_retention": topic.local_retention_ms and exact_duration(topic.local_retention_ms),
+        "local_retention_bytes": topic.local_retention_bytes and exact_size(topic.local_retention_bytes),
     }
     return [f"{key}={value}" for key, value in settings.items() if value and value != _DEFAULTS.get(key)]
 

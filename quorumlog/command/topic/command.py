@@ -226,7 +226,11 @@ async def describe(options: Options) -> int:
             print_info(f"{topic.name}: {settings}")
         for line in open_transactions(topic):
             print_info(line)
-        if archived := topic.archived:
+        if tiered := topic.tiered:
+            local, remote = format_size(tiered.local_bytes), format_size(tiered.remote_bytes)
+            backlog = format_size(tiered.backlog_bytes)
+            print_info(f"{topic.name}: local: {local}, remote: {remote}, upload backlog: {backlog}")
+        elif archived := topic.archived:
             size = format_size(archived.bytes)
             retained = f"{pluralize(archived.records, 'record')} ({size})" if archived.records else size
             action = "compaction" if topic.cleanup == "compact" else "archive rewrite"

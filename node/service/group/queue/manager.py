@@ -365,7 +365,7 @@ class QueueManager:
                 continue
             try:
                 end, _ = await self._raft_group.lookups.offset_at_time(
-                    TopicPartition(topic, place[1]), before_ms
+                    TopicPartition(topic, place[1]), before_ms, waits=False
                 )
             except (StorageError, Refusal):  # retried at the next check
                 continue

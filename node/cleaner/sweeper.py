@@ -1,0 +1,169 @@
+"""Deletes obsolete objects from the bucket of tiered storage, and notices missing ones. The leader runs it.
+
+An object's name says which version of its topic's file list it was uploaded for. Once that list has changed,
+no entry can publish the object, so if the list lacks it, it is obsolete for good. That is true of any applied
+state, however old, so even a deposed leader deletes nothing that is needed. Another cluster's objects, and
+those of the cluster that a backup came from, are under another birth id.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Mapping, Set
+from functools import partial
+from typing import Final, NamedTuple
+
+from quorumlog.node.cleaner.cleaner_stats import CleanerStats
+from quorumlog.node.raft_group import object_store
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
+from quorumlog.storage.archive.remote_file import ObjectName, RemoteFile, prefix_of
+from quorumlog.storage.bucket import Bucket, ObjectVersion
+from quorumlog.storage.errors import StorageError
+
+logger = logging.getLogger(__name__)
+
+GRACE_S: Final = 30.0  # reads in flight, and followers that lag, may still use an object for this long
+FULL_SWEEP_S: Final = 3_600.0  # finds the uploads that were never published, and the missing objects
+_POLL_S: Final = 0.25
+
+
+class Lists(NamedTuple):
+    """The topics' file lists as of one applied entry."""
+
+    applied_index: int
+    topic_ids: Set[int]
+    archives: Mapping[int, ArchivedTopic]
+
+    def is_obsolete(self, name: ObjectName) -> bool:
+        """Return whether neither these lists nor any later ones can have an object."""
+        if name.topic_id not in self.topic_ids:
+            return name.topic_id <= self.applied_index  # a topic's id is the index of its creation
+        archived = self.archives.get(name.topic_id, NOT_ARCHIVED)
+        return name.replaces < archived.raft_index and name.stub not in archived.remote
+
+
+class Sweeper:
+    """Lists the parts of the bucket that may hold obsolete objects, and deletes all versions of those."""
+
+    def __init__(self, raft_group: RaftGroup, stats: CleanerStats) -> None:
+        self._raft_group = raft_group
+        self._machine = raft_group.machine
+        self._store = raft_group.reader.store
+        self._stats = stats
+        self._url = ""
+        self._task: asyncio.Task[None] | None = None
+        self._seen: Mapping[int, ArchivedTopic] = {}
+        self._due: dict[str, None] = {}  # prefixes for the next sweep, in order
+        self._sweeping: dict[str, None] = {}
+        self._full_at_s = -math.inf
+        self._erased: dict[int, int] = {}  # by topic id: no object has records redacted up to this index
+
+    def stop(self) -> None:
+        """Abandon the sweep. The next leader begins with a full one."""
+        if self._task is not None:
+            self._task.cancel()
+        self._task, self._seen, self._due, self._sweeping = None, {}, {}, {}
+        self._full_at_s, self._erased = -math.inf, {}
+        self._stats.delete_problem, self._stats.is_deleting = "", False
+
+    def is_erased(self, topic_id: int, index: int) -> bool:
+        """Return whether no object is left with the records that a topic redacted up to a Raft index."""
+        machine = self._machine
+        has_none = topic_id not in machine.archives.topics and machine.topics.with_id(topic_id) is not None
+        return not self._is_on or has_none or self._erased.get(topic_id, 0) >= index
+
+    def poll(self) -> None:
+        """Note which objects have become obsolete, and start a sweep if one is due."""
+        machine, loop = self._machine, asyncio.get_running_loop()
+        if self._url != machine.tiering.bucket:
+            self.stop()
+            self._url = machine.tiering.bucket
+        if not self._is_on:
+            return
+        archives, birth_id = dict(machine.archives.topics), machine.birth_id
+        for topic_id, old in self._seen.items():
+            if (new := archives.get(topic_id)) is None:
+                self._due[prefix_of(birth_id, topic_id)] = None
+            elif new is not old:
+                self._due |= {prefix_of(birth_id, topic_id, stub): None for stub in old.remote - new.remote}
+        self._seen = archives
+        self._stats.is_deleting = bool(self._due or self._sweeping.keys() - {prefix_of(birth_id)})
+        if self._task is not None and not self._task.done():
+            return
+        self._erased = {
+            each: index for each, index in self._erased.items() if each in machine.redactions.topics
+        }
+        rewritten = {  # the topics whose current files lack more redacted records than at the last sweep
+            topic_id: index
+            for topic_id, hidden in machine.redactions.topics.items()
+            for index in [archives[topic_id].redacted_through if topic_id in archives else hidden.raft_index]
+            if index >= hidden.oldest.raft_index and not self.is_erased(topic_id, index)
+        }
+        erasing = {prefix_of(birth_id, topic_id): (topic_id, index) for topic_id, index in rewritten.items()}
+        self._sweeping, self._due = self._due | self._sweeping | dict.fromkeys(erasing), {}
+        if loop.time() >= self._full_at_s:
+            self._sweeping[prefix_of(birth_id)], self._full_at_s = None, loop.time() + FULL_SWEEP_S
+        if self._sweeping:
+            lists = Lists(machine.applied_index, {each.topic_id for each in machine.topics}, archives)
+            self._task = loop.create_task(self._sweep(lists, erasing))
+
+    @property
+    def _is_on(self) -> bool:
+        return bool(self._machine.tiering.bucket and self._machine.birth_id and self._raft_group.may_tier)
+
+    async def _sweep(self, lists: Lists, erasing: Mapping[str, tuple[int, int]]) -> None:
+        await asyncio.sleep(GRACE_S)
+        # Under a weak sync policy, a power failure could otherwise bring an older list back.
+        while not self._raft_group.consensus.is_archive_safe():  # noqa: ASYNC110 - no event reports it
+            await asyncio.sleep(_POLL_S)
+        for prefix in list(self._sweeping):
+            try:
+                present = await self._delete_obsolete(self._store.bucket, prefix, lists)
+                if prefix == prefix_of(self._machine.birth_id):
+                    await self._report_missing(lists, present)
+            except StorageError as error:
+                self._sweeping[prefix] = self._sweeping.pop(prefix)  # last, so that it blocks no other
+                self._stats.delete_problem = f"cannot delete obsolete objects: {error}"
+                return
+            del self._sweeping[prefix]
+            if prefix in erasing:
+                self._erased.update([erasing[prefix]])
+        self._stats.delete_problem = ""
+
+    async def _delete_obsolete(self, bucket: Bucket, prefix: str, lists: Lists) -> dict[int, int]:
+        """Delete the obsolete objects under a prefix. Return the size of each other one, by stub."""
+        obsolete: list[ObjectVersion] = []
+        present: dict[int, int] = {}
+        pages = bucket.versions(prefix)
+        while (page := await object_store.in_own_thread(lambda: next(pages, None))) is not None:
+            for version in page:
+                if (name := ObjectName.parse(version.name)) is None:
+                    continue
+                if lists.is_obsolete(name):
+                    obsolete.append(version)
+                elif version.is_current:
+                    present[name.stub] = version.size
+        for version in obsolete:  # only now: the next page's marker may name one of them
+            await object_store.in_own_thread(partial(bucket.delete, version.name, version.version_id))
+        if obsolete:
+            logger.info("deleted %d obsolete object version(s) under %s", len(obsolete), bucket.where(prefix))
+        return present
+
+    async def _report_missing(self, lists: Lists, present: Mapping[int, int]) -> None:
+        """Download a piece of each object that the listing lacks. If that fails, it raises the alarm."""
+        for topic_id, archived in lists.archives.items():
+            for stub, size in zip(archived.files, archived.sizes, strict=True) if archived.remote else ():
+                if stub not in archived.remote or present.get(stub) == size:
+                    continue
+                if len(self._store.damaged) >= object_store.DAMAGED_MAX:
+                    return
+                if remote := await self._raft_group.reader.look_up(partial(self._remote, topic_id, stub)):
+                    await self._store.check(remote, remote.index_piece)
+
+    def _remote(self, topic_id: int, stub: int) -> RemoteFile | None:
+        archive = self._raft_group.log.archive
+        summary = archive.files_of(topic_id).summaries.get(stub) if topic_id in archive.topics else None
+        return summary.remote if summary else None

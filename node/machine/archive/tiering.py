@@ -1,0 +1,78 @@
+"""The cluster's bucket for tiered storage, and the rules for the topics that use it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import Any, Final
+
+from quorumlog.node.machine.archive.archives import Archives
+from quorumlog.node.machine.feature_level import TIERING_LEVEL
+from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
+from quorumlog.node.machine.result import BucketSet, Refused
+from quorumlog.node.machine.topics import Topic, Topics, TopicSettings
+from quorumlog.proto import entry_pb2
+from quorumlog.proto.reason import Reason
+from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
+
+BUCKET: Final = "tiering.bucket"
+NOT_WITH_COMPACTION: Final = (
+    "a compacted topic cannot be tiered, because each compaction would have to download its history"
+)
+
+
+class Tiering(Part):
+    """Holds the setting `tiering.bucket`.
+
+    - A topic is tiered only if there is a bucket, and never while it is compacted.
+    - The bucket does not change while a topic is tiered or has remote files.
+    """
+
+    def __init__(self, parts: Parts) -> None:
+        self.bucket = ""  # s3://BUCKET/PREFIX
+        self._topics = parts[Topics]
+        self._archives = parts[Archives]
+        self._topics.why_invalid = self._why_invalid
+        self._archives.is_bucket = lambda url: bool(url) and url == self.bucket
+
+    def uses_bucket(self, topic: Topic) -> bool:
+        """Return whether a topic is tiered, or still has remote files."""
+        return topic.settings.is_tiered or bool(
+            self._archives.topics.get(topic.topic_id, NOT_ARCHIVED).remote
+        )
+
+    def why_fixed(self, url: str) -> Refused | None:
+        """Return why the bucket cannot be changed to `url`, or None."""
+        if url == self.bucket or (topic := next(filter(self.uses_bucket, self._topics), None)) is None:
+            return None
+        advice = "turn its tiering off and wait until its files are back, or delete it"
+        return Refused(Reason.BAD_REQUEST, f"{BUCKET}: topic {topic.name} uses {self.bucket}: {advice}")
+
+    def operations(self) -> Mapping[str, Handler[Any, Any]]:
+        return {"set_bucket": Handler(self._check, self._set, level=TIERING_LEVEL)}
+
+    def save(self) -> Saved:
+        return partial(_write, self.bucket)
+
+    def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
+        return partial(setattr, self, "bucket", snapshot.bucket)
+
+    def _check(self, setting: entry_pb2.SetBucket, _context: Context) -> Refused | None:
+        return self.why_fixed(setting.url)
+
+    def _set(self, setting: entry_pb2.SetBucket, _finding: None, _context: Context) -> BucketSet:
+        self.bucket = setting.url
+        return BucketSet()
+
+    def _why_invalid(self, settings: TopicSettings) -> Refused | None:
+        if settings.is_tiered and settings.is_compacted:
+            return Refused(Reason.BAD_REQUEST, f"local_retention: {NOT_WITH_COMPACTION}")
+        if settings.is_tiered and not self.bucket:
+            advice = f"quorumlog cluster config set {BUCKET} s3://BUCKET/PREFIX"
+            return Refused(Reason.BAD_REQUEST, f"local_retention needs a bucket; first run: {advice}")
+        return None
+
+
+def _write(bucket: str, snapshot: entry_pb2.StateSnapshot) -> Iterable[bytes]:
+    snapshot.bucket = bucket
+    return ()

@@ -1,0 +1,214 @@
+"""Serves remote files from a bounded cache on the local disk.
+
+A lookup that needs a piece which is not cached starts its download and raises StillDownloading. The reader
+waits on the event loop and repeats the lookup, so the store never occupies a thread that reads local files.
+Each piece is a file without a name: it is freed when the cache and its last reader have dropped it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from bisect import bisect_right
+from collections import OrderedDict
+from collections.abc import Iterator, Mapping, Sequence
+from copy import copy
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeAlias, cast
+
+from quorumlog.node.raft_group.object_store import REQUESTS_MAX, ObjectStore
+from quorumlog.storage.archive.batch_file import BatchFile
+from quorumlog.storage.archive.download import spool
+from quorumlog.storage.archive.remote_file import RemoteFile
+from quorumlog.storage.errors import Corrupt, StorageError, StoreUnavailable
+from quorumlog.storage.files import File
+from quorumlog.storage.format import ARCHIVE_FOOTER_BYTES, ARCHIVE_HEADER_BYTES
+from quorumlog.storage.log import Log
+from quorumlog.storage.offset_index import PartitionKey
+from quorumlog.storage.offset_index_set import Located
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
+
+CACHE_BYTES: Final = 256 << 20  # an eighth of it while it would take over half of the free disk space
+PIECES_MAX: Final = 96  # each takes a descriptor or two
+KEEP_S: Final = 60.0  # from its download on: an idle node frees the space, and local corruption passes
+RETRY_S: Final = 1.0  # for how long readers get the error of a failed download
+PENDING_MAX: Final = 32  # downloads; further readers wait for these, and then try again
+_STREAM_S: Final = 2.0  # a partition that was read so recently shares the readahead
+_STREAMS_MAX: Final = 256
+
+Download: TypeAlias = "asyncio.Task[Any]"
+
+
+class StillDownloading(StoreUnavailable):
+    """A lookup needs pieces that have not arrived. It can be repeated once one of `downloads` is done."""
+
+    def __init__(self, url: str, downloads: Sequence[Download]) -> None:
+        super().__init__(f"{url}: the download has not finished yet")
+        self.downloads = downloads
+
+
+class RemoteBatchFile(BatchFile):
+    """A remote file's offset index, with the blocks that one reader needs."""
+
+    __slots__ = ("_blocks", "remote")
+
+    def __init__(self, url: str, remote: RemoteFile, index: File) -> None:
+        """Wrap the downloaded piece `index`. Raises Corrupt."""
+        data = index.map(index.size())[:-ARCHIVE_FOOTER_BYTES]
+        super().__init__(url, index, SealedOffsetIndex(data, url, None, (index, 0)))
+        self.remote = remote
+        self._blocks: Mapping[int, File] = {}
+
+    def with_blocks(self, blocks: Mapping[int, File]) -> RemoteBatchFile:
+        """Return a copy that can read these blocks, even after the cache has evicted them."""
+        pinned = copy(self)
+        pinned._blocks = blocks
+        return pinned
+
+    def read(self, position: int, size: int) -> bytes:
+        parts = []
+        for block in self.remote.blocks(position, position + size):
+            first, end = self.remote.span(block)
+            begin = max(position, first)
+            parts.append(self._blocks[block].pread(min(position + size, end) - begin, begin - first))
+        return b"".join(parts)
+
+
+class _Piece(NamedTuple):
+    download: Download
+    size: int
+
+
+class RemoteCache:
+    """Downloads the pieces that readers need or will soon need, and evicts the least recently used."""
+
+    def __init__(self, store: ObjectStore, log: Log) -> None:
+        self.size_bytes = 0
+        self._store = store
+        self._log = log
+        self._archive = log.archive
+        self._pieces: OrderedDict[tuple[int, int], _Piece] = OrderedDict()  # by stub and piece number
+        self._expiries: dict[tuple[int, int], float] = {}  # of the finished downloads
+        self._streams: OrderedDict[tuple[PartitionKey, int], float] = OrderedDict()  # where reads ended, when
+        log.archive.open_remote = self._open
+
+    def with_bodies(self, key: PartitionKey, offset: int, located: Sequence[Located]) -> Sequence[Located]:
+        """Return batches of one file, made readable if it is remote. Raises StoreUnavailable, Corrupt."""
+        if not located or not isinstance(file := located[0][0], RemoteBatchFile):
+            return located
+        first, last = located[0][1], located[-1][1]
+        blocks = file.remote.blocks(first.position, last.position + last.body_size)
+        try:
+            pinned = file.with_blocks(dict(zip(blocks, self._results(file.remote, blocks), strict=True)))
+        finally:
+            if (key, offset) in self._streams:
+                self._read_ahead(key, offset, first.position)
+        self._streams.pop((key, last.next_offset), None)
+        self._streams[key, last.next_offset] = time.monotonic()
+        if len(self._streams) > _STREAMS_MAX:
+            self._streams.popitem(last=False)
+        return [(pinned, row) for _, row in located]
+
+    async def wait(self, missed: StillDownloading) -> None:
+        """Wait until the lookup that raised `missed` is worth repeating."""
+        timeout_s = max(0, self._store.patience_s) + 0.001  # timers can fire a millisecond early
+        await asyncio.wait(missed.downloads, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+
+    def expire(self) -> None:
+        """Evict the pieces that are too old, or whose file was deleted or replaced, as by a redaction."""
+        now_s, stubs = time.monotonic(), self._archive.local_files
+        for key in [key for key, at_s in self._expiries.items() if at_s <= now_s or key[0] not in stubs]:
+            self._evict(key)
+
+    def close(self) -> None:
+        """Abandon the downloads, and free the cache's disk space."""
+        for key, piece in list(self._pieces.items()):
+            piece.download.cancel()
+            self._evict(key)
+
+    def _open(self, remote: RemoteFile) -> BatchFile:
+        file = cast(BatchFile, self._results(remote, [remote.index_piece])[0])
+        file.offset_index.loader = self._archive.loader
+        return file
+
+    def _results(self, remote: RemoteFile, pieces: Sequence[int]) -> list[Any]:
+        downloads = [self._download(remote, piece, PENDING_MAX) for piece in pieces]
+        results = [each.result() for each in downloads if each is not None and each.done()]
+        for error in (each for each in results if isinstance(each, StorageError)):
+            if isinstance(error, Corrupt):  # a new exception each time, because handlers add tracebacks
+                raise Corrupt(error.file, error.position, error.entry, error.reason)
+            raise StoreUnavailable(str(error))
+        if len(results) == len(pieces):
+            return results
+        if stall := self._store.stall:
+            raise StoreUnavailable(stall)
+        running = [each for each in downloads if each is not None and not each.done()]
+        raise StillDownloading(self._store.bucket.where(str(remote.name)), running or self._running())
+
+    def _running(self) -> list[Download]:
+        return [piece.download for piece in self._pieces.values() if not piece.download.done()]
+
+    def _download(self, remote: RemoteFile, number: int, pending_max: int) -> Download | None:
+        """Return a piece's download. Start it, unless `pending_max` others are unfinished."""
+        key = remote.name.stub, number
+        if key in self._expiries and self._expiries[key] <= time.monotonic():
+            self._evict(key)
+        if key not in self._pieces:
+            if self._store.stall or len(self._running()) >= pending_max:
+                return None
+            first, end = remote.span(number)
+            self._make_space(end - first)
+            keep = partial(self._keep, self._store.bucket.where(str(remote.name)), remote, number)
+            self._pieces[key] = _Piece(self._store.fetch(remote, number, keep), end - first)
+            self._pieces[key].download.add_done_callback(partial(self._finished, key))
+            self.size_bytes += end - first
+        self._pieces.move_to_end(key)
+        return self._pieces[key].download
+
+    def _keep(self, url: str, remote: RemoteFile, number: int, chunks: Iterator[bytes]) -> File | BatchFile:
+        file = spool(self._archive.directory, chunks)
+        return RemoteBatchFile(url, remote, file) if number == remote.index_piece else file
+
+    def _finished(self, key: tuple[int, int], download: Download) -> None:
+        if key in self._pieces and not download.cancelled():
+            has_failed = download.exception() is not None or isinstance(download.result(), StorageError)
+            self._expiries[key] = time.monotonic() + (RETRY_S if has_failed else KEEP_S)
+
+    def _limit_bytes(self) -> int:
+        return CACHE_BYTES if self._log.free_bytes + self.size_bytes >= 2 * CACHE_BYTES else CACHE_BYTES // 8
+
+    def _make_space(self, size: int) -> None:
+        limit_bytes, limit = self._limit_bytes(), self._archive.directory.files.cache_limit(PIECES_MAX)
+        for key in [key for key in self._pieces if key in self._expiries]:
+            if self.size_bytes + size <= limit_bytes and len(self._pieces) < limit:
+                break
+            self._evict(key)
+
+    def _evict(self, key: tuple[int, int]) -> None:
+        self.size_bytes -= self._pieces.pop(key).size
+        self._expiries.pop(key, None)
+
+    def _read_ahead(self, key: PartitionKey, offset: int, position: int) -> None:
+        """Download a sequential reader's next blocks. All readers together get a quarter of the cache."""
+        since_s = time.monotonic() - _STREAM_S
+        partitions = {each for (each, _), read_s in self._streams.items() if read_s > since_s} | {key}
+        left_bytes, left = self._limit_bytes() // 4 // len(partitions), REQUESTS_MAX + 1
+        for remote, number in self._pieces_from(key, offset, position):
+            first, end = remote.span(number)
+            left_bytes, left = left_bytes - (end - first), left - (number != remote.index_piece)
+            if min(left_bytes, left) < 0 or self._download(remote, number, REQUESTS_MAX) is None:
+                return
+
+    def _pieces_from(self, key: PartitionKey, offset: int, position: int) -> Iterator[tuple[RemoteFile, int]]:
+        """Yield the pieces that a reader of a partition needs, from a batch's offset and position on."""
+        files, partition = self._archive.files_of(key[0]), key[1]
+        extents, _ = files.partition(partition)
+        number = bisect_right(extents.ends, offset)
+        for summary in map(files.summaries.__getitem__, extents.files[number : number + REQUESTS_MAX + 1]):
+            if (remote := summary.remote) is None:
+                return
+            first = ARCHIVE_HEADER_BYTES + sum(summary.sizes[:partition])
+            end = min(first + summary.sizes[partition], remote.index_position)
+            yield remote, remote.index_piece
+            yield from ((remote, block) for block in remote.blocks(max(first, position), end))
+            position = 0

@@ -1,0 +1,89 @@
+"""Validates a change of the cluster setting `tiering.bucket`."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import io
+import re
+import secrets
+from functools import partial
+from typing import Final
+
+from quorumlog.node.cleaner.cleaner_stats import CleanerStats
+from quorumlog.node.machine.archive.tiering import BUCKET
+from quorumlog.node.machine.feature_level import TIERING_LEVEL
+from quorumlog.node.raft_group import object_store
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.reason import Reason
+from quorumlog.storage.bucket import Bucket
+from quorumlog.storage.errors import StorageError
+
+PROBE_S: Final = 8.0
+_URL: Final = re.compile(r"s3://[a-z0-9][a-z0-9._-]{1,62}(/[A-Za-z0-9_=-][A-Za-z0-9._=-]*)*")
+_URL_LENGTH_MAX: Final = 512  # an object's key has at most 1,024 bytes
+_UNSET: Final = ("none", "default")
+
+
+class BucketSetting:
+    """Parses, tests and describes the bucket of tiered storage."""
+
+    def __init__(self, raft_group: RaftGroup, cleaner: CleanerStats) -> None:
+        self._raft_group = raft_group
+        self._machine = raft_group.machine
+        self._cleaner = cleaner
+
+    def describe(self) -> service_pb2.Setting:
+        """Return the setting's current value."""
+        bucket = self._machine.tiering.bucket
+        return service_pb2.Setting(
+            key=BUCKET,
+            value=bucket or _UNSET[0],
+            source="the cluster" if bucket else "default",
+            help="s3://BUCKET/PREFIX for the older records of topics with local_retention",
+            replicated=True,
+        )
+
+    def operation(self, value: str) -> entry_pb2.Operation:
+        """Return the operation that sets the bucket. Raises Refusal, without the value: it may be secret."""
+        url = "" if value in _UNSET else value.rstrip("/") or "/"
+        if url and not (len(url) <= _URL_LENGTH_MAX and _URL.fullmatch(url)):
+            expected = "s3://BUCKET or s3://BUCKET/PREFIX, of letters, digits and . _ - =, or none"
+            advice = "the endpoint and the credentials come from each node's AWS environment"
+            raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: expected {expected}; {advice}")
+        if url and not self._raft_group.may_tier:
+            raise Refusal(Reason.UNSUPPORTED, f"{BUCKET}: an embedded log has no tiered storage")
+        if 0 < self._machine.feature_level < TIERING_LEVEL:
+            problem = f"{BUCKET} needs feature level {TIERING_LEVEL}: run `quorumlog cluster upgrade`"
+            raise Refusal(Reason.UNSUPPORTED, problem)
+        return entry_pb2.Operation(set_bucket=entry_pb2.SetBucket(url=url))
+
+    async def check(self, url: str, timeout_s: float) -> None:
+        """On the leader, raise Refusal unless the old bucket is no longer needed and the new one works."""
+        tiering = self._machine.tiering
+        if refused := tiering.why_fixed(url):
+            raise Refusal.of(refused)
+        # A store that is gone for good must not keep the setting from changing.
+        if url != tiering.bucket and self._cleaner.is_deleting and not self._cleaner.delete_problem:
+            problem = f"obsolete objects in {tiering.bucket} are still being deleted; retry in a minute"
+            raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: {problem}")
+        if not url:
+            return
+        try:
+            async with asyncio.timeout(min(timeout_s, PROBE_S)):
+                await object_store.in_own_thread(partial(_probe, Bucket(url)))
+        except TimeoutError:
+            raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: the leader gets no response from {url}") from None
+        except StorageError as error:
+            raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: the leader cannot use {error}") from error
+
+
+def _probe(bucket: Bucket) -> None:
+    """Make each kind of request that tiered storage needs. Raises StorageError."""
+    name, content = f"probe-{secrets.token_hex(8)}", b"quorumlog"
+    bucket.write_confirmed(name, io.BytesIO(content), hashlib.md5(content, usedforsecurity=False).digest())
+    list(bucket.read_range(name, 1, 2))
+    for version in [each for page in bucket.versions(name) for each in page]:
+        bucket.delete(version.name, version.version_id)

@@ -1,0 +1,131 @@
+"""One node in this process, with small files and short pauses, and a real store behind a relay."""
+
+import asyncio
+import random
+from contextlib import suppress
+
+import pytest
+
+import quorumlog
+from quorumlog.node.cleaner import cleaner, sweeper, tiering_monitor
+from quorumlog.node.raft_group import object_store, remote_cache
+from quorumlog.raft.maintenance import archive_keeper, retention
+from tests.support.object_store import FaultyRelay
+from tests.support.waiting import UNIT_S
+
+SETTINGS = {"log.segment_bytes": "64KiB", "log.replay_bytes": "1B"}
+
+
+def value_of(number, size=4000):
+    return (b"<record %d>" % number + random.Random(number).randbytes(size))[:size]
+
+
+async def until(condition, units=60):
+    async with asyncio.timeout(units * UNIT_S):
+        while True:
+            found = condition()
+            if found := await found if asyncio.iscoroutine(found) else found:
+                return found
+            await asyncio.sleep(0.02)
+
+
+class Tiered:
+    """A log with the topic `events`, whose records are numbered from 0 and spread over its partitions."""
+
+    def __init__(self, path, seaweed, bucket, relay):
+        self.path, self.seaweed, self.bucket, self.relay = path, seaweed, bucket, relay
+        self.url = f"s3://{bucket}/tiered"
+        self.count = 0
+
+    async def open(self, **settings):
+        self.log = quorumlog.open_async(self.path, settings=SETTINGS | settings)
+        await self.log.connect()
+        self.group = self.log._node._parts.raft_group
+        self.group.may_tier = True
+
+    async def begin(self, partitions=2, count=120, **settings):
+        self.partitions = partitions
+        await self.log.set_setting("tiering.bucket", self.url)
+        await self.log.create_topic("events", partitions, **settings or {"local_retention_bytes": 20_000})
+        await self.send(count)
+        await self.uploaded()
+
+    async def send(self, count):
+        async with self.log.producer() as producer:
+            for number in range(self.count, self.count + count):
+                await producer.send("events", value_of(number), partition=number % self.partitions)
+        self.count += count
+
+    async def uploaded(self):
+        """Wait until all but the local window, and the segment and file that round it up, is remote."""
+
+        async def is_done():
+            tiered = (await self.log.describe_topic("events")).tiered
+            is_current = tiered and tiered.local_bytes + tiered.remote_bytes >= self.count * 4000 - self.slack
+            return is_current and tiered.local_bytes < 210_000 and not tiered.backlog_bytes
+
+        await until(is_done)
+
+    slack = 0  # bytes that were deleted
+
+    async def read(self, log=None, **options):
+        async with (log or self.log).consumer("events", end="latest", **options) as consumer:
+            return {each.offset * self.partitions + each.partition: each.value async for each in consumer}
+
+    def expected(self, first=0, without=()):
+        return {each: value_of(each) for each in range(first, self.count) if each not in without}
+
+    @property
+    def archived(self):
+        return self.group.machine.archives.topics[self.group.machine.topics.named("events").topic_id]
+
+    @property
+    def alarms(self):
+        return " | ".join(sorted(self.group.consensus.alarms))
+
+    def versions(self):
+        return self.seaweed.versions(self.bucket)
+
+    def is_stored(self, secret):
+        """Whether any version of an object, or any local file, has these bytes."""
+        client = self.seaweed.client
+        for key, version in self.versions():
+            with suppress(client.exceptions.ClientError):  # a delete marker, or deleted meanwhile
+                if secret in client.get_object(Bucket=self.bucket, Key=key, VersionId=version)["Body"].read():
+                    return True
+        return self.is_local(secret)
+
+    def is_local(self, secret):
+        for path in self.path.rglob("*"):
+            with suppress(OSError):
+                if secret in path.read_bytes():
+                    return True
+        return False
+
+
+@pytest.fixture
+def eager(monkeypatch):
+    for module, name, value in (
+        (cleaner, "PAUSE_S", 0.02),
+        (retention, "CHECK_S", 0.02),
+        (archive_keeper, "POLL_S", 0.02),
+        (tiering_monitor, "PAUSE_S", 0.02),
+        (tiering_monitor, "RECHECK_S", 0.2),
+        (sweeper, "GRACE_S", 0.2),
+        (remote_cache, "RETRY_S", 0.1),
+        (object_store, "STALL_S", 2 * UNIT_S),
+    ):
+        monkeypatch.setattr(module, name, value)
+
+
+@pytest.fixture
+async def tiered(tmp_path, seaweed, eager, request):
+    bucket = seaweed.new_bucket(is_versioned=getattr(request, "param", "") == "versioned")
+    with FaultyRelay(seaweed.port) as relay, seaweed.in_environment(relay.port):
+        made = Tiered(tmp_path / "log", seaweed, bucket, relay)
+        await made.open()
+        try:
+            yield made
+        finally:
+            relay.fault = None
+            await made.log.close()

@@ -1,0 +1,132 @@
+"""A store that fails delays nothing local and loses nothing; a damaged object is reported."""
+
+import asyncio
+
+import pytest
+
+from quorumlog.client import QuorumlogError
+from quorumlog.node.cleaner import sweeper
+from quorumlog.node.raft_group import remote_cache
+from quorumlog.node.raft_group.reader import Isolation
+from quorumlog.storage.errors import Corrupt, StoreUnavailable
+from tests.tiering.conftest import until, value_of
+
+
+async def select_first(tiered):
+    reader = tiered.group.reader
+    return await reader.select(reader.place("events", 0), 0, 1 << 20, Isolation.COMMITTED)
+
+
+async def is_readable(tiered):
+    try:
+        return await select_first(tiered)
+    except (StoreUnavailable, Corrupt):
+        return False
+
+
+@pytest.mark.parametrize("fault", ["down", "silent", "throttled", "denied"])
+async def test_only_remote_reads_fail_during_an_outage(tiered, fault):
+    await tiered.begin()
+    await tiered.log.close()
+    tiered.relay.fault = fault
+    await tiered.open()
+    with pytest.raises(StoreUnavailable, match=tiered.url):
+        await select_first(tiered)
+    await until(lambda: "TIERING_FAILED" in tiered.alarms and tiered.url in tiered.alarms)
+    first = tiered.count
+    await tiered.send(60)
+    assert await tiered.read(start=first // 2) == tiered.expected(first)
+    assert all(each.first_append_time_ms for each in await tiered.log.measure_topic("events"))
+    await until(lambda: any(each.backlog_bytes for each in tiered.group.tiered_bytes.values()))
+    assert tiered.is_local(b"<record %d>" % first)
+    reading = asyncio.create_task(tiered.read())
+    tiered.relay.fault = None
+    assert await reading == tiered.expected()
+    await tiered.uploaded()
+    await until(lambda: not tiered.alarms)
+
+
+async def test_a_client_gets_a_retriable_error_that_names_the_store(tiered):
+    await tiered.begin()
+    tiered.relay.fault = "denied"
+    with pytest.raises(QuorumlogError, match=tiered.url) as failed:
+        await tiered.log.fetch("events", 0, 0, timeout_ms=3000)
+    assert failed.value.retriable
+
+
+async def test_a_file_stays_local_if_its_upload_is_not_confirmed(tiered):
+    await tiered.begin()
+    remote, first = tiered.archived.remote, tiered.count
+    tiered.relay.fault, tiered.relay.methods = "unanswered", (b"PUT",)
+    await tiered.send(100)
+    await until(
+        lambda: "TIERING_FAILED topic events" in tiered.alarms and len(tiered.versions()) > len(remote)
+    )
+    assert tiered.is_local(b"<record %d>" % first)
+    await tiered.send(60)  # the list changes, so the next upload has another name
+    await tiered.log.close()
+    tiered.relay.fault = None
+    await tiered.open()
+    await tiered.uploaded()
+    await tiered.log.close()
+    await tiered.open()  # a new leader sweeps everything
+    await until(lambda: len(tiered.versions()) == len(tiered.archived.remote))
+    assert await tiered.read() == tiered.expected()
+
+
+@pytest.mark.parametrize("damage", ["missing", "flipped", "truncated"])
+async def test_a_damaged_object_raises_an_alarm_until_it_is_restored(tiered, damage):
+    await tiered.begin()
+    client = tiered.seaweed.client
+    (key,) = (key for key, _ in tiered.versions() if f"{tiered.archived.files[0]:020}" in key)
+    place = {"Bucket": tiered.bucket, "Key": key}
+    content = client.get_object(**place)["Body"].read()
+    if damage == "missing":
+        client.delete_object(**place)
+    else:
+        client.put_object(
+            **place, Body=content[:-9] if damage == "truncated" else content.replace(b"<r", b"<R")
+        )
+    with pytest.raises(QuorumlogError, match=key) as failed:
+        await tiered.read()
+    assert failed.value.code == "DATA_DAMAGED"
+    await until(lambda: tiered.alarms == f"OBJECT_DAMAGED s3://{tiered.bucket}/{key}")
+    assert list((await tiered.log.compare_replicas()).archive_damage["n1"]) == [f"s3://{tiered.bucket}/{key}"]
+    client.put_object(**place, Body=content)
+    await until(lambda: not tiered.alarms)
+    await until(lambda: is_readable(tiered))
+    assert await tiered.read() == tiered.expected()
+
+
+async def test_a_missing_object_is_noticed_without_a_reader_and_can_be_trimmed(tiered, monkeypatch):
+    monkeypatch.setattr(sweeper, "FULL_SWEEP_S", 0.2)
+    await tiered.begin()
+    for key, _ in tiered.versions():
+        tiered.seaweed.client.delete_object(Bucket=tiered.bucket, Key=key)
+    tiered.seaweed.client.put_object(Bucket=tiered.bucket, Key="tiered/notes.txt", Body=b"not ours")
+    await until(lambda: "OBJECT_DAMAGED" in tiered.alarms)
+    await tiered.log.trim_topic("events", tiered.count // 2 - 1)
+    await until(lambda: not tiered.alarms)
+    assert await tiered.read() == tiered.expected(tiered.count - 2)
+    assert "tiered/notes.txt" in dict(tiered.versions())
+
+
+async def test_verify_does_not_pass_while_the_store_is_down(tiered):
+    await tiered.begin()
+    tiered.relay.fault = "down"
+    assert not (await tiered.log.compare_replicas()).equal
+
+
+async def test_the_cache_is_bounded_and_forgets_a_replaced_file(tiered, monkeypatch):
+    monkeypatch.setattr(remote_cache, "CACHE_BYTES", 200_000)
+    monkeypatch.setattr("quorumlog.node.cleaner.tiering.STEP_BYTES", 70_000)
+    await tiered.begin(partitions=1, count=150)
+    cache, sizes = tiered.group.reader.remote, []
+    async with tiered.log.consumer("events", end="latest") as consumer:
+        async for each in consumer:
+            assert each.value == value_of(each.offset)
+            sizes.append(cache.size_bytes)
+    assert 0 < max(sizes) <= 200_000 < tiered.archived.remote_bytes
+    assert tiered.group.reader.store.downloaded_bytes <= tiered.archived.remote_bytes
+    await tiered.log.delete_topic("events")
+    await until(lambda: not cache.size_bytes)
