@@ -12,7 +12,7 @@ import textwrap
 from pathlib import Path
 
 from quorumlog.node.kafka.apis import APIS, Api
-from quorumlog.node.kafka.topic_configs import CONFIGS, TIMESTAMP_TYPE
+from quorumlog.node.kafka.topic_configs import CONFIGS, TIERING, TIMESTAMP_TYPE
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "kafka.md"
 _SECTION = re.compile(r"(<!-- begin ([\w ]+):.*?-->\n).*?(<!-- end \2 -->)", re.DOTALL)
@@ -34,7 +34,9 @@ def page() -> str:
         if each.setting
     ]
     inert = ", ".join(
-        f"`{name}`" for name in sorted(CONFIGS) if not CONFIGS[name].setting and name != TIMESTAMP_TYPE
+        f"`{name}`"
+        for name in sorted(CONFIGS)
+        if not CONFIGS[name].setting and name not in (TIMESTAMP_TYPE, *TIERING)
     )
     sections = {
         "keys": "\n".join(["| Key | Name | Versions | Permission |", "|---|---|---|---|", *keys]),

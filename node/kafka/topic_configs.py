@@ -82,6 +82,7 @@ CONFIGS: Final = {
 _RETENTION: Final = ("retention.ms", "retention.bytes")
 _REMOTE: Final = "remote.storage.enable"
 _LOCAL: Final = {"local.retention.ms": "local_retention_ms", "local.retention.bytes": "local_retention_bytes"}
+TIERING: Final = (_REMOTE, *_LOCAL)
 _ZEROS: Final = {"max.compaction.lag.ms": str(_LONG_MAX), "delete.retention.ms": "0"}  # for a setting of 0
 
 

@@ -7,7 +7,7 @@ from array import array
 from typing import Final, NamedTuple
 
 BLOCK_BYTES: Final = 4 << 20  # per request: boto3 takes about 2 ms of CPU for each
-_NAME: Final = re.compile(r"([0-9a-f]+)/([0-9]+)/([0-9]{20})-([0-9]+)\.data")
+_NAME: Final = re.compile(r"((?:[0-9a-f]{2})+)/([0-9]+)/([0-9]{20})-([0-9]+)\.data")
 
 
 class ObjectName(NamedTuple):

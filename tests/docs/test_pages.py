@@ -36,6 +36,7 @@ SHOWN = ("text",)  # drawings, bytes, protocols: there is nothing to run
 LANGUAGES = ("python", *SHELL, *READ, *SHOWN)
 
 QUICKSTART = DOCS / "quickstart.md"
+TIERED_STORAGE = DOCS / "how-to" / "tiered-storage.md"  # tests/tiering runs it, with a store
 
 # Blocks that are not run, by page; each says why. Keep them few.
 NOT_RUN: Mapping[str, int] = {
@@ -66,7 +67,7 @@ def pages_with(*languages: str) -> list[Any]:
     return [
         pytest.param(page, id=name_of(page))
         for page in pages()
-        if page != QUICKSTART
+        if page not in (QUICKSTART, TIERED_STORAGE)
         and any(block.language in languages and block.kind != "not run" for block in blocks(page))
     ]
 

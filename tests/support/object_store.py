@@ -72,6 +72,8 @@ class Seaweed:
             with self.in_environment():
                 self.client = Session().client("s3", config=Config(retries={"total_max_attempts": 1}))
             eventually(self._is_up, "the store responds", units=60)
+            for _ in range(2):  # for 15 s after its start, the store may allocate only one volume
+                self.new_bucket()
         except BaseException:
             self.__exit__()
             raise
@@ -101,10 +103,10 @@ class Seaweed:
         with patch.dict(os.environ, others | own, clear=True):
             yield
 
-    def new_bucket(self, *, is_versioned=False):
-        name = f"bucket-{next(self._numbers)}"
+    def new_bucket(self, name="", *, is_versioned=False):
+        name = name or f"bucket-{next(self._numbers)}"
         self.client.create_bucket(Bucket=name)
-        # The first write allocates volumes, which can take 15 s after the start.
+        # The first write allocates volumes.
         self.client.put_object(Bucket=name, Key="first", Body=b"first")
         self.client.delete_object(Bucket=name, Key="first")
         if is_versioned:

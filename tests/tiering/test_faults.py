@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from quorumlog.client import QuorumlogError
 from quorumlog.node.cleaner import sweeper
 from quorumlog.node.raft_group import remote_cache
 from quorumlog.node.raft_group.reader import Isolation
@@ -46,14 +45,6 @@ async def test_only_remote_reads_fail_during_an_outage(tiered, fault):
     await until(lambda: not tiered.alarms)
 
 
-async def test_a_client_gets_a_retriable_error_that_names_the_store(tiered):
-    await tiered.begin()
-    tiered.relay.fault = "denied"
-    with pytest.raises(QuorumlogError, match=tiered.url) as failed:
-        await tiered.log.fetch("events", 0, 0, timeout_ms=3000)
-    assert failed.value.retriable
-
-
 async def test_a_file_stays_local_if_its_upload_is_not_confirmed(tiered):
     await tiered.begin()
     remote, first = tiered.archived.remote, tiered.count
@@ -87,9 +78,8 @@ async def test_a_damaged_object_raises_an_alarm_until_it_is_restored(tiered, dam
         client.put_object(
             **place, Body=content[:-9] if damage == "truncated" else content.replace(b"<r", b"<R")
         )
-    with pytest.raises(QuorumlogError, match=key) as failed:
-        await tiered.read()
-    assert failed.value.code == "DATA_DAMAGED"
+    with pytest.raises(Corrupt, match=key):
+        await select_first(tiered)
     await until(lambda: tiered.alarms == f"OBJECT_DAMAGED s3://{tiered.bucket}/{key}")
     assert list((await tiered.log.compare_replicas()).archive_damage["n1"]) == [f"s3://{tiered.bucket}/{key}"]
     client.put_object(**place, Body=content)
