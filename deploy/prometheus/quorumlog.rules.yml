@@ -313,3 +313,21 @@ groups:
           summary: Redacted records are still on disk
           description: '{{ $value }} redacted records are unreadable, but have not been erased from disk after a day.'
           runbook: 'docs/runbooks.md#quorumlogredactionwaits'
+      - alert: QuorumlogTieringFails
+        expr: 'quorumlog_alarm{alarm="tiering_failed"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} cannot use the object store'
+          description: 'Uploads, downloads or deletions fail. Disks may fill up, and remote records may be unreadable.'
+          runbook: 'docs/runbooks.md#quorumlogtieringfails'
+      - alert: QuorumlogObjectDamaged
+        expr: 'max by (cluster) (quorumlog_alarm{alarm="object_damaged"}) == 1'
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: An object of tiered storage is missing or corrupt
+          description: 'Its records are unreadable, and the nodes of {{ $labels.cluster }} have no copy to repair it from.'
+          runbook: 'docs/runbooks.md#quorumlogobjectdamaged'

@@ -262,6 +262,23 @@ tests:
       - {eval_time: 8m, expr: *firing}
       - {eval_time: 20m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogCleanerFails", cluster="orders"}', value: 1}]}
       - {eval_time: 90m, expr: *firing}
+  - name: QuorumlogTieringFails
+    interval: 1m
+    input_series:
+      - {series: 'quorumlog_alarm{cluster="orders", instance="n1", alarm="tiering_failed"}', values: '0x4 1x9 0x9'}
+    promql_expr_test:
+      - {eval_time: 9m, expr: *firing}
+      - {eval_time: 11m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogTieringFails", cluster="orders", instance="n1"}', value: 1}]}
+      - {eval_time: 16m, expr: *firing}
+  - name: QuorumlogObjectDamaged
+    interval: 1m
+    input_series:
+      - {series: 'quorumlog_alarm{cluster="orders", instance="n1", alarm="object_damaged"}', values: '0x4 1x9 0x9'}
+      - {series: 'quorumlog_alarm{cluster="orders", instance="n2", alarm="object_damaged"}', values: '0x23'}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - {eval_time: 7m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogObjectDamaged", cluster="orders"}', value: 1}]}
+      - {eval_time: 16m, expr: *firing}
   - name: QuorumlogRedactionWaits
     interval: 1m
     input_series:

@@ -353,6 +353,22 @@ or max by (cluster) (quorumlog_alarm{alarm="cleaner_blocked"}) > 0""",
         "Redacted records are still on disk",
         "{{ $value }} redacted records are unreadable, but have not been erased from disk after a day.",
     ),
+    Alert(
+        "QuorumlogTieringFails",
+        "warning",
+        'quorumlog_alarm{alarm="tiering_failed"} == 1',
+        "5m",
+        "{{ $labels.instance }} cannot use the object store",
+        "Uploads, downloads or deletions fail. Disks may fill up, and remote records may be unreadable.",
+    ),
+    Alert(
+        "QuorumlogObjectDamaged",
+        "critical",
+        'max by (cluster) (quorumlog_alarm{alarm="object_damaged"}) == 1',
+        "1m",
+        "An object of tiered storage is missing or corrupt",
+        "Its records are unreadable, and the nodes of {{ $labels.cluster }} have no copy to repair it from.",
+    ),
 )
 
 ALERTS: Final = (*CLUSTER_ALERTS, *HOST_ALERTS, *WORK_ALERTS)

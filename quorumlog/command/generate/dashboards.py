@@ -289,6 +289,23 @@ TOPICS: Final = (
         query(f"max(quorumlog_redacted_records{{{_ALL}}})", "records"),
         about="Redacted records that clients can no longer read, but that are not yet erased from disk.",
     ),
+    Panel(
+        "Tiered storage",
+        (
+            Query(f"max(quorumlog_tiering_local_bytes{{{_ALL}}})", "local"),
+            Query(f"max(quorumlog_tiering_remote_bytes{{{_ALL}}})", "remote"),
+        ),
+        "bytes",
+        about="Bytes of all tiered topics on one node's disk, and in the object store.",
+        width=12,
+    ),
+    Panel(
+        "Upload backlog",
+        query(f"max(quorumlog_tiering_backlog_bytes{{{_ALL}}})", "bytes"),
+        "bytes",
+        about="Local bytes of tiered topics that are due for upload to the object store.",
+        width=12,
+    ),
 )
 
 GROUPS: Final = (
