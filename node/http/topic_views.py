@@ -102,6 +102,7 @@ class TopicViews:
     def __init__(
         self, raft_group: RaftGroup, service: TopicService, sizes: TopicSizes, history: History
     ) -> None:
+        self._raft_group = raft_group
         self._machine = raft_group.machine
         self._reader = raft_group.reader
         self._service = service
@@ -156,7 +157,14 @@ class TopicViews:
             for number, each in enumerate(topic.partitions)
         ]
         may_consume = viewer.calling("GET /topics/{topic}/records").sees(topic.name)
-        return JSONResponse({**self._summary(topic), "partitions": partitions, "may_consume": may_consume})
+        described = {**self._summary(topic), "partitions": partitions, "may_consume": may_consume}
+        if (tiered := self._raft_group.tiered_bytes.get(topic.topic_id)) is not None:
+            described["tiered"] = {
+                "local_bytes": tiered.local_bytes,
+                "remote_bytes": tiered.remote_bytes,
+                "backlog_bytes": tiered.backlog_bytes,
+            }
+        return JSONResponse(described)
 
     async def _series(self, request: Request, viewer: Caller) -> Response:
         topic = await self._service.find(request.path_params["topic"], HttpCall(viewer))

@@ -152,6 +152,30 @@ async def test_a_search_takes_many_steps_and_decodes_its_match(
     await tab.shows("0000  7b 22 69 64")
 
 
+@pytest.mark.parametrize("size", SIZES, ids=["desk", "phone"])
+async def test_only_a_tiered_topic_shows_where_its_records_are(
+    visit: Visit, pair: tuple[LocalNode, LocalNode], size: tuple[int, int]
+) -> None:
+    leader, _ = pair
+    tab = await visit(leader, "#topic=orders", size)
+    await tab.shows("max_record_bytes")
+    text = (await tab.ask("document.body.innerText")).lower()
+    assert not any(word in text for word in ("remote", "backlog", "local_retention"))
+    leader.raft_group.machine.tiering.bucket = "s3://unused"  # no file is due, so there is no request
+    async with AsyncClient(leader.address) as client:
+        await client.alter_topic("orders", local_retention_bytes="5MiB")
+    await tab.shows("local_retention_bytes", "5 MiB", "Local", "Remote", "Upload backlog")
+    await tab.is_sound("tiered")
+
+
+async def test_an_alarm_with_a_long_url_fits_a_phone(visit: Visit, pair: tuple[LocalNode, LocalNode]) -> None:
+    leader, _ = pair
+    leader.raft_group.consensus.set_alarm(f"{Alarm.OBJECT_DAMAGED} s3://bucket/{'x' * 120}", "it is missing")
+    tab = await visit(leader, size=SIZES[1])
+    await tab.shows("OBJECT_DAMAGED s3://bucket/")
+    await tab.is_sound("alarm")
+
+
 async def test_a_click_follows_a_topic(visit: Visit, pair: tuple[LocalNode, LocalNode]) -> None:
     leader, follower = pair
     tab = await visit(follower, "#topic=orders")

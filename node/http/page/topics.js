@@ -40,16 +40,22 @@ export const topicsView = (at, refreshNow) => listView("topics", "Topics", TOPIC
 function settingsOf({ settings, created_ms }) {
   const row = (name, format) => [name, settings[name] ? format(settings[name]) : "not set"];
   const compaction = settings.cleanup === "compact" ? ["min_compaction_lag_ms", "max_compaction_lag_ms", "delete_retention_ms"] : [];
+  const isTiered = settings.local_retention_ms || settings.local_retention_bytes;
   return make("div.card", facts([
     row("cleanup", String),
     row("retention_ms", span),
     row("retention_bytes", bytes),
     row("retention_records", count),
+    ...(isTiered ? [row("local_retention_ms", span), row("local_retention_bytes", bytes)] : []),
     ...compaction.map((name) => [name, span(settings[name])]),
     row("max_record_bytes", bytes),
     ["created", date(created_ms)],
   ]));
 }
+
+const tieredFigures = ({ local_bytes, remote_bytes, backlog_bytes }) => [
+  ["Local", bytes(local_bytes)], ["Remote", bytes(remote_bytes)], ["Upload backlog", bytes(backlog_bytes)],
+];
 
 export function topicView(at) {
   const name = at.topic, path = topicPath(name);
@@ -75,6 +81,7 @@ export function topicView(at) {
       update(top, figures([
         ["Records", records(topic)], ["Size", bytes(topic.bytes)], ["Partitions", count(topic.partition_count)],
         ["In", rate(topic.rates.records_in)], ["Out", rate(topic.rates.records_out)],
+        ...(topic.tiered ? tieredFigures(topic.tiered) : []),
       ]));
       history.show(series);
       showRecords(topic);
