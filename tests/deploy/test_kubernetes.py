@@ -35,6 +35,11 @@ EVERYTHING = {
     "livenessProbe": {"failureThreshold": 10},
     "shareHosts": True,
     "kafka": {"enabled": True},
+    "s3": {"secret": "bucket", "endpoint": "https://store.example", "region": "eu-west-1"},
+    "serviceAccount": {
+        "create": True,
+        "annotations": {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/q"},
+    },
     "tls": {"enabled": True, "issuer": "ours"},
     "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
     "pod": {"nodeSelector": {"disk": "fast"}, "priorityClassName": "high"},
@@ -117,7 +122,7 @@ def test_settings_of_a_node_are_values_of_the_chart(helm: str, tmp_path: Path) -
 
 def test_numbers_the_login_port_and_a_full_disk(helm: str, tmp_path: Path) -> None:
     documents = rendered(helm, tmp_path, EVERYTHING, "orders")
-    specs = {(each["kind"], each["metadata"]["name"]): each["spec"] for each in documents}
+    specs = {(each["kind"], each["metadata"]["name"]): each.get("spec", {}) for each in documents}
     (container,) = specs["StatefulSet", "orders"]["template"]["spec"]["containers"]
     environment = environment_of(container, "orders-1")
     assert environment["QUORUMLOG_LOG__RETENTION_BYTES"] == "10000000000"
@@ -153,6 +158,21 @@ def test_kafka_clients_reach_each_pod_by_its_name(helm: str, tmp_path: Path) -> 
     for name in ("orders", "orders-headless"):
         assert {"name": "kafka", "port": 9092, "targetPort": "kafka"} in specs["Service", name]["ports"]
     assert {"port": "kafka"} in specs["NetworkPolicy", "orders"]["ingress"][0]["ports"]
+
+
+def test_nodes_get_access_to_the_object_store(helm: str, tmp_path: Path) -> None:
+    plain = yaml.safe_dump_all(rendered(helm, tmp_path))
+    assert not any(word in plain for word in ("AWS_", "envFrom", "serviceAccountName"))
+    kinds = {each["kind"]: each for each in rendered(helm, tmp_path, EVERYTHING, "orders")}
+    pod, account = kinds["StatefulSet"]["spec"]["template"]["spec"], kinds["ServiceAccount"]["metadata"]
+    (container,) = pod["containers"]
+    environment = environment_of(container, "orders-1")
+    assert environment["AWS_ENDPOINT_URL"] == "https://store.example"
+    assert environment["AWS_DEFAULT_REGION"] == "eu-west-1"
+    assert container["envFrom"] == [{"secretRef": {"name": "bucket"}}]
+    assert pod["serviceAccountName"] == account["name"]
+    assert account["annotations"] == {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/q"}
+    assert "Egress" not in kinds["NetworkPolicy"]["spec"]["policyTypes"]
 
 
 def test_helm_finds_no_fault_and_refuses_unknown_values(helm: str) -> None:

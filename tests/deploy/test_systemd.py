@@ -58,3 +58,10 @@ def test_a_frozen_node_is_killed_within_15_seconds() -> None:
 
 def test_the_unit_leaves_proc_stat_for_the_process_metrics() -> None:
     assert not any(line.startswith("ProcSubset=") for line in UNIT.read_text().splitlines())
+
+
+def test_a_node_can_get_credentials_and_reach_the_object_store() -> None:
+    settings = dict(line.partition("=")[::2] for line in UNIT.read_text().splitlines())
+    assert settings["EnvironmentFile"] == "-/etc/quorumlog/%i.env", "the dash makes it optional"
+    assert {"AF_INET", "AF_INET6"} <= set(settings["RestrictAddressFamilies"].split())
+    assert not settings.keys() & {"PrivateNetwork", "IPAddressDeny"}

@@ -43,6 +43,21 @@ tls:
 kafka:
   enabled: false
 
+# Access to the object store, for tiered storage (docs/how-to/tiered-storage.md).
+s3:
+  # An existing Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Empty: use an IAM role.
+  secret: ""
+  # The URL of an S3-compatible store. Empty: Amazon S3.
+  endpoint: ""
+  region: ""
+
+# A ServiceAccount for the pods, named after the release. For an existing one, set pod.serviceAccountName instead.
+serviceAccount:
+  create: false
+  # For an IAM role, such as
+  #   eks.amazonaws.com/role-arn: arn:aws:iam::123456789012:role/quorumlog
+  annotations: {}
+
 # For the Prometheus operator.
 serviceMonitor:
   enabled: false

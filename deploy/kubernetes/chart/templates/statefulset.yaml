@@ -20,6 +20,9 @@ spec:
         app.kubernetes.io/name: quorumlog
         app.kubernetes.io/instance: {{ .Release.Name }}
     spec:
+      {{- if .Values.serviceAccount.create }}
+      serviceAccountName: {{ .Release.Name }}
+      {{- end }}
       automountServiceAccountToken: false
       # Otherwise variables such as QUORUMLOG_PORT appear, which look like settings.
       enableServiceLinks: false
@@ -65,6 +68,11 @@ spec:
       containers:
         - name: node
           image: {{ .Values.image }}
+          {{- if .Values.s3.secret }}
+          envFrom:
+            - secretRef:
+                name: {{ .Values.s3.secret | quote }}
+          {{- end }}
           env:
             - name: POD_NAMESPACE
               valueFrom:
@@ -114,6 +122,14 @@ spec:
               value: /etc/quorumlog/node/tls.key
             - name: QUORUMLOG_TLS__AUTHORITY
               value: /etc/quorumlog/node/ca.crt
+            {{- end }}
+            {{- if .Values.s3.endpoint }}
+            - name: AWS_ENDPOINT_URL
+              value: {{ .Values.s3.endpoint | quote }}
+            {{- end }}
+            {{- if .Values.s3.region }}
+            - name: AWS_DEFAULT_REGION
+              value: {{ .Values.s3.region | quote }}
             {{- end }}
             # For the CLI in this container: kubectl exec quorumlog-0 -- quorumlog cluster status
             - name: QUORUMLOG_SERVERS
