@@ -69,7 +69,7 @@ class Bucket:
 
     def sizes(self, folder: str) -> dict[str, int]:
         """Return the size of each object in a folder, by name."""
-        return {each.name: each.size for page in self._objects(f"{folder}/") for each in page}
+        return {each.name: each.size for page in self.objects(f"{folder}/") for each in page}
 
     def versions(self, prefix: str) -> Iterator[list[ObjectVersion]]:
         """Yield pages of all versions and delete markers of the objects whose names start with `prefix`."""
@@ -84,7 +84,7 @@ class Bucket:
         except StoreUnavailable as error:
             if _response(error.__cause__)[1] != "NotImplemented":
                 raise
-            yield from self._objects(prefix)
+            yield from self.objects(prefix)
 
     def pieces(self, name: str) -> Iterator[bytes]:
         """Yield an object's content in chunks."""
@@ -138,7 +138,8 @@ class Bucket:
         with self._translated_errors(name):
             self._client.delete_object(**self._key(name), **{"VersionId": version_id} if version_id else {})
 
-    def _objects(self, prefix: str) -> Iterator[list[ObjectVersion]]:
+    def objects(self, prefix: str) -> Iterator[list[ObjectVersion]]:
+        """Yield pages of the current objects whose names start with `prefix`."""
         for page in self._pages("list_objects_v2", prefix):
             yield [
                 ObjectVersion(self._name(each), "", each["Size"], True) for each in page.get("Contents", ())

@@ -63,7 +63,8 @@ def plan(facts: Facts) -> Plan:
     compactions = _compactions(facts, result)
     if movable_base := _worthwhile_base(facts):
         result.due_bytes += sum(each.needed for each in facts.usage if each.next_base <= movable_base)
-    result.due_bytes += sum(topic.window.due_file_bytes for topic in facts.topics.values())
+    if not facts.is_store_resting:  # a higher rate would not help then
+        result.due_bytes += sum(topic.window.due_file_bytes for topic in facts.topics.values())
     if not facts.busy:
         moves = _moves(_after(facts, result), result, is_limit_waiting=is_limit_waiting)
         _choose(facts, result, [] if is_held else compactions, moves)

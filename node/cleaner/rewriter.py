@@ -180,7 +180,9 @@ class Rewriter:
         request = RewriteRequest(
             topic.topic_id, topic.archived.raft_index, (file.sum,), (), file.next_base, ()
         )
-        return replace(request, bucket=self._machine.tiering.bucket, uploads_for=self._machine.birth_id.hex())
+        return replace(
+            request, bucket=self._machine.tiering.bucket, uploads_to=self._machine.object_folder.hex()
+        )
 
     def _aborted(
         self, topic_id: int, extents: Sequence[tuple[int, int]]

@@ -3,7 +3,7 @@
 An object's name says which version of its topic's file list it was uploaded for. Once that list has changed,
 no entry can publish the object, so if the list lacks it, it is obsolete for good. That is true of any applied
 state, however old, so even a deposed leader deletes nothing that is needed. Another cluster's objects, and
-those of the cluster that a backup came from, are under another birth id.
+those of the cluster that a backup came from, are in another folder.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Mapping, Set
+from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -19,9 +20,9 @@ from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.raft_group import object_store
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
-from quorumlog.storage.archive.remote_file import ObjectName, RemoteFile, prefix_of
+from quorumlog.storage.archive.remote_file import ObjectName, RemoteFile, claim_of, prefix_of
 from quorumlog.storage.bucket import Bucket, ObjectVersion
-from quorumlog.storage.errors import StorageError
+from quorumlog.storage.errors import StorageError, StoreUnavailable
 
 logger = logging.getLogger(__name__)
 
@@ -83,14 +84,14 @@ class Sweeper:
             self._url = machine.tiering.bucket
         if not self._is_on:
             return
-        archives, birth_id = dict(machine.archives.topics), machine.birth_id
+        archives, folder = dict(machine.archives.topics), machine.object_folder
         for topic_id, old in self._seen.items():
             if (new := archives.get(topic_id)) is None:
-                self._due[prefix_of(birth_id, topic_id)] = None
+                self._due[prefix_of(folder, topic_id)] = None
             elif new is not old:
-                self._due |= {prefix_of(birth_id, topic_id, stub): None for stub in old.remote - new.remote}
+                self._due |= {prefix_of(folder, topic_id, stub): None for stub in old.remote - new.remote}
         self._seen = archives
-        self._stats.is_deleting = bool(self._due or self._sweeping.keys() - {prefix_of(birth_id)})
+        self._stats.is_deleting = bool(self._due or self._sweeping.keys() - {prefix_of(folder)})
         if self._task is not None and not self._task.done():
             return
         self._erased = {
@@ -102,10 +103,10 @@ class Sweeper:
             for index in [archives[topic_id].redacted_through if topic_id in archives else hidden.raft_index]
             if index >= hidden.oldest.raft_index and not self.is_erased(topic_id, index)
         }
-        erasing = {prefix_of(birth_id, topic_id): (topic_id, index) for topic_id, index in rewritten.items()}
+        erasing = {prefix_of(folder, topic_id): (topic_id, index) for topic_id, index in rewritten.items()}
         self._sweeping, self._due = self._due | self._sweeping | dict.fromkeys(erasing), {}
         if loop.time() >= self._full_at_s:
-            self._sweeping[prefix_of(birth_id)], self._full_at_s = None, loop.time() + FULL_SWEEP_S
+            self._sweeping[prefix_of(folder)], self._full_at_s = None, loop.time() + FULL_SWEEP_S
         if self._sweeping:
             lists = Lists(machine.applied_index, {each.topic_id for each in machine.topics}, archives)
             self._task = loop.create_task(self._sweep(lists, erasing))
@@ -115,14 +116,17 @@ class Sweeper:
         return bool(self._machine.tiering.bucket and self._machine.birth_id and self._raft_group.may_tier)
 
     async def _sweep(self, lists: Lists, erasing: Mapping[str, tuple[int, int]]) -> None:
+        with suppress(StorageError):  # the same is required before each deletion
+            await self._claim()
         await asyncio.sleep(GRACE_S)
         # Under a weak sync policy, a power failure could otherwise bring an older list back.
         while not self._raft_group.consensus.is_archive_safe():  # noqa: ASYNC110 - no event reports it
             await asyncio.sleep(_POLL_S)
         for prefix in list(self._sweeping):
             try:
+                await self._claim()
                 present = await self._delete_obsolete(self._store.bucket, prefix, lists)
-                if prefix == prefix_of(self._machine.birth_id):
+                if prefix == prefix_of(self._machine.object_folder):
                     await self._report_missing(lists, present)
             except StorageError as error:
                 self._sweeping[prefix] = self._sweeping.pop(prefix)  # last, so that it blocks no other
@@ -132,6 +136,23 @@ class Sweeper:
             if prefix in erasing:
                 self._erased.update([erasing[prefix]])
         self._stats.delete_problem = ""
+
+    async def _claim(self) -> None:
+        """Raise StorageError unless this cluster alone uses its folder. A restore can be repeated."""
+        if not (folder := self._machine.tiering.restored_folder):
+            return
+        bucket, own = self._store.bucket, claim_of(folder, self._machine.birth_id)
+
+        def others() -> set[str]:
+            claims = {each.name for page in bucket.objects(claim_of(folder)) for each in page}
+            if own not in claims:
+                bucket.write(own, b"")
+                return {each.name for page in bucket.objects(claim_of(folder)) for each in page} - {own}
+            return claims - {own}
+
+        if found := await object_store.in_own_thread(others):
+            advice = f"once it is retired, delete {bucket.where(min(found))}"
+            raise StoreUnavailable(f"another cluster was restored with the same objects; {advice}")
 
     async def _delete_obsolete(self, bucket: Bucket, prefix: str, lists: Lists) -> dict[int, int]:
         """Delete the obsolete objects under a prefix. Return the size of each other one, by stub."""

@@ -154,7 +154,8 @@ class RemoteCache:
         if key in self._expiries and self._expiries[key] <= time.monotonic():
             self._evict(key)
         if key not in self._pieces:
-            if self._store.stall or len(self._running()) >= pending_max:
+            # During a stall, a request with a connection of its own finds out whether just one hangs.
+            if len(self._running()) >= (min(pending_max, REQUESTS_MAX) if self._store.stall else pending_max):
                 return None
             first, end = remote.span(number)
             self._make_space(end - first)

@@ -17,6 +17,7 @@
     lock.py              prevents pruning during a backup
     checker.py           verifies a backup
     restorer.py          creates the data directory of a node, or a temporary one to inspect a backup
+    tiered_restorer.py   for such a restore, puts the records of tiered topics into the bucket
     topic_restorer.py    writes one topic into a running cluster
     __main__.py          the process behind `quorumlog backup` and `quorumlog restore`, so that the CLI
                          does not import the server

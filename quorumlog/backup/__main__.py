@@ -128,6 +128,7 @@ def _restore(job: Mapping[str, Any], target: Target) -> object:
         cluster,
         Progress(),
         keeps_all=job["keep_all"],
+        is_tiered=job.get("tiered", False),
     )
     return {**_described(backup), "restored_as": cluster}
 

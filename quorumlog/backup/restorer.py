@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import blake2b
 from itertools import accumulate
@@ -17,8 +17,9 @@ from typing import Final
 
 from quorumlog.backup.catalogue import find_backup
 from quorumlog.backup.checker import check_file, check_topics, is_intact
-from quorumlog.backup.index import ID, Backup, BackupError
+from quorumlog.backup.index import ID, Backup, BackupError, BackupFile
 from quorumlog.backup.target import FILES_AT_ONCE, Target, open_target, pieces_of, write_durably
+from quorumlog.backup.tiered_restorer import TieredRestorer
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.leader_epochs import RESTORE_INDEX_GAP
@@ -50,10 +51,12 @@ def restore(
     report: Callable[[int, str], None],
     *,
     keeps_all: bool = False,
+    is_tiered: bool = False,
 ) -> None:
     """Restore a backup as a node's data directory. `report` is called with the bytes restored so far.
 
     `keeps_all` removes the topics' retention by age, which would delete the records of an old backup.
+    `is_tiered` puts the records of tiered topics into the cluster's bucket instead of the directory.
 
     Raises BackupError, OSError, DirectoryRefused, storage's errors.
     """
@@ -66,7 +69,15 @@ def restore(
         content = target.read(backup.state.name)
         check_file(backup.state, [content])
         state = restored_state(backup, content, keeps_all=keeps_all)
-        _download(backup, target, archive, report)
+        tiered = TieredRestorer(backup, state, cluster) if is_tiered else None
+        local = [
+            file for topic in backup.topics for file in topic.files if not (tiered and file in tiered.files)
+        ]
+        _download(local, target, archive, report)
+        if tiered is not None:
+            local_bytes = sum(file.size for file in local)
+            tiered.upload(target, archive, lambda done: report(local_bytes + done, ""))
+            state = restored_state(backup, content, keeps_all=keeps_all, tiered=tiered)
         for left in (*draft.iterdir(), *(each for each in archive.parent.iterdir() if each != archive)):
             shutil.rmtree(left) if left.is_dir() else left.unlink()
         _make_directory(draft, node_id, cluster, state)
@@ -88,9 +99,11 @@ def check_empty(path: Path) -> None:
         raise BackupError(f"{path} is not empty: choose a new directory")
 
 
-def _download(backup: Backup, target: Target, archive: Path, report: Callable[[int, str], None]) -> None:
+def _download(
+    files: Sequence[BackupFile], target: Target, archive: Path, report: Callable[[int, str], None]
+) -> None:
     """Download a backup's record files into the directory `archive`, and delete all other files there."""
-    wanted = {Path(file.name).name: file for topic in backup.topics for file in topic.files}
+    wanted = {Path(file.name).name: file for file in files}
     for left in [each for each in archive.iterdir() if each.name not in wanted]:  # of another backup
         left.unlink()
 
@@ -110,7 +123,9 @@ def _download(backup: Backup, target: Target, archive: Path, report: Callable[[i
     OsFiles().sync_directory(archive)
 
 
-def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -> entry_pb2.StateSnapshot:
+def restored_state(
+    backup: Backup, content: bytes, *, keeps_all: bool = False, tiered: TieredRestorer | None = None
+) -> entry_pb2.StateSnapshot:
     """Convert a backup's snapshot into the restored cluster's first snapshot, identically on every node."""
     state = entry_pb2.StateSnapshot.FromString(content)
     check_topics(backup, state)
@@ -118,6 +133,7 @@ def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -
     next_base = state.raft_index + 1
     state.log_start = next_base
     state.membership = state.birth_id = b""
+    state.restored_folder, stubs = (tiered.folder, tiered.stubs) if tiered else (b"", {})
     state.previous_state_bytes = 0
     state.next_producer_id += PRODUCERS_LATER
     abort_open_transactions(state)
@@ -147,7 +163,8 @@ def restored_state(backup: Backup, content: bytes, *, keeps_all: bool = False) -
             topic_id=backed.topic_id,
             raft_index=state.raft_index,
             next_base=next_base,
-            files=[file.sum for file in backed.files],
+            files=[stubs.get(file.sum, file.sum) for file in backed.files],
+            remote=sorted(stubs[file.sum] for file in backed.files if file.sum in stubs),
             sizes=[file.size for file in backed.files],
             archived_ms=state.time_ms,
         )

@@ -13,13 +13,13 @@ _NAME: Final = re.compile(r"((?:[0-9a-f]{2})+)/([0-9]+)/([0-9]{20})-([0-9]+)\.da
 class ObjectName(NamedTuple):
     """Identifies an upload. No two entries can publish the same one, so an obsolete object stays obsolete."""
 
-    birth_id: bytes
+    folder: bytes  # of one cluster
     topic_id: int
     stub: int  # the content hash of the stub
     replaces: int  # Raft index of the topic's file list that the upload was to change
 
     def __str__(self) -> str:
-        return f"{prefix_of(self.birth_id, self.topic_id, self.stub)}{self.replaces}.data"
+        return f"{prefix_of(self.folder, self.topic_id, self.stub)}{self.replaces}.data"
 
     @classmethod
     def parse(cls, name: str) -> ObjectName | None:
@@ -29,10 +29,15 @@ class ObjectName(NamedTuple):
         return cls(bytes.fromhex(match[1]), int(match[2]), int(match[3]), int(match[4]))
 
 
-def prefix_of(birth_id: bytes, topic_id: int | None = None, stub: int | None = None) -> str:
+def prefix_of(folder: bytes, topic_id: int | None = None, stub: int | None = None) -> str:
     """Return how the names of a cluster's, a topic's or a stub's objects begin."""
     topic = "" if topic_id is None else f"{topic_id}/"
-    return f"{birth_id.hex()}/{topic}{'' if stub is None else f'{stub:020}-'}"
+    return f"{folder.hex()}/{topic}{'' if stub is None else f'{stub:020}-'}"
+
+
+def claim_of(folder: bytes, birth_id: bytes = b"") -> str:
+    """Return the name of the empty object by which a cluster shows that it uses a restored folder."""
+    return f"{folder.hex()}/used-by-{birth_id.hex()}"
 
 
 class RemoteFile(NamedTuple):

@@ -39,7 +39,7 @@ class RewriteRequest:
     # Partition, producer id, first and end offset; ascending.
     aborted: tuple[tuple[int, int, int, int], ...] = ()
     bucket: str = ""  # the URL of the object store, for an upload or for stubs among `files`
-    uploads_for: str = ""  # a birth id in hex: the one file in `files` is uploaded instead of rewritten
+    uploads_to: str = ""  # a folder in hex: the one file in `files` is uploaded instead of rewritten
 
     def compacts(self, row: BatchRow) -> bool:
         """Return whether compaction applies to a batch: it was requested, and the batch is old enough."""

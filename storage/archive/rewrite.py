@@ -46,7 +46,7 @@ def rewrite_all(
         try:
             opened.begin(request)
             rewriter: Uploader | TopicRewriter
-            if request.uploads_for:
+            if request.uploads_to:
                 rewriter = Uploader(request, opened, f"{number}-{mark}")
             else:
                 rewriter = TopicRewriter(request, opened, f"{number}-{mark}", file_bytes)

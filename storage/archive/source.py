@@ -72,13 +72,15 @@ class TopicSource:
 class OpenFiles:
     """A cache of open segments and archive files, shared by the rewrites of several topics."""
 
-    def __init__(self, log: SegmentDirectory, archive: SegmentDirectory) -> None:
+    def __init__(
+        self, log: SegmentDirectory, archive: SegmentDirectory, bucket: Bucket | None = None
+    ) -> None:
         self.archive = archive
         self.names: dict[int, str] = {}  # temporary names of new archive files
         self._log = log
         self._files: OrderedDict[Place, BatchFile] = OrderedDict()  # least recently used first
         self._mapped = 0  # bytes of their offset indexes
-        self._bucket: Bucket | None = None
+        self._bucket = bucket
         self._downloaded: list[Place] = []
 
     @property

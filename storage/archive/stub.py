@@ -51,7 +51,7 @@ def open_archive_file(file: File, sum_: int, report: Report | None = None) -> Ba
         stub = entry_pb2.Stub.FromString(content)
     except DecodeError as error:
         raise Corrupt(name, ARCHIVE_HEADER_BYTES, None, str(error)) from error
-    object_name = ObjectName(stub.birth_id, topic_id, sum_, replaces)
+    object_name = ObjectName(stub.folder, topic_id, sum_, replaces)
     remote = RemoteFile(object_name, stub.size, stub.index_position, stub.block_bytes, array("I", stub.crcs))
     summary = FileSummary(
         stub.first_append_time_ms,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import crc32c
@@ -21,7 +21,11 @@ from quorumlog.storage.format import ARCHIVE_FOOTER_BYTES, new_archive_sum
 class Uploader:
     """Executes an upload request as the caller iterates over `steps`, like TopicRewriter."""
 
-    def __init__(self, request: RewriteRequest, opened: OpenFiles, mark: str) -> None:
+    def __init__(
+        self, request: RewriteRequest, opened: OpenFiles, mark: str, present: Container[str] = ()
+    ) -> None:
+        """Prepare an upload, which is skipped if its object's name is in `present`."""
+        self._present = present
         self.rewritten: RewriteResult | None = None
         self._request = request
         self._opened = opened
@@ -34,7 +38,7 @@ class Uploader:
         file, path = self._opened.open((sum_, "data")), directory.file(sum_, "data")
         size, block_bytes = file.size, remote_file.BLOCK_BYTES
         location = entry_pb2.Stub(
-            birth_id=bytes.fromhex(request.uploads_for),
+            folder=bytes.fromhex(request.uploads_to),
             size=size,
             index_position=size - ARCHIVE_FOOTER_BYTES - file.offset_index.size_bytes,
             block_bytes=block_bytes,
@@ -53,9 +57,10 @@ class Uploader:
         stub_hash = new_archive_sum()
         stub_hash.update(stub)
         stub_sum = int.from_bytes(stub_hash.digest(), "little")
-        name = ObjectName(location.birth_id, request.topic_id, stub_sum, request.replaces)
-        with path.open("rb") as content:
-            self._opened.bucket.write_confirmed(str(name), content, md5.digest())
+        name = ObjectName(location.folder, request.topic_id, stub_sum, request.replaces)
+        if str(name) not in self._present:
+            with path.open("rb") as content:
+                self._opened.bucket.write_confirmed(str(name), content, md5.digest())
         temporary = directory.path / f"{request.topic_id}-stub-{self._mark}.tmp"
         written = directory.files.open(temporary, create=True)
         write_all(written, stub, 0)

@@ -37,8 +37,8 @@ class Tiered:
         self.url = f"s3://{bucket}/tiered"
         self.count = 0
 
-    async def open(self, **settings):
-        self.log = quorumlog.open_async(self.path, settings=SETTINGS | settings)
+    async def open(self, cluster=None, **settings):
+        self.log = quorumlog.open_async(self.path, cluster=cluster, settings=SETTINGS | settings)
         await self.log.connect()
         self.group = self.log._node._parts.raft_group
         self.group.may_tier = True

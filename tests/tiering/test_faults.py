@@ -45,6 +45,19 @@ async def test_only_remote_reads_fail_during_an_outage(tiered, fault):
     await until(lambda: not tiered.alarms)
 
 
+async def test_one_hanging_request_does_not_stop_other_downloads(tiered):
+    await tiered.begin()
+    tiered.relay.fault = "silent"
+    with pytest.raises(StoreUnavailable, match="no response"):
+        await select_first(tiered)
+    store, files = tiered.group.reader.store, tiered.group.log.archive.files_of
+    (topic_id,) = tiered.group.machine.archives.topics
+    other = files(topic_id).summaries[tiered.archived.files[1]].remote
+    with pytest.raises(StoreUnavailable):
+        tiered.group.log.archive.open_remote(other)
+    assert store.pending == 2
+
+
 async def test_a_file_stays_local_if_its_upload_is_not_confirmed(tiered):
     await tiered.begin()
     remote, first = tiered.archived.remote, tiered.count

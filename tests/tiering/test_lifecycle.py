@@ -2,11 +2,14 @@
 
 import shutil
 import time
+from contextlib import AsyncExitStack
 
 import pytest
 
 import quorumlog
+from quorumlog.backup import maker
 from quorumlog.backup.directory_reader import read_directory
+from quorumlog.backup.index import BackupError
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
@@ -29,6 +32,19 @@ async def test_old_records_leave_the_disk_and_stay_readable(tiered):
     assert await tiered.read() == tiered.expected()
     compared = await tiered.log.compare_replicas()
     assert (compared.equal, compared.remote_files > 0, tiered.alarms) == (True, True, "")
+
+
+async def test_a_queue_delivers_remote_jobs(tiered):
+    await tiered.begin(partitions=1)
+    await tiered.log.redact("events", 0, 3)
+    done = {}
+    async with tiered.log.queue("events", group="work") as queue:
+        async for job in queue:
+            done[job.offset] = job.value
+            await job.ack()
+            if len(done) == tiered.count - 1:
+                break
+    assert done == tiered.expected(without={3})
 
 
 async def test_records_within_the_local_retention_stay_local(tiered):
@@ -153,6 +169,42 @@ async def test_backups_hold_remote_records_and_a_restored_log_leaves_the_objects
     async with quorumlog.open_async(tmp_path / "without-bucket") as log:
         await TopicRestorer(log, silent).restore(online, target, "events", "events", resumes=False)
         assert await tiered.read(log) == tiered.expected()
+
+
+async def test_a_tiered_restore_needs_no_disk_for_the_history(tiered, tmp_path, monkeypatch):
+    monkeypatch.setattr(maker, "FILE_BYTES", 50_000)
+    await tiered.begin()
+    target = open_target(str(tmp_path / "backups"))
+    backup, own = await back_up(tiered.log, target), set(tiered.versions())
+    copies = [Tiered(tmp_path / name, tiered.seaweed, tiered.bucket, tiered.relay) for name in "ab"]
+    for copy in copies:
+        copy.partitions, copy.count = tiered.partitions, tiered.count
+        tiered.relay.requests.clear()
+        restore(backup, target, copy.path, "n1", "new", silent, is_tiered=True)
+        assert not copy.is_local(b"<record 0>")
+    assert not [each for each in tiered.relay.requests if each.startswith("PUT")]
+    restored, (first, second) = set(tiered.versions()) - own, copies
+    async with AsyncExitStack() as opened:
+        for copy in copies:
+            await copy.open(cluster="new")
+            opened.push_async_callback(copy.log.close)
+            assert await copy.read() == tiered.expected()
+            await copy.log.compare_replicas()
+        await until(lambda: sum("used-by-" in key for key, _ in tiered.versions()) == 2)
+        with pytest.raises(BackupError, match="already started from this backup"):
+            restore(backup, target, tmp_path / "c", "n1", "new", silent, is_tiered=True)
+        await first.log.redact("events", 1, 3)
+        await until(lambda: "another cluster was restored with the same objects" in first.alarms)
+        assert await second.read() == tiered.expected()
+        await second.log.close()
+        tiered.seaweed.client.delete_object(
+            Bucket=tiered.bucket, Key=first.alarms.split(f"{tiered.bucket}/")[-1]
+        )
+        await until(lambda: not first.group.machine.redactions.topics)
+        assert await first.read() == tiered.expected(without={7})
+        await first.log.delete_topic("events")
+        await until(lambda: restored.isdisjoint(tiered.versions()))
+    assert own <= set(tiered.versions())
 
 
 async def test_an_embedded_copy_of_a_directory_deletes_no_object(tiered, tmp_path, monkeypatch):

@@ -45,8 +45,8 @@ def test_no_state_however_old_deletes_an_object_that_is_needed(seed):
 def test_only_own_names_are_parsed_and_no_prefix_covers_a_sibling():
     name = ObjectName(b"\x01\xff", 12, 7, 30)
     assert ObjectName.parse(str(name)) == name
-    assert str(name).startswith(prefix_of(name.birth_id, 12, 7))
-    assert not str(name).startswith((prefix_of(name.birth_id, 1), prefix_of(b"\x01")))
+    assert str(name).startswith(prefix_of(name.folder, 12, 7))
+    assert not str(name).startswith((prefix_of(name.folder, 1), prefix_of(b"\x01")))
     assert {ObjectName.parse(each) for each in ("notes.txt", f"{name}.bak", f"copy/{name}", f"a{name}")} == {
         None
     }

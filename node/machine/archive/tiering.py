@@ -30,6 +30,7 @@ class Tiering(Part):
 
     def __init__(self, parts: Parts) -> None:
         self.bucket = ""  # s3://BUCKET/PREFIX
+        self.restored_folder = b""  # only a restore writes it, into the first snapshot
         self._topics = parts[Topics]
         self._archives = parts[Archives]
         self._topics.why_invalid = self._why_invalid
@@ -52,10 +53,13 @@ class Tiering(Part):
         return {"set_bucket": Handler(self._check, self._set, level=TIERING_LEVEL)}
 
     def save(self) -> Saved:
-        return partial(_write, self.bucket)
+        return partial(_write, self.bucket, self.restored_folder)
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        return partial(setattr, self, "bucket", snapshot.bucket)
+        return partial(self._adopt, snapshot.bucket, snapshot.restored_folder)
+
+    def _adopt(self, bucket: str, restored_folder: bytes) -> None:
+        self.bucket, self.restored_folder = bucket, restored_folder
 
     def _check(self, setting: entry_pb2.SetBucket, _context: Context) -> Refused | None:
         return self.why_fixed(setting.url)
@@ -73,6 +77,6 @@ class Tiering(Part):
         return None
 
 
-def _write(bucket: str, snapshot: entry_pb2.StateSnapshot) -> Iterable[bytes]:
-    snapshot.bucket = bucket
+def _write(bucket: str, restored_folder: bytes, snapshot: entry_pb2.StateSnapshot) -> Iterable[bytes]:
+    snapshot.bucket, snapshot.restored_folder = bucket, restored_folder
     return ()

@@ -210,6 +210,11 @@ backup = _BackupGroup(
     is_flag=True,
     help="turn off time-based retention in the restored topics, so that old records do not expire at once",
 )
+@click.option(
+    "--tiered",
+    is_flag=True,
+    help="put the records of tiered topics into the cluster's tiering.bucket, so that DIR need not hold them",
+)
 @click.option("--topic", default="", metavar="NAME", help="restore this topic into the running cluster")
 @click.option(
     "--as", "name", default="", metavar="NAME", help="name of the restored topic (default: the original name)"
@@ -239,6 +244,7 @@ def _restore_directory(options: Options) -> int:
         "node_id": options.node_id,
         "cluster": options.cluster,
         "keep_all": options.keep_all,
+        "tiered": options.tiered,
     }
     found = _done(options, do="restore", id=options.backup_id, **job)
     if found is None:
@@ -255,7 +261,7 @@ def _restore_topic(options: Options) -> int:
         raise click.UsageError(
             "--keep-all needs --to; for a single restored topic, change the retention with `topic alter`"
         )
-    warn_ignored("with --topic", "node_id", "cluster")
+    warn_ignored("with --topic", "node_id", "cluster", "tiered")
     job = {"topic": options.topic, "name": options.name, "resume": options.resume, **_cluster_of(options)}
     found = _done(options, do="restore_topic", keys=keys_of(options), id=options.backup_id, **job)
     if found is None:
