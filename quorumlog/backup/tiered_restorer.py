@@ -59,7 +59,7 @@ class TieredRestorer:
 
     def _upload(self, file: BackupFile, topic_id: int, archive: SegmentDirectory, present: Set[str]) -> None:
         request = RewriteRequest(topic_id, 0, (file.sum,), (), 0, (), uploads_to=self.folder.hex())
-        uploader = Uploader(request, OpenFiles(archive, archive, self._bucket), "restore", present)
+        uploader = Uploader(request, OpenFiles(archive, archive, bucket=self._bucket), "restore", present)
         sum(uploader.steps())
         assert uploader.rewritten is not None
         name_files(archive, uploader.rewritten.names, uploader.rewritten.files)

@@ -73,7 +73,7 @@ class OpenFiles:
     """A cache of open segments and archive files, shared by the rewrites of several topics."""
 
     def __init__(
-        self, log: SegmentDirectory, archive: SegmentDirectory, bucket: Bucket | None = None
+        self, log: SegmentDirectory, archive: SegmentDirectory, *, bucket: Bucket | None = None
     ) -> None:
         self.archive = archive
         self.names: dict[int, str] = {}  # temporary names of new archive files
