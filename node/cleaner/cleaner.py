@@ -186,7 +186,7 @@ class _Term:
         facts.is_backing_up = self._raft_group.backup_leases.is_held
         facts.why_no_rewrites = self._why_no_rewrites()
         facts.rewrite_bytes_per_s = self._config.clean_bytes_per_s
-        facts.busy = busy
+        facts.busy, facts.is_erasing = busy, self._sweeper.is_erasing
         facts.resting = {each for each, (_, retry_at) in self._failures.items() if retry_at > looked_s}
         facts.compacted_at, facts.moved_at = self._compacted_at, self._moved_at
         facts.is_store_resting, facts.was_uploading = self._store_retry_at > looked_s, self._was_uploading

@@ -131,6 +131,7 @@ class Facts:
     compacted_at: int = 0  # the applied index when the last round of compactions, and of moves, ended
     moved_at: int = 0
     is_store_resting: bool = False  # rewrites that need the object store are backing off after a failure
+    is_erasing: bool = False  # a redaction waits until obsolete objects are deleted
     was_uploading: bool = False  # in the last round
 
     def runs_of(self, segment: Segment) -> Iterator[tuple[TopicFacts, Run]]:

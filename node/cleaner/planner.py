@@ -116,7 +116,7 @@ def _choose(facts: Facts, result: Plan, compactions: list[Rewrite], moves: list[
     else:
         result.rewrites, result.keep_free_bytes = moves, _keep_free_bytes(facts)
     if facts.purges and not (
-        result.rewrites or result.drop or result.rolls or result.blockers or facts.resting
+        result.rewrites or result.drop or result.rolls or result.blockers or facts.resting or facts.is_erasing
     ):
         result.blockers.append("redacted or deleted records remain until their segment is sealed or deleted")
 

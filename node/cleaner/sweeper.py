@@ -76,6 +76,11 @@ class Sweeper:
         has_none = topic_id not in machine.archives.topics and machine.topics.with_id(topic_id) is not None
         return not self._is_on or has_none or self._erased.get(topic_id, 0) >= index
 
+    @property
+    def is_erasing(self) -> bool:
+        """Whether a redaction waits for a sweep. That can take twice GRACE_S, and nothing is blocked."""
+        return bool(self._rewritten())
+
     def poll(self) -> None:
         """Note which objects have become obsolete, and start a sweep if one is due."""
         machine, loop = self._machine, asyncio.get_running_loop()
@@ -97,12 +102,7 @@ class Sweeper:
         self._erased = {
             each: index for each, index in self._erased.items() if each in machine.redactions.topics
         }
-        rewritten = {  # the topics whose current files lack more redacted records than at the last sweep
-            topic_id: index
-            for topic_id, hidden in machine.redactions.topics.items()
-            for index in [archives[topic_id].redacted_through if topic_id in archives else hidden.raft_index]
-            if index >= hidden.oldest.raft_index and not self.is_erased(topic_id, index)
-        }
+        rewritten = self._rewritten()
         erasing = {prefix_of(folder, topic_id): (topic_id, index) for topic_id, index in rewritten.items()}
         self._sweeping, self._due = self._due | self._sweeping | dict.fromkeys(erasing), {}
         if loop.time() >= self._full_at_s:
@@ -114,6 +114,16 @@ class Sweeper:
     @property
     def _is_on(self) -> bool:
         return bool(self._machine.tiering.bucket and self._machine.birth_id and self._raft_group.may_tier)
+
+    def _rewritten(self) -> dict[int, int]:
+        """Return how far each topic's files are redacted, if that is further than at the last sweep."""
+        archives = self._machine.archives.topics
+        return {
+            topic_id: index
+            for topic_id, hidden in self._machine.redactions.topics.items()
+            for index in [archives[topic_id].redacted_through if topic_id in archives else hidden.raft_index]
+            if index >= hidden.oldest.raft_index and not self.is_erased(topic_id, index)
+        }
 
     async def _sweep(self, lists: Lists, erasing: Mapping[str, tuple[int, int]]) -> None:
         with suppress(StorageError):  # the same is required before each deletion
