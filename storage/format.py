@@ -138,6 +138,15 @@ which are no longer read from the log. <sum> is the blake2b-8 of the whole file,
 
     footer, 12 bytes: u64 position of the offset index | u32 masked crc of it
 
+    A stub (feature level 4) has the same name and header, with the magic QLOGSTB. It stands for an archive
+    file that tiered storage has uploaded unchanged, as
+
+        <tiering.bucket>/<folder>/<topic id>/<sum of the stub>-<replaces of the stub>.data
+
+    The folder is the cluster's birth id in hex, or after `restore --tiered` a hash of the backup and the name.
+    After the header come the message Stub of entry.proto and its masked crc (u32). The message has a crc
+    for each 4 MiB block of the object's header and bodies, and one for its offset index and footer.
+
 manifest (92 bytes): the start of the log, the entry before it, and the directory's identity.
 
      0        8     10    12      16              32      36      40

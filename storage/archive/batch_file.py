@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Final, TypeVar, cast
+from typing import Final, TypeAlias, TypeVar, cast
 
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.storage.errors import Corrupt
@@ -21,6 +21,7 @@ from quorumlog.storage.format import (
 from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
+Batch: TypeAlias = tuple[BatchRow, bytes]  # a row and its body
 Report = Callable[[Corrupt], None]
 _Place = TypeVar("_Place")
 

@@ -15,10 +15,11 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from quorumlog.proto.batch import ENCODING_MERGED, BatchColumns, decode_checked_batch
+from quorumlog.storage.archive.batch_file import Batch
 from quorumlog.storage.archive.filtering import decode_unless_malformed, within
 from quorumlog.storage.archive.merging import must_split, split
 from quorumlog.storage.archive.request import RewriteRequest, RewriteResult
-from quorumlog.storage.archive.source import Batch, TopicSource
+from quorumlog.storage.archive.source import TopicSource
 from quorumlog.storage.errors import StorageError
 from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.rewinds import rewound

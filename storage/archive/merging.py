@@ -27,8 +27,8 @@ from quorumlog.proto.batch import (
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
+from quorumlog.storage.archive.batch_file import Batch
 from quorumlog.storage.archive.request import RewriteRequest
-from quorumlog.storage.archive.source import Batch
 from quorumlog.storage.format import ROW_WITH_OFFSETS
 from quorumlog.storage.offset_index import BatchRow
 

@@ -17,12 +17,13 @@ from dataclasses import replace
 
 from quorumlog.proto.batch import ENCODING_KAFKA, BatchError, decode_checked_batch
 from quorumlog.proto.extras import MissingExtra
+from quorumlog.storage.archive.batch_file import Batch
 from quorumlog.storage.archive.comparison import Comparison
 from quorumlog.storage.archive.filtering import decode_unless_malformed, filter_batch, without
 from quorumlog.storage.archive.merging import Merger, must_split, oldest, split
 from quorumlog.storage.archive.newest import NewestRecords
 from quorumlog.storage.archive.request import Outcome, RewriteFailed, RewriteRequest, RewriteResult
-from quorumlog.storage.archive.source import Batch, OpenFiles, TopicSource
+from quorumlog.storage.archive.source import OpenFiles, TopicSource
 from quorumlog.storage.archive.upload import Uploader
 from quorumlog.storage.archive.writer import FILE_BYTES, ArchiveWriter
 from quorumlog.storage.errors import Corrupt, NoSpace, StorageError, StoreUnavailable

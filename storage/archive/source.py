@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from quorumlog.storage.aborted import AbortedRanges, is_skipped
-from quorumlog.storage.archive.batch_file import BatchFile, check_body, runs
+from quorumlog.storage.archive.batch_file import Batch, BatchFile, check_body, runs
 from quorumlog.storage.archive.download import download, spool
 from quorumlog.storage.archive.remote_file import RemoteFile
 from quorumlog.storage.archive.request import RewriteRequest
@@ -20,7 +20,6 @@ from quorumlog.storage.keyring import NO_KEYS, Keyring
 from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.segment_directory import SegmentDirectory
 
-Batch: TypeAlias = tuple[BatchRow, bytes]  # a row and its body
 Place: TypeAlias = tuple[int, str]  # a file: its base or content hash, and its suffix
 
 _READ_BYTES: Final = 1 << 20  # of bodies, at once

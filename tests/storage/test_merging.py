@@ -21,10 +21,11 @@ from quorumlog.proto.batch import (
     encode_batch,
 )
 from quorumlog.proto.checksum import key_id_of
+from quorumlog.storage.archive.batch_file import Batch
 from quorumlog.storage.archive.comparison import RewriteMismatch
 from quorumlog.storage.archive.merging import MERGED_BYTES, Merger, split
 from quorumlog.storage.archive.request import RewriteResult
-from quorumlog.storage.archive.source import Batch, OpenFiles, TopicSource
+from quorumlog.storage.archive.source import OpenFiles, TopicSource
 from quorumlog.storage.keyring import Keyring
 from quorumlog.storage.offset_index import BatchRow
 from tests.storage.test_archive import TOPIC, Shelf

@@ -1,6 +1,8 @@
 """The decisions of tiered storage that need no store."""
 
 import random
+import subprocess
+import sys
 from dataclasses import replace
 
 import pytest
@@ -50,6 +52,15 @@ def test_only_own_names_are_parsed_and_no_prefix_covers_a_sibling():
     assert {ObjectName.parse(each) for each in ("notes.txt", f"{name}.bak", f"copy/{name}", f"a{name}")} == {
         None
     }
+
+
+def test_a_node_without_a_bucket_imports_no_s3_client(tmp_path):
+    program = (
+        "import quorumlog, sys\n"
+        "with quorumlog.open(sys.argv[1]) as log: log.create_topic('a'), log.settings()\n"
+        "assert not {'boto3', 'botocore'} & sys.modules.keys()"
+    )
+    subprocess.run([sys.executable, "-c", program, tmp_path], check=True, timeout=120)
 
 
 def facts_of(count, remote_count, settings=TIERED, hidden=None, **fields):
