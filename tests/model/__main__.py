@@ -32,7 +32,8 @@ def main():
     else:
         has_failed = False
     cpu_s = round(time.process_time())
-    print(json.dumps({"seed": options.seed, "passed": runs.passed, "failed": has_failed, "cpu_s": cpu_s}))
+    counts = {"passed": runs.passed, "uploaded": runs.uploaded}
+    print(json.dumps({"seed": options.seed, **counts, "failed": has_failed, "cpu_s": cpu_s}))
     return int(has_failed)
 
 

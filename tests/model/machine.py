@@ -6,6 +6,7 @@ import asyncio
 import logging
 import shutil
 import tempfile
+from collections import defaultdict
 from contextlib import suppress
 from copy import deepcopy
 from datetime import timedelta
@@ -13,7 +14,9 @@ from functools import partial
 from itertools import count
 from logging.handlers import BufferingHandler
 from pathlib import Path
+from unittest.mock import patch
 
+import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
@@ -28,11 +31,14 @@ from quorumlog.backup.pruner import prune
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
-from quorumlog.client import InvalidRequest, OffsetOutOfRange, ProducerRecord
+from quorumlog.client import InvalidRequest, OffsetOutOfRange, ProducerRecord, QuorumlogError
+from quorumlog.node import assembly
 from quorumlog.node.cleaner import planner
+from quorumlog.node.raft_group import object_store, remote_cache
 from quorumlog.node.raft_group.reader import Isolation
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.token import Token
+from quorumlog.storage.archive.remote_file import ObjectName
 from quorumlog.storage.keyring import Keyring
 from tests.model.disk import KEYS, PLAIN, copies_in
 from tests.model.kafka import add_partitions, end_transaction, fetch_as_kafka, raft_group_of, send_as_kafka
@@ -42,12 +48,14 @@ from tests.model.oracle import (
     DAY_MS,
     MARKER,
     OPEN,
+    REMOTE,
     SETTLE_S,
     Oracle,
     Record,
     check_stable,
 )
 from tests.model.readers import READERS, WAITING
+from tests.model.store import EVERYTHING, OUTAGES, URL, Store
 from tests.model.world import BATCH_S, World
 from tests.support.keys import write_keys
 
@@ -107,6 +115,12 @@ LOG_CHANGES = one_of(
     ("log.replay_bytes", 1),
     ("log.clean_undo", 20_000),
 )
+TIERED = {"local_retention_bytes": 1}, {"local_retention": 1000}, {"local_retention_bytes": 50 * KIB}
+UNTIERED = {"local_retention": 0, "local_retention_bytes": 0}
+# A kill follows an upload, its stub, the entry that publishes the stub, or the deletion of an object.
+MOMENTS = "upload", "stub", "entry", "deletion"
+CAUSES = "redact", "rotate", "trim", "untier", "delete"  # of obsolete objects
+LARGE = [(None, 40 * KIB)], None
 
 
 def step(when=lambda self: True, **strategies):
@@ -134,6 +148,10 @@ def has_records(machine):
     return any(topic.records for topic in machine.oracle.topics.values())
 
 
+def has_tiering(machine):
+    return machine.tiers and has_topics(machine)
+
+
 def has_backups(machine):
     return bool(machine.backups)
 
@@ -153,8 +171,11 @@ class LogModel(RuleBasedStateMachine):
         many_ranges=MANY_RANGES,
         limits=st.lists(LOG_CHANGES, max_size=2),
         topics=st.lists(TOPICS, min_size=1, max_size=3),
+        tiers=one_of(None, None, None, *TIERED[:2]),
     )
-    def begin(self, segments, file_bytes, has_keys, limits, topics, steps=(), many_ranges=0):
+    def begin(self, segments, file_bytes, has_keys, limits, topics, steps=(), many_ranges=0, tiers=None):
+        """`tiers`: the settings with which the first topic is tiered. None: the log has no bucket."""
+        segments = segments or ({"log.segment_bytes": "64KiB"} if tiers else {})
         self._directory = tempfile.TemporaryDirectory(prefix="quorumlog-model-", dir=MEMORY)
         self.root = Path(self._directory.name)
         self.data, self.place = self.root / "data", self.root / "backups"
@@ -163,12 +184,20 @@ class LogModel(RuleBasedStateMachine):
         self._errors = BufferingHandler(1000)
         self._errors.addFilter(lambda record: record.levelno >= logging.ERROR or record.exc_info)
         logging.getLogger("quorumlog").addHandler(self._errors)
-        self.world = World(file_bytes, steps, many_ranges or 1)
+        self.tiers, self.store = tiers, Store(self.root / "store")
+        self._published = set()  # the stubs that a file list has had
+        self._foreign = {}  # the object versions of the clusters before a restore
+        self._had_outage = False  # since the log last settled
+        self.world = World(self.store, file_bytes, steps, many_ranges or 1)
         self.world.run(self._open())
         for change in limits:
             self.limit_log(change=change)
         for topic in topics:
             self.create(topic=topic)
+        if tiers:
+            self.world.run(self.log.set_setting("tiering.bucket", URL))
+            self.limit_log(change=("log.replay_bytes", 1))
+            self.tier(which=0, change=tiers, batches=[LARGE], pause_s=3)
 
     def teardown(self):
         if self.world is not None:
@@ -203,6 +232,11 @@ class LogModel(RuleBasedStateMachine):
         await self._alter(self._topic(which), change)
 
     async def _alter(self, topic, change):
+        wanted = topic.settings.now | change
+        if wanted["cleanup"] == "compact" and any(map(wanted.get, UNTIERED)):
+            with pytest.raises(InvalidRequest, match="a compacted topic cannot be tiered"):
+                await self.log.alter_topic(topic.name, **_options(change))
+            change = change | (UNTIERED if "cleanup" in change else {"cleanup": "delete"})
         await self.log.alter_topic(topic.name, **_options(change))
         self.oracle.alter(topic, change, self.world.now_ms)
 
@@ -252,7 +286,9 @@ class LogModel(RuleBasedStateMachine):
 
     @step(has_topics, which=ANY)
     async def delete(self, which):
-        topic = self._topic(which)
+        await self._delete(self._topic(which))
+
+    async def _delete(self, topic):
         await self.log.delete_topic(topic.name)
         self.oracle.delete(topic, self.world.now_ms)
 
@@ -291,6 +327,9 @@ class LogModel(RuleBasedStateMachine):
 
     @step(key_id=one_of(*KEYS, PLAIN), rewrite=st.booleans())
     async def use_key(self, key_id, rewrite):
+        await self._use_key(key_id, rewrite)
+
+    async def _use_key(self, key_id, rewrite):
         if not self.has_keys:
             self.has_keys = True
             await self.log.close()
@@ -352,13 +391,30 @@ class LogModel(RuleBasedStateMachine):
         await self.wait(2)
 
     async def _restart(self, is_killed):
-        before = self.data
-        if is_killed:  # the files as they are now, in the middle of any work
-            self.data = shutil.copytree(before, self.root / f"data-{next(self._numbers)}")
-        await self.log.close()
         if is_killed:
+            await self._kill_when(lambda: True)
+        else:
+            await self.log.close()
+            await self._open()
+
+    async def _kill_when(self, is_due):
+        """Restart from the files as they are in the middle of any work, if `is_due` within a few seconds."""
+        before, failing, killed = self.data, self.store.failing, self.world.create_future()
+
+        def look():
+            if not killed.done() and is_due():
+                self.data = shutil.copytree(before, self.root / f"data-{next(self._numbers)}")
+                self.store.failing = EVERYTHING  # what the node does from now on has no effect
+                killed.set_result(None)
+
+        with patch.object(self.world, "on_turn", look), patch.object(self.store, "on_change", look):
+            look()
+            await asyncio.wait([killed], timeout=5)
+        if killed.done():
+            await self.log.close()
             shutil.rmtree(before)
-        await self._open()
+            self.store.failing = failing
+            await self._open()
 
     @step(jump_ms=JUMPS_MS)
     async def jump(self, jump_ms):
@@ -377,6 +433,11 @@ class LogModel(RuleBasedStateMachine):
 
     @step(jump_ms=st.just(0) | JUMPS_MS)
     async def settle(self, jump_ms):
+        if self._had_outage:
+            self.store.failing = ()
+            await self.world.jump(object_store.PROBLEM_S)
+            await self.wait(SETTLE_S / 3)
+            self._had_outage = False
         await self.world.jump(jump_ms / 1000)
         since_ms = self.world.now_ms
         archive = self.log._node._parts.raft_group.log.archive
@@ -387,8 +448,11 @@ class LogModel(RuleBasedStateMachine):
         assert (node.alarms, node.topics_to_rewrite) == ((), 0)
         stale = unlisted & archive.differences.unlisted
         assert not stale, f"the archive files {stale} were neither published nor deleted"
-        self.oracle.check_settled(since_ms, node, copies := copies_in(self.data))
+        self.oracle.check_settled(since_ms, node, copies := self._remote_copies(copies_in(self.data)))
         self._check_ranges(copies)
+        obsolete = self._published - self._stubs()
+        left = [name for name in self._own_objects().values() if ObjectName.parse(name).stub in obsolete]
+        assert not left, f"the obsolete objects {left} were not deleted"
 
     def _check_ranges(self, copies):
         """Aborted ranges are few, and one is removed only when no file has its records."""
@@ -404,6 +468,93 @@ class LogModel(RuleBasedStateMachine):
                 for record in partition.records[partition.start :]:
                     if record.state == ABORTED and not any(record.offset in each for each in ranges):
                         assert not copies[record.number], f"{record} has no range: {copies[record.number]}"
+
+    # Tiered storage
+
+    @step(has_tiering, which=ANY, change=one_of(*TIERED, UNTIERED), batches=st.lists(BATCHES, max_size=3))
+    async def tier(self, which, change, batches):
+        await self._tier(self._topic(which), change, batches)
+
+    async def _tier(self, topic, change, batches):
+        await self._alter(topic, change)
+        await self._send(topic, [*batches, *[LARGE] * (0 if change == UNTIERED else 3)])
+
+    @step(
+        has_tiering,
+        which=ANY,
+        batches=st.lists(BATCHES, max_size=2),
+        first=one_of(*MOMENTS[:3], None),
+        cause=one_of(*CAUSES),
+        second=one_of(*MOMENTS, None),
+    )
+    async def interrupt_tiering(self, which, batches, first, cause, second):
+        """Kill the node while it uploads, make objects obsolete, and kill it while it replaces them."""
+        await self._tier(topic := self._topic(which), self.tiers, batches)
+        await self._kill_after(first)
+        await self._make_obsolete(topic, cause)
+        await self._kill_after(second)
+
+    @step(has_tiering, which=ANY, failing=one_of(*OUTAGES, ()), cause=one_of(*CAUSES, None))
+    async def fail_store(self, which, failing, cause):
+        """A consumer meets a short outage. The requests in `failing` go on to fail until the log settles."""
+        topic, self._had_outage, self.store.failing = self._topic(which), True, EVERYTHING
+        await self.world.jump(remote_cache.KEEP_S)  # empties the cache
+        before = topic.readable
+        reading = asyncio.create_task(_consume(self.log, topic.name))
+        await asyncio.wait([reading], timeout=2)
+        self.store.failing = failing
+        await asyncio.sleep(remote_cache.RETRY_S)
+        await self._unblock(reading, "abort")
+        await asyncio.wait([reading])
+        await self.wait(0)
+        with suppress(QuorumlogError):
+            missed = (before & topic.readable) - {(each.partition, each.offset) for each in reading.result()}
+            assert not missed, f"{topic.name}: {sorted(missed)} were left out during an outage"
+        await (self._make_obsolete(topic, cause) if cause else self._tier(topic, self.tiers, []))
+
+    async def _make_obsolete(self, topic, cause):
+        if cause == "redact" and topic.present:
+            await self._redact(topic, *min(topic.present, key=lambda place: place[1]))
+        elif cause == "rotate":
+            await self._use_key(next(each for each in KEYS if each != self.oracle.key_id), rewrite=True)
+        elif cause == "trim":
+            for number, partition in enumerate(topic.partitions):
+                await self.log.trim_topic(topic.name, len(partition.records), partition=number)
+                partition.trimmed = len(partition.records)
+        elif cause == "untier":
+            await self._alter(topic, UNTIERED)
+        elif cause == "delete":
+            await self._delete(topic)
+
+    async def _kill_after(self, moment):
+        store, stubs = self.store, self._stubs()
+        uploads, deletions = store.uploads, store.deletions
+        conditions = {
+            "upload": lambda: store.uploads > uploads,
+            "stub": lambda: store.uploads > uploads and not self.world.is_condensing,
+            "entry": lambda: self._stubs() != stubs,
+            "deletion": lambda: store.deletions > deletions,
+        }
+        await (self._kill_when(conditions[moment]) if moment else asyncio.sleep(3))
+        await self.wait(0)
+
+    def _stubs(self):
+        return {x for each in raft_group_of(self.log).machine.archives.topics.values() for x in each.remote}
+
+    def _own_objects(self):
+        return {each: name for each, name in self.store.versions.items() if each not in self._foreign}
+
+    def _remote_copies(self, copies):
+        """Add the copies in every version of this cluster's objects."""
+        for number, found in copies_in(self.store.directory).items():
+            copies[number] |= {(key_id, REMOTE + file) for key_id, file in found if file not in self._foreign}
+        return copies
+
+    async def _check_store(self):
+        self._published |= self._stubs()
+        assert self._foreign.items() <= self.store.versions.items(), "another cluster's object was deleted"
+        if self._own_objects() and not raft_group_of(self.log).machine.redactions.topics:
+            self.oracle.check_erased(self._remote_copies(defaultdict(set)))
 
     # Backups
 
@@ -448,6 +599,7 @@ class LogModel(RuleBasedStateMachine):
         backup, oracle, _ = _pick(self.backups, which)
         await self.log.close()
         shutil.rmtree(self.data)
+        self._foreign, self._published = dict(self.store.versions), set()
         restore(backup, open_target(str(self.place)), self.data, "n1", backup.cluster, _ignore)
         await self._open()
         self.oracle = deepcopy(oracle)
@@ -476,6 +628,12 @@ class LogModel(RuleBasedStateMachine):
     async def wait(self, seconds):
         await asyncio.sleep(seconds)
         await self.observe(self.log, self.oracle)
+        await self._check_store()
+        if self._had_outage:
+            alarms = "TIERING_FAILED", "CLEANER_BLOCKED"
+            self._errors.buffer = [
+                x for x in self._errors.buffer if not any(y in x.getMessage() for y in alarms)
+            ]
         assert not self.world.problems, self.world.problems
         assert not self._errors.buffer, self._errors.format(self._errors.buffer[0])
 
@@ -517,7 +675,8 @@ class LogModel(RuleBasedStateMachine):
 
     async def _open(self):
         self.log = quorumlog.open_async(self.data, settings=self._settings())
-        await self.log.connect()
+        with patch.object(assembly, "Network", object):  # only a node on a network may tier
+            await self.log.connect()
 
     async def _send(self, topic, batches):
         async with self.log.producer() as producer:
@@ -601,7 +760,7 @@ async def _consume(log, name, end="latest", partitions=None):
 
 
 def _options(settings):
-    is_count = ("cleanup", "retention_records", "retention_bytes").__contains__
+    is_count = ("cleanup", "retention_records", "retention_bytes", "local_retention_bytes").__contains__
     return {name: value if is_count(name) else f"{value // 1000}s" for name, value in settings.items()}
 
 

@@ -26,6 +26,7 @@ OVERHEAD_BYTES = 300  # at most, that the log stores for a record beside its val
 ENTRY_BYTES = SEGMENT_HEADER_BYTES // 2 + 300  # the same for an entry: a segment may end after two
 DERIVED_BYTES = 1024  # an entry's share of its segment's index, view and snapshot
 
+REMOTE = "store/archive/"  # how the file names of copies in the object store begin
 COMMITTED, OPEN, ABORTED, MARKER = "committed", "open", "aborted", "marker"
 
 TOPIC_DEFAULTS = {
@@ -36,6 +37,8 @@ TOPIC_DEFAULTS = {
     "min_compaction_lag": 0,
     "max_compaction_lag": 7 * DAY_MS,
     "delete_retention": DAY_MS,
+    "local_retention": 0,
+    "local_retention_bytes": 0,
 }
 LOG_DEFAULTS = {
     "log.retention_age": 0,
@@ -338,16 +341,24 @@ class Oracle:
                 for record in partition.present:
                     why = self._why_overdue(topic, partition, record, node, since_ms, copies)
                     assert not why, f"{topic.name}/{number}: {record} is readable despite {why}"
+        self.check_erased(copies)
         self._end_rewrite()
         self.check_copies(copies)
-        for record in self._all:
-            assert not (record.is_redacted and copies[record.number]), (
-                f"{record} was redacted, and is in {copies[record.number]}"
-            )
         for topic in self.deleted:
             if self.settings.now["log.reclaim_within"] <= self._age_ms(topic.deleted_ms, since_ms):
                 left = {place for record in topic.records for place in copies[record.number]}
                 assert not left, f"{topic.name} was deleted, and is in {left}"
+
+    def check_erased(self, copies):
+        """The log has marked all redactions and key rotations as done."""
+        numbers, keys = self._rewriting or ((), ())
+        for record in self._all:
+            assert not (record.is_redacted and copies[record.number]), (
+                f"{record} was redacted, and is in {copies[record.number]}"
+            )
+        for record in (x for topic in self.topics.values() if topic.number in numbers for x in topic.records):
+            retired = {copy for copy in copies[record.number] if copy[0] not in keys}
+            assert not retired, f"{record} was rewritten, and is in {retired}"
 
     def check_copies(self, copies):
         """The disk holds every readable record, and none under a key that it must not have."""
@@ -378,7 +389,8 @@ class Oracle:
             batch = [each for each in partition.records if each.raft_index == record.raft_index]
             is_whole = record.is_kafka and all(each.is_present for each in batch)
             newer = sum(each.offset > record.offset for each in partition.stable) if is_whole else 0
-        if 0 < limits["retention"] <= self._age_ms(record.append_ms, since_ms):
+        expiring_ms = _expires_with_ms(topic, partition, record, node, copies)
+        if 0 < limits["retention"] <= self._age_ms(expiring_ms, since_ms):
             return "retention"
         if 0 < limits["retention_records"] <= newer - len(partition.records) // 100:
             return "retention_records"
@@ -426,6 +438,16 @@ class Oracle:
         large = {each.raft_index for each in logged if 2 * (each.size or 0) > self.segment_bytes}
         after = sorted(index for index in large if index > record.raft_index)
         return [each for each in logged if each.raft_index >= after[1]] if len(after) > 1 else None
+
+
+def _expires_with_ms(topic, partition, record, node, copies):
+    """Return the append time that decides when a record expires: a remote file expires as a whole."""
+    retained = partition.records[partition.start : record.offset + 1]
+    objects = {copy for x in retained for copy in copies.get(x.number, ()) if copy[1].startswith(REMOTE)}
+    archived = [each for each in topic.records if objects and each.raft_index < node.log_start]
+    # The search does not find markers and erased records, whose times a file may also have.
+    together = [x for x in archived if not x.is_present or objects.intersection(copies.get(x.number, ()))]
+    return max(each.append_ms for each in (record, *together))
 
 
 def _conclude(records, state):

@@ -18,6 +18,7 @@ STEPS_MAX = 20
 class Runs:
     def __init__(self):
         self.passed = 0  # before the first failure
+        self.uploaded = 0  # the runs in which a tiered topic uploaded a file
         self._has_failed = False
 
     def run(self, count, from_seed, *, shrinks=True):
@@ -30,6 +31,7 @@ class Runs:
                 error = sys.exception()
                 runs._has_failed |= isinstance(error, Exception)
                 runs.passed += error is None and not runs._has_failed
+                runs.uploaded += self.world is not None and self.store.uploads > 0
                 super().teardown()
 
         options = settings(

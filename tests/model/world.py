@@ -8,12 +8,16 @@ from contextlib import ExitStack
 from functools import partial
 from unittest.mock import patch
 
-from quorumlog.node.cleaner import compaction_steps, planner, rewrite_process
+from quorumlog.node.cleaner import compaction_steps, planner, rewrite_process, sweeper
+from quorumlog.node.raft_group import object_store
+from quorumlog.node.service import bucket_setting
 from quorumlog.proto.deadline import Deadline
 from quorumlog.raft import consensus, engine
+from quorumlog.storage.archive import remote_file, source
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.segment_directory import SegmentDirectory
+from tests.model.store import StoreClient
 
 EPOCH_S = 1_800_000_000
 TURN_S = 1e-5  # what one turn of the loop takes
@@ -29,7 +33,7 @@ class Stuck(AssertionError):
 class World(asyncio.BaseEventLoop):
     """When nothing is ready, the clock moves to the next timer. Code on other loops sees the real clocks."""
 
-    def __init__(self, file_bytes=1 << 20, smallest=(), many_ranges=planner.MANY_RANGES):
+    def __init__(self, store, file_bytes=1 << 20, smallest=(), many_ranges=planner.MANY_RANGES):
         """`file_bytes`: the size at which the condenser begins another archive file.
 
         `smallest`: the constants of the cleaner that get their lowest value.
@@ -37,6 +41,7 @@ class World(asyncio.BaseEventLoop):
         super().__init__()
         self.problems = []  # exceptions that no one has received
         self.behind_s = 0  # how far the wall clock was set back; `now_ms` ignores that
+        self.on_turn = lambda: None
         self._now_s = 1.0
         self._turns = self._condensing = 0
         self._file_bytes = file_bytes
@@ -55,6 +60,12 @@ class World(asyncio.BaseEventLoop):
             (consensus, "ThreadWorker", _Worker),
             (rewrite_process, "run_rewrites", self._condense),
             (planner, "MANY_RANGES", many_ranges),
+            (source, "Bucket", partial(StoreClient, store, "download")),
+            (object_store, "Bucket", partial(StoreClient, store, "read")),
+            (bucket_setting, "Bucket", partial(StoreClient, store, "read")),
+            (object_store, "in_own_thread", partial(self.run_in_executor, None)),
+            (sweeper, "GRACE_S", 1.0),
+            (remote_file, "BLOCK_BYTES", 24 << 10),  # a large record crosses blocks
             *(each for each in SMALLEST if each[1] in smallest),
         ):
             self._patches.enter_context(patch.object(owner, name, stand_in))
@@ -62,6 +73,10 @@ class World(asyncio.BaseEventLoop):
     @property
     def now_ms(self):
         return int((EPOCH_S + self._now_s) * 1000)
+
+    @property
+    def is_condensing(self):
+        return bool(self._condensing)
 
     def wall_s(self):
         return EPOCH_S + self._now_s - self.behind_s
@@ -111,6 +126,7 @@ class World(asyncio.BaseEventLoop):
         return self._now_s
 
     def select(self, timeout_s):
+        self.on_turn()
         self._turns += 1
         if timeout_s is None or self._turns > TURNS_MAX:
             raise Stuck(f"no end after {self._turns} turns of the event loop")
