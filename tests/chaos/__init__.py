@@ -21,6 +21,7 @@ The parts, from the ground up; those without I/O take randomness and time as arg
     reasons.py    why an election took long, from the logs of the nodes            no I/O
     proxy.py      a process between peers that delays, holds and cuts what they say
     netns.py      the same for containers: iptables and tc in their network namespaces
+    store.py      the object store of tiered topics, if `weed` is on PATH
     processes.py  a target of local processes; containers.py: of deploy/compose.yaml
     transactional_clients.py   a Kafka producer whose requests are delayed, and readers of its records
     worker.py     a process of clients

@@ -20,6 +20,7 @@ from tests.chaos.failover import measure
 from tests.chaos.processes import Processes
 from tests.chaos.run import Options, Report, Run
 from tests.chaos.target import Target
+from tests.support.object_store import WEED
 
 
 def main() -> int:
@@ -40,7 +41,8 @@ def main() -> int:
         signal.signal(number, _interrupted)
     directory = Path("var") / "chaos" / f"{time.strftime('%Y%m%d-%H%M%S')}-{seed}"
     directory.mkdir(parents=True)
-    with _target(directory / "nodes", seed, options.on, options.image) as target:
+    tiers = bool(WEED) and not options.kills
+    with _target(directory / "nodes", seed, options.on, options.image, tiers=tiers) as target:
         again = f"make chaos MINUTES={options.minutes:g} SEED={seed} ON={target.name}"
         if options.only:
             again += f" ONLY={options.only}"
@@ -58,13 +60,15 @@ def main() -> int:
 
 
 @contextmanager
-def _target(directory: Path, seed: int, on: str | None, image: str | None) -> Iterator[Target]:
+def _target(
+    directory: Path, seed: int, on: str | None, image: str | None, *, tiers: bool
+) -> Iterator[Target]:
     """Containers if there is a container engine, otherwise local processes; `on` overrides that."""
     engine = None if on == "processes" else engine_here()
     if engine is None:
         if on == "compose":
             raise SystemExit("no Docker engine answers, or compose is not installed")
-        with Processes(directory, seed) as processes:
+        with Processes(directory, seed, tiers=tiers) as processes:
             yield processes
         return
     with closing(engine), ExitStack() as built:

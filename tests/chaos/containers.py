@@ -47,7 +47,7 @@ class Containers(Target):
         self._directory = directory.resolve()
         self._engine = engine
         overrides, variables = [_HERE / "compose.override.yaml"], {}
-        self.missing = {}
+        self.missing = dict.fromkeys(plan.STORES, "tiering is off: it needs ON=processes")
         self.small_disk, self._disk = "", None
         if os.geteuid() == 0 and SmallDisk.works():
             self.small_disk = NODES[-1]

@@ -17,6 +17,7 @@ from typing import Final
 import grpc
 
 from quorumlog.proto import service_pb2, service_pb2_grpc
+from tests.chaos import store
 from tests.chaos.files import SEGMENT_HEADER_BYTES
 from tests.chaos.history import Fault
 from tests.chaos.plan import Step
@@ -282,6 +283,20 @@ class Nemesis:
         while _differs(victim, position, before):
             assert time.monotonic() < deadline_s, f"{node}: {victim.name} is not repaired"
             self._wait(0.2)
+
+    # The object store.
+
+    @contextmanager
+    def fail_store(self) -> Iterator[None]:
+        """Every request of every node fails in one way."""
+        assert self._target.store is not None, "fail_store is missing here"
+        relay = self._target.store.relay
+        relay.fault = self._dice.choice(store.FAULTS)
+        self._detail.append(relay.fault)
+        try:
+            yield
+        finally:
+            relay.fault = None
 
     # Administration.
 

@@ -45,6 +45,7 @@ BIT_FLIPS: Final = ("bit_flip",)
 TRANSFERS: Final = ("transfer_leadership",)
 MEMBERS: Final = ("remove_and_add_follower", "remove_and_add_leader")
 WIPES: Final = ("wipe_follower",)
+STORES: Final = ("fail_store",)
 
 KINDS: Final = (
     *ALWAYS,
@@ -58,13 +59,14 @@ KINDS: Final = (
     *TRANSFERS,
     *MEMBERS,
     *WIPES,
+    *STORES,
 )
 
 HOLD_S_MIN, HOLD_S_MAX = 0.5, 10.0  # how long a fault lasts; short ones meet elections half-way
 PAUSE_S_MIN, PAUSE_S_MAX = 0.2, 2.0  # between two faults, after writes have resumed
 
-# A second fault on top of one that only makes the network worse.
-BACKGROUND: Final = frozenset((*DELAYS, *LOSSES, *REORDERS, *RATES))
+# A second fault on top of one that only makes the network or the object store worse.
+BACKGROUND: Final = frozenset((*DELAYS, *LOSSES, *REORDERS, *RATES, *STORES))
 COMPOUND_CHANCE: Final = 0.5
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.chaos import plan
+from tests.chaos import plan, store
 from tests.chaos.proxy import Link, Proxy
 from tests.chaos.target import Target, possible, settings
 from tests.support.nodes import NodeCluster, free_ports
@@ -34,11 +34,14 @@ class Processes(Target):
         count: int = 3,
         disk_bytes: int = 512 << 20,
         missing: Iterable[str] = (),
+        tiers: bool = False,
     ) -> None:
         self.nodes = [f"n{number}" for number in range(1, count + 1)]
         relays = {node: f"127.0.0.1:{port}" for node, port in zip(self.nodes, free_ports(count), strict=True)}
         peers = [f"{node}={relay}" for node, relay in relays.items()]
-        self._cluster = NodeCluster(directory, count, {**settings(), "peers": peers}, name="chaos")
+        own = {**settings(), **(store.SETTINGS if tiers else {}), "peers": peers}
+        self._cluster = NodeCluster(directory, count, own, name="chaos")
+        self._tiers = tiers
         self._proxy = Proxy(
             {node: (relays[node], self._cluster[node].peer_address) for node in self.nodes}, seed
         )
@@ -52,6 +55,8 @@ class Processes(Target):
         self.peers = relays
         self.observer = Observer(self.servers)
         self.missing = dict.fromkeys(plan.REORDERS, _IN_THIS_PROXY)
+        if not tiers:
+            self.missing |= dict.fromkeys(plan.STORES, "tiering is off: it needs SeaweedFS's `weed` on PATH")
         self.small_disk = ""
         self._disk: SmallDisk | None = None
         if os.geteuid() == 0 and SmallDisk.works():
@@ -63,6 +68,8 @@ class Processes(Target):
 
     def __enter__(self) -> Processes:
         with ExitStack() as starting:
+            if self._tiers:
+                self.store = starting.enter_context(store.running())
             if self._disk is not None:
                 starting.enter_context(self._disk)
             starting.enter_context(self._cluster)

@@ -23,6 +23,7 @@ from tests.chaos import (
     gaps,
     kafka_clients,
     plan,
+    store,
     teams,
     transaction_checker,
     transactional_clients,
@@ -65,6 +66,7 @@ class Report:
     verdict: checker.Verdict
     problems: list[str] = field(default_factory=list)  # unequal files, no recovery, nodes that ended
     compacted: int = 0  # records that compaction has removed
+    remote_bytes: int = 0  # of tiered topics, in the object store
     where: Path | None = None  # the kept history, when something is wrong
 
     @property
@@ -86,13 +88,14 @@ class Report:
                 Counter(each.outcome.value for each in self.history.transactions if each.records)
             ),
             "compacted": self.compacted,
+            "remote_bytes": self.remote_bytes,
             "problems": len(self.problems),
             "faults": dict(sorted(Counter(fault.kind for fault in self.history.faults).items())),
             "write_gap_ms": gaps.summary_ms(gaps.gaps_by_kind(self.history.faults, probe)),
         }
 
 
-def roles(load: float) -> list[list[dict[str, Any]]]:
+def roles(load: float, *, is_tiered: bool = False) -> list[list[dict[str, Any]]]:
     """What the processes of clients do, one list for each process."""
 
     def producer(name: str, batch: int, rate: float, **more: Any) -> dict[str, Any]:
@@ -107,6 +110,7 @@ def roles(load: float) -> list[list[dict[str, Any]]]:
         rate = 20 * load
         return {"role": "read", "name": name, "consistency": consistency, "writes": writes, "rate": rate}
 
+    rereader = consumer("from-the-store", 1, "", "session") | {"rereads": True, "reopen_s": 6.0}
     probe = {"role": "probe", "name": PROBE, "interval_s": 0.005}
     return [
         [probe],
@@ -120,6 +124,7 @@ def roles(load: float) -> list[list[dict[str, Any]]]:
             consumer("from-n1", 2, "n1", "committed"),
             consumer("from-any", 3, "", "session"),
             consumer("probe-from-any", 0, "", "session"),
+            *([rereader] if is_tiered else []),
         ],
         [
             reader("session", "session", writes=True),
@@ -177,7 +182,7 @@ class Load:
         self._processes: list[subprocess.Popen[bytes]] = []
         self._tails: list[Tail] = []
         self._directory = directory
-        for number, ones in enumerate(roles(options.load)):
+        for number, ones in enumerate(roles(options.load, is_tiered=target.store is not None)):
             config = {
                 "servers": dict(target.servers),
                 "kafka": dict(target.kafka),
@@ -281,6 +286,10 @@ class Run:
             paths = self._load.paths
         self._target.wait_for_leader(units=60)
         self._problems += teams.check(self._target.servers.values())
+        problems, remote_bytes = (
+            store.check(self._target.servers.values(), TOPICS) if self._target.store else ([], 0)
+        )
+        self._problems += problems
         self._history.held = list(self._read_all(paths))
         problems, compacted = compaction.check(self._target.servers, self._directory)
         self._problems += problems
@@ -291,7 +300,7 @@ class Run:
         self._read_as_kafka()
         asyncio.run(self._audit_transactions())
         self._compare_files()
-        report = Report(self._history, checker.check(self._history), self._problems, compacted)
+        report = Report(self._history, checker.check(self._history), self._problems, compacted, remote_bytes)
         if not report.good:
             report.where = self._keep()
         return report
@@ -464,6 +473,8 @@ def create_topics(target: Target) -> None:
         target.replica(leader).create_topic(topic, count) for topic, count in (TOPICS | teams.TOPICS).items()
     ]
     target.observer.wait_until_applied(max(created), target.nodes)
+    if target.store is not None:
+        target.store.tier(target.servers.values(), TOPICS)
 
 
 async def _create_transactional_topics(target: Target) -> None:

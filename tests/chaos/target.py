@@ -9,6 +9,7 @@ from pathlib import Path
 
 from quorumlog.proto import service_pb2
 from tests.chaos import plan
+from tests.chaos.store import Store
 from tests.support.observer import Observer
 from tests.support.replica import Replica
 
@@ -31,6 +32,7 @@ class Target(ABC):
     missing: Mapping[str, str]  # kind -> why not
     small_disk: str  # the node with a disk that can be filled; empty: none
     observer: Observer
+    store: Store | None = None  # None: no topic is tiered
 
     @abstractmethod
     def __enter__(self) -> Target: ...

@@ -221,6 +221,8 @@ async def consume(worker: Worker, role: dict[str, Any]) -> None:
     name, offset = role["name"], 0
     async with worker.client() as client:
         while not worker.stopping.is_set():
+            if role.get("rereads"):  # each pass is a stream of its own
+                name, offset = f"{role['name']}-{time.monotonic():.3f}", 0
             try:
                 node = await _node(client, role["from"])
                 consumer = client.consumer(
