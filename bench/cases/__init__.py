@@ -39,6 +39,7 @@ from bench.cases import (
     writes,
 )
 from bench.cases.archive import beside_load, many_files, reading, size
+from bench.cases.tiering import long_history, small_disks
 from bench.result import Result
 from bench.run import Run
 
@@ -135,6 +136,8 @@ CASES = (
     Case(("redact-topics",), backups.redaction, timeout_s=900),
     Case(("join", "join-far"), joining.joins, timeout_s=7200),
     Case(("catch-up-far",), joining.voter_far, timeout_s=900),
+    Case(long_history.NAMES, long_history.measured, timeout_s=1800, only_by_name=True),
+    Case(("tiering-small-disks",), small_disks.acceptance, timeout_s=1800, only_by_name=True),
     Case(("failover",), failover.killed, timeout_s=400),
     Case(("failover-frozen",), failover.frozen, timeout_s=400),
     Case(("transfer",), failover.transferred, timeout_s=180),

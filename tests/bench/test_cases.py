@@ -17,3 +17,9 @@ def test_a_name_or_its_beginning_selects_a_case() -> None:
 def test_what_takes_very_long_runs_only_by_its_name() -> None:
     assert "compact-1e8" not in selected() | selected("compact")
     assert selected("compact-1e8") == {"compact-1e8"}
+
+
+def test_the_cases_that_need_an_object_store_run_only_by_name() -> None:
+    assert not any(name.startswith("tiering") for name in selected() | selected("tiering"))
+    assert selected("tiering-small-disks") == {"tiering-small-disks"}
+    assert "tiering-replay" in selected("tiering-disk")

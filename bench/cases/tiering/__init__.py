@@ -1,0 +1,1 @@
+"""Tiered storage, on SeaweedFS. These cases run only by name, and need `weed` on the PATH."""
