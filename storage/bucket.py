@@ -59,6 +59,11 @@ class Bucket:
         self._connected: Any = None
         self._connected_s = 0.0
 
+    def prepare(self) -> None:
+        """Import boto3 and look up the credentials now. That takes about a second of CPU, and 40 MB."""
+        with self._translated_errors(""):
+            _ = self._client
+
     def where(self, name: str) -> str:
         """Return an object's URL."""
         return f"{S3}{self._bucket}/{self._prefix}{name}"

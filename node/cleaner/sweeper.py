@@ -54,7 +54,8 @@ class Sweeper:
         self._machine = raft_group.machine
         self._store = raft_group.reader.store
         self._stats = stats
-        self._url = ""
+        self._url: str | None = None
+        self._is_inherited = True  # an earlier leader used the bucket, and may have left objects to delete
         self._task: asyncio.Task[None] | None = None
         self._seen: Mapping[int, ArchivedTopic] = {}
         self._due: dict[str, None] = {}  # prefixes for the next sweep, in order
@@ -83,10 +84,10 @@ class Sweeper:
 
     def poll(self) -> None:
         """Note which objects have become obsolete, and start a sweep if one is due."""
-        machine, loop = self._machine, asyncio.get_running_loop()
+        machine = self._machine
         if self._url != machine.tiering.bucket:
             self.stop()
-            self._url = machine.tiering.bucket
+            self._url, self._is_inherited = machine.tiering.bucket, self._url is None
         if not self._is_on:
             return
         archives, folder = dict(machine.archives.topics), machine.object_folder
@@ -96,9 +97,13 @@ class Sweeper:
             elif new is not old:
                 self._due |= {prefix_of(folder, topic_id, stub): None for stub in old.remote - new.remote}
         self._seen = archives
-        self._stats.is_deleting = bool(self._due or self._sweeping.keys() - {prefix_of(folder)})
-        if self._task is not None and not self._task.done():
-            return
+        if self._task is None or self._task.done():
+            self._start(archives)
+        routine = set() if self._is_inherited else {prefix_of(folder)}
+        self._stats.is_deleting = bool(self._due or self._sweeping.keys() - routine)
+
+    def _start(self, archives: Mapping[int, ArchivedTopic]) -> None:
+        machine, loop, folder = self._machine, asyncio.get_running_loop(), self._machine.object_folder
         self._erased = {
             each: index for each, index in self._erased.items() if each in machine.redactions.topics
         }

@@ -13,6 +13,7 @@ from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.local_window import local_window, object_bytes_for
 from quorumlog.node.config.node_config import LogConfig
 from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group import object_store
 from quorumlog.node.raft_group.object_store import Damage
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.yield_budget import yield_now
@@ -36,24 +37,33 @@ class TieringMonitor:
         self._object_bytes = object_bytes_for(config.segment_bytes)
         self._cleaner = cleaner
         self._alarms: set[str] = set()
+        self._prepared = ""  # the URL of the bucket
         self._failure = ""  # the text of the raised alarm, which stays while the errors vary
         self._measure_at_s = self._recheck_at_s = -math.inf
 
     async def run(self) -> None:
         """Repeat until cancelled."""
         loop = asyncio.get_running_loop()
-        async with asyncio.TaskGroup() as rechecks:
+        async with asyncio.TaskGroup() as requests:
             while True:
                 await asyncio.sleep(PAUSE_S)
                 self._raft_group.reader.remote.expire()
                 self._update_alarms()
+                if self._prepared != self._machine.tiering.bucket and self._raft_group.may_tier:
+                    self._prepared = self._machine.tiering.bucket
+                    requests.create_task(self._prepare())
                 if (began_s := loop.time()) >= self._recheck_at_s and not self._store.stall:
                     self._recheck_at_s = began_s + RECHECK_S
                     for damage in self._store.damaged.values():
-                        rechecks.create_task(self._store.check(damage.remote, damage.piece))
+                        requests.create_task(self._store.check(damage.remote, damage.piece))
                 if began_s >= self._measure_at_s:
                     await self._measure_all()
                     self._measure_at_s = loop.time() + _SHARE * (loop.time() - began_s)
+
+    async def _prepare(self) -> None:
+        """Load the S3 client before the first reader, who would take the delay for a silent store."""
+        with suppress(StorageError):  # the first request reports it
+            await object_store.in_own_thread(self._store.bucket.prepare)
 
     async def _measure_all(self) -> None:
         tiering, measured = self._machine.tiering, {}

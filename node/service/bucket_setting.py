@@ -72,8 +72,9 @@ class BucketSetting:
         if not url:
             return
         try:
-            async with asyncio.timeout(min(timeout_s, PROBE_S)):
-                await object_store.in_own_thread(partial(_probe, Bucket(url)))
+            async with asyncio.timeout(timeout_s):
+                await object_store.in_own_thread((bucket := Bucket(url)).prepare)
+                await asyncio.wait_for(object_store.in_own_thread(partial(_probe, bucket)), PROBE_S)
         except TimeoutError:
             raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: the leader gets no response from {url}") from None
         except StorageError as error:

@@ -51,6 +51,9 @@ class StoreClient:
     def __init__(self, store, reading, url):
         self.url, self._store, self._reading = url, store, reading
 
+    def prepare(self):
+        pass
+
     def where(self, name):
         return f"{self.url}/{name}"
 

@@ -140,6 +140,17 @@ async def test_turning_tiering_off_brings_the_files_back(tiered):
     await until(lambda: tiered.archived.before is not None)
 
 
+async def test_the_bucket_stays_until_a_new_leader_has_swept_it(tiered, monkeypatch):
+    await tiered.begin()
+    monkeypatch.setattr(sweeper, "GRACE_S", 3600)
+    await tiered.log.delete_topic("events")
+    await tiered.log.close()
+    await tiered.open()
+    await until(lambda: tiered.log._node.services.cleaner.stats.passes > 1)
+    with pytest.raises(InvalidRequest, match="still being deleted"):
+        await tiered.log.set_setting("tiering.bucket", "none")
+
+
 async def test_backups_hold_remote_records_and_a_restored_log_leaves_the_objects_alone(tiered, tmp_path):
     await tiered.begin()
     target = open_target(str(tmp_path / "backups"))
