@@ -316,12 +316,21 @@ class Log(LogWriter):
     @property
     def reserve_bytes(self) -> int:
         """The disk space that is kept free for essential writes, such as votes and snapshots."""
-        return self._options.reserve_bytes
+        return self._options.reserve_bytes + self._spare.headroom_bytes
+
+    @property
+    def borrowable_bytes(self) -> int:
+        """The part of `reserve_bytes` that the leader's entries and the peers' files may take."""
+        return self._options.reserve_bytes // 2 + self._spare.headroom_bytes
+
+    def keep_headroom(self, size: int) -> None:
+        """Add `size` bytes to the reserve, for archive files that must be written before space is freed."""
+        self._spare.headroom_bytes = size
 
     @property
     def free_bytes(self) -> int:
         """The free disk space minus `reserve_bytes`. It can be negative."""
-        return self._directory.files.free_bytes(self._directory.path) - self._options.reserve_bytes
+        return self._directory.files.free_bytes(self._directory.path) - self.reserve_bytes
 
     def check_space(self, size: int) -> None:
         """Raise NoSpace if writing `size` bytes would leave less than `reserve_bytes` of disk space."""

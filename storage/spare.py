@@ -45,6 +45,7 @@ class Spare:
         self._files: SpareFiles | None = None
         self._is_taken = False
         self._lock = Lock()
+        self.headroom_bytes = 0  # see Log.keep_headroom
 
     @property
     def is_ready(self) -> bool:
@@ -54,7 +55,7 @@ class Spare:
     def check_space(self, size: int, urgent: bool) -> None:
         """Raise NoSpace unless `size` bytes fit on the disk. Only `urgent` may use the reserved space."""
         free = self._directory.files.free_bytes(self._directory.path)
-        reserve = 0 if urgent else self._options.reserve_bytes
+        reserve = 0 if urgent else self._options.reserve_bytes + self.headroom_bytes
         if free - size < reserve:
             raise NoSpace(f"need {size} bytes plus a reserve of {reserve}, but the disk has {free} free")
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
+from collections.abc import Callable
 from typing import Final
 
 from quorumlog.node.cleaner.facts import LocalWindow
@@ -21,8 +22,12 @@ def object_bytes_for(segment_bytes: int) -> int:
     return min(SMALL_BYTES, segment_bytes) // 2
 
 
-def local_window(machine: LogMachine, topic: Topic, now_ms: int, object_bytes: int) -> LocalWindow:
+def local_window(
+    machine: LogMachine, topic: Topic, now_ms: int, object_bytes: int, movable: Callable[[int], int] = int
+) -> LocalWindow:
     """Describe a topic's local data. Call it through Reader.look_up. `now_ms` is 0 if unknown.
+
+    `movable` lowers a segment's first index to where the log can start.
 
     The size limit covers the whole topic, because files and segments mix partitions: one idle partition would
     otherwise keep them all local.
@@ -61,7 +66,7 @@ def local_window(machine: LogMachine, topic: Topic, now_ms: int, object_bytes: i
         return LocalWindow(local_bytes=local_bytes)
     bases = sorted(base for base in times if base >= first_base)
     count = bisect_left(bases, True, key=stays)
-    due_base = times[bases[count - 1]].next_base if count else 0
+    due_base = movable(times[bases[count - 1]].next_base) if count else 0
     due: dict[int, int] = {}
     is_final = False  # the small files at the end may still be merged
     left = len(archived.files) - len(archived.remote)
@@ -78,5 +83,5 @@ def local_window(machine: LogMachine, topic: Topic, now_ms: int, object_bytes: i
             ):
                 due[sum_] = size
         newer_bytes += size
-    due_log_bytes = logged_bytes - logged_from(due_base)[0] if count else 0
+    due_log_bytes = logged_bytes - logged_from(due_base)[0] if due_base > first_base else 0
     return LocalWindow(object_bytes, local_bytes, list(due)[::-1], sum(due.values()), due_base, due_log_bytes)

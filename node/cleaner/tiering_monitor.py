@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 import time
 from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 from typing import Final
 
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
@@ -22,8 +24,11 @@ from quorumlog.raft.base.alarms import Alarm
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.errors import StorageError
 
+logger = logging.getLogger(__name__)
+
 PAUSE_S: Final = 1.0
 RECHECK_S: Final = 30.0  # of a damaged object, which an operator may have restored
+_HEADROOM_BYTES_MIN: Final = 32 << 20
 _SHARE: Final = 20  # a slow measurement is followed by a pause this many times as long
 
 
@@ -35,6 +40,9 @@ class TieringMonitor:
         self._machine = raft_group.machine
         self._store = raft_group.reader.store
         self._object_bytes = object_bytes_for(config.segment_bytes)
+        self._limits = config.retention
+        # A move needs twice its size, and must take at least one segment.
+        self._headroom_bytes = max(_HEADROOM_BYTES_MIN, 3 * config.segment_bytes)
         self._cleaner = cleaner
         self._alarms: set[str] = set()
         self._prepared = ""  # the URL of the bucket
@@ -57,7 +65,10 @@ class TieringMonitor:
                     for damage in self._store.damaged.values():
                         requests.create_task(self._store.check(damage.remote, damage.piece))
                 if began_s >= self._measure_at_s:
-                    await self._measure_all()
+                    try:
+                        await self._measure_all()
+                    except Exception:  # the alarms must go on
+                        logger.exception("cannot measure the tiered topics")
                     self._measure_at_s = loop.time() + _SHARE * (loop.time() - began_s)
 
     async def _prepare(self) -> None:
@@ -74,13 +85,28 @@ class TieringMonitor:
                 )
             await yield_now()
         self._raft_group.tiered_bytes = measured
+        # Without it, writes could fill the disks so far that nothing can be archived for an upload.
+        self._raft_group.log.keep_headroom(self._headroom_bytes if measured else 0)
+
+    def _movable(self, base: int) -> int:
+        """Return the last segment up to `base` at which the log may start, or 0."""
+        log, found = self._raft_group.log, 0
+        spare_bytes = log.size_bytes - self._limits.agreed(self._machine.log_limits).replay_bytes
+        for sealed, next_base in pairwise(log.bases):
+            if next_base > base or (spare_bytes := spare_bytes - log.size_of(sealed)) < 0:
+                break
+            found = next_base if log.has_snapshot(next_base) else found
+        return found
 
     def _measure(self, topic: Topic) -> service_pb2.TieredBytes:
-        window = local_window(self._machine, topic, int(time.time() * 1000), self._object_bytes)
+        window = local_window(
+            self._machine, topic, int(time.time() * 1000), self._object_bytes, self._movable
+        )
         return service_pb2.TieredBytes(
             local_bytes=window.local_bytes,
             remote_bytes=self._machine.archives.topics.get(topic.topic_id, NOT_ARCHIVED).remote_bytes,
-            backlog_bytes=window.due_file_bytes,
+            backlog_bytes=window.due_file_bytes
+            + (window.due_log_bytes if window.due_log_bytes >= window.object_bytes else 0),
         )
 
     def _update_alarms(self) -> None:

@@ -217,7 +217,7 @@ class Metrics:
         for name, about in (
             ("local_bytes", "Bytes of tiered topics on this node's disk."),
             ("remote_bytes", "Bytes of tiered topics in the object store."),
-            ("backlog_bytes", "Bytes of archive files that are due for upload."),
+            ("backlog_bytes", "Bytes of tiered topics that are due for upload."),
         ):
             yield gauge(f"tiering_{name}", about, [({}, sum(getattr(each, name) for each in topics))])
         yield gauge(

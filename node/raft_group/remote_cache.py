@@ -19,11 +19,12 @@ from typing import Any, Final, NamedTuple, TypeAlias, cast
 from quorumlog.node.raft_group.object_store import REQUESTS_MAX, ObjectStore
 from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.archive.download import spool
-from quorumlog.storage.archive.remote_file import RemoteFile
+from quorumlog.storage.archive.remote_file import BLOCK_BYTES, RemoteFile
 from quorumlog.storage.errors import Corrupt, StorageError, StoreUnavailable
 from quorumlog.storage.files import File
 from quorumlog.storage.format import ARCHIVE_FOOTER_BYTES, ARCHIVE_HEADER_BYTES
 from quorumlog.storage.log import Log
+from quorumlog.storage.memory_file import MemoryFile
 from quorumlog.storage.offset_index import PartitionKey
 from quorumlog.storage.offset_index_set import Located
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
@@ -155,25 +156,38 @@ class RemoteCache:
             self._evict(key)
         if key not in self._pieces:
             # During a stall, a request with a connection of its own finds out whether just one hangs.
-            if len(self._running()) >= (min(pending_max, REQUESTS_MAX) if self._store.stall else pending_max):
+            is_limited = self._store.stall or self._is_disk_full
+            if len(self._running()) >= (min(pending_max, REQUESTS_MAX) if is_limited else pending_max):
                 return None
             first, end = remote.span(number)
             self._make_space(end - first)
-            keep = partial(self._keep, self._store.bucket.where(str(remote.name)), remote, number)
+            url, is_in_memory = self._store.bucket.where(str(remote.name)), self._is_disk_full
+            keep = partial(self._keep, url, remote, number, is_in_memory)
             self._pieces[key] = _Piece(self._store.fetch(remote, number, keep), end - first)
             self._pieces[key].download.add_done_callback(partial(self._finished, key))
             self.size_bytes += end - first
         self._pieces.move_to_end(key)
         return self._pieces[key].download
 
-    def _keep(self, url: str, remote: RemoteFile, number: int, chunks: Iterator[bytes]) -> File | BatchFile:
-        file = spool(self._archive.directory, chunks)
+    def _keep(
+        self, url: str, remote: RemoteFile, number: int, is_in_memory: bool, chunks: Iterator[bytes]
+    ) -> File | BatchFile:
+        file = (
+            cast(File, MemoryFile(bytearray().join(chunks)))
+            if is_in_memory
+            else spool(self._archive.directory, chunks)
+        )
         return RemoteBatchFile(url, remote, file) if number == remote.index_piece else file
 
     def _finished(self, key: tuple[int, int], download: Download) -> None:
         if key in self._pieces and not download.cancelled():
             has_failed = download.exception() is not None or isinstance(download.result(), StorageError)
             self._expiries[key] = time.monotonic() + (RETRY_S if has_failed else KEEP_S)
+
+    @property
+    def _is_disk_full(self) -> bool:
+        """Whether downloads could take the disk's reserve, and so must stay in memory."""
+        return self._log.free_bytes < PENDING_MAX * BLOCK_BYTES
 
     def _limit_bytes(self) -> int:
         return CACHE_BYTES if self._log.free_bytes + self.size_bytes >= 2 * CACHE_BYTES else CACHE_BYTES // 8

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Final, Protocol, cast
 
 from quorumlog.backup.index import BackupError
-from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.extras import require
 from quorumlog.storage.bucket import S3, Bucket
 from quorumlog.storage.files import FileSystem, OsFiles, write_all
+from quorumlog.storage.memory_file import MemoryFile
 
 FILES_AT_ONCE: Final = 8  # so that small files share the wait for a sync or a round trip
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
@@ -118,33 +118,6 @@ class DirectoryTarget:
             self._files.sync_directory((self._path / name).parent)
 
 
-class _MemoryFile:
-    """An append-only File in memory."""
-
-    def __init__(self, content: bytearray) -> None:
-        self._content = content
-
-    def pread(self, size: int, position: int) -> bytes:
-        return bytes(memoryview(self._content)[position : position + size])
-
-    def pwritev(self, buffers: Sequence[Buffer], position: int) -> int:
-        assert position == len(self._content), "archive files must be written sequentially"
-        for buffer in buffers:
-            self._content += buffer
-        return len(self._content) - position
-
-    def fsync(self) -> None:
-        """Do nothing: the file becomes durable later, when it is written to the backup location."""
-
-    fdatasync = fsync
-
-    def size(self) -> int:
-        return len(self._content)
-
-    def map(self, size: int) -> memoryview:
-        return memoryview(self._content).toreadonly()[:size]
-
-
 class MemoryFiles(dict[str, bytearray]):
     """An in-memory file system, with just enough methods to write and read archive files."""
 
@@ -153,8 +126,8 @@ class MemoryFiles(dict[str, bytearray]):
         """This object, typed as a FileSystem."""
         return cast(FileSystem, self)
 
-    def open(self, path: Path, *, create: bool = False, writable: bool = True) -> _MemoryFile:
+    def open(self, path: Path, *, create: bool = False, writable: bool = True) -> MemoryFile:
         """Open or create a file. Only the last component of `path` is used."""
         if create:
             self[path.name] = bytearray()
-        return _MemoryFile(self[path.name])
+        return MemoryFile(self[path.name])

@@ -73,7 +73,7 @@ class Alarms:
         """
         if self.ensure_space(payload_size, count, rolls=rolls):
             return True
-        fits = self._log.free_bytes - payload_size >= -self._log.reserve_bytes // 2
+        fits = self._log.free_bytes - payload_size >= -self._log.borrowable_bytes
         return fits and self.ensure_urgent_space(payload_size, count, rolls=rolls)
 
     def ensure_urgent_space(self, payload_size: int = 0, count: int = 1, *, rolls: bool) -> bool:

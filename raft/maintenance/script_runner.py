@@ -208,7 +208,7 @@ class ScriptRunner:
                 if not fits(chunk):
                     return False
                 # Half of the reserve may be used: a small archive file can free many segments.
-                self._log.check_space(min(size, FILE_BYTES_MAX) - self._log.reserve_bytes // 2)
+                self._log.check_space(min(size, FILE_BYTES_MAX) - self._log.borrowable_bytes)
             unwritten.append(data)
             position += len(data)
             if following is not None and position == size:

@@ -29,7 +29,11 @@ def spool(directory: SegmentDirectory, chunks: Iterable[bytes]) -> File:
     path = directory.path / f"download-{secrets.token_hex(8)}.tmp"
     file, position = directory.files.open(path, create=True), 0
     directory.files.unlink(path)
-    for chunk in chunks:
-        write_all(file, chunk, position)
-        position += len(chunk)
+    try:
+        for chunk in chunks:
+            write_all(file, chunk, position)
+            position += len(chunk)
+    except BaseException:
+        file.truncate(0)  # the traceback may refer to the file until a garbage collection
+        raise
     return file

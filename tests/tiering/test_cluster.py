@@ -1,6 +1,7 @@
 """Tiered storage on three node processes, through both protocols."""
 
 import json
+from contextlib import ExitStack, suppress
 
 import pytest
 from kio.schema.errors import ErrorCode
@@ -13,6 +14,7 @@ from tests.kafka.wire import Wire, batch, creation, fetching
 from tests.previous.build import released_build
 from tests.support.nodes import NodeCluster, free_ports
 from tests.support.object_store import FaultyRelay
+from tests.support.smalldisk import SmallDisk
 from tests.support.waiting import UNIT_S, eventually
 from tests.tiering.conftest import value_of
 
@@ -137,6 +139,40 @@ def test_an_outage_fails_remote_reads_and_delays_no_kafka_partition_beside_them(
             60,
         )
         assert wire.list_offset("events", 0).offset == 0
+
+
+@pytest.mark.skipif(not SmallDisk.works(), reason="cannot mount a tmpfs")
+def test_disks_that_fill_up_during_an_outage_recover_under_load(tmp_path, seaweed, relay, request):
+    values = []
+
+    def write_until_refused(client):
+        with suppress(QuorumlogError), client.producer(delivery_timeout_ms=int(3000 * UNIT_S)) as producer:
+            while len(values) < limit:
+                producer.send("events", value := value_of(len(values), 900_000))
+                producer.flush()
+                values.append(value)
+        return len(values) == limit
+
+    with ExitStack() as stack:
+        cluster = NodeCluster(tmp_path, 3, {"log.segment_bytes": "8MiB", "log.clean_mb_per_s": 1000})
+        for node in cluster:
+            stack.enter_context(SmallDisk(node.data, 120 << 20))
+        request.node.stash[SHOWN_ON_FAILURE] = [stack.enter_context(cluster)]
+        cluster.start()
+        client = stack.enter_context(Client(cluster.bootstrap_servers))
+        client.set_setting("tiering.bucket", f"s3://{seaweed.new_bucket()}")
+        client.create_topic("events", local_retention="1h")
+        for node in cluster:
+            with Client(node.client_address) as own:
+                eventually(lambda: own.describe_topic("events", consistency="session").tiered, "tiering")
+        limit = 200
+        assert not write_until_refused(client)
+        relay.fault = "down"
+        eventually(lambda: client.alter_topic("events", local_retention="1ms"), "the change")
+        eventually(lambda: client.describe_topic("events").tiered.backlog_bytes > 32 << 20, "a backlog", 60)
+        relay.fault = None
+        eventually(lambda: write_until_refused(client), "more than a disk holds is written", units=150)
+        assert set(values) <= set(read(client))
 
 
 def test_kafka_configs_take_effect_only_when_set_with_a_bucket(nodes, client, seaweed):

@@ -120,6 +120,13 @@ async def test_verify_does_not_pass_while_the_store_is_down(tiered):
     assert not (await tiered.log.compare_replicas()).equal
 
 
+async def test_remote_reads_take_no_space_on_a_full_disk(tiered, monkeypatch):
+    await tiered.begin()
+    monkeypatch.setattr(type(tiered.group.log), "free_bytes", 0)
+    monkeypatch.delattr(remote_cache, "spool")
+    assert await tiered.read() == tiered.expected()
+
+
 async def test_the_cache_is_bounded_and_forgets_a_replaced_file(tiered, monkeypatch):
     monkeypatch.setattr(remote_cache, "CACHE_BYTES", 200_000)
     monkeypatch.setattr("quorumlog.node.cleaner.tiering.STEP_BYTES", 70_000)
