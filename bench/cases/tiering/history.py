@@ -26,7 +26,7 @@ CONDITIONS: Final = (
 _BATCH: Final = 1_000  # records; they fit into one batch, so a write succeeds or fails as a whole
 _STARTS: Final = 1_000_003
 _NOISE: Final = random.Random(1).randbytes(_STARTS + RECORD_BYTES)
-_QUIET_S: Final = 12.0  # over two rounds of the cleaner
+_QUIET_S: Final = 45.0  # longer than one round of the cleaner on a busy machine
 _STUCK_S: Final = 200.0
 _JOINED_MS: Final = 300_000
 
