@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 from collections.abc import AsyncIterator
 
 import grpc
 import pytest
 
+from quorumlog.node.service.appending.produce import PendingProduce
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.raft.base.errors import Busy, Dropped, NoSpace, OutcomeUnknown, RaftError, Stopping
@@ -20,6 +22,21 @@ async def refusal(node: LocalNode, batch: service_pb2.TopicBatch) -> tuple[grpc.
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await node.produce(batch)
     return caught.value.code(), error_info(caught.value).reason
+
+
+async def test_a_refused_request_is_freed_without_a_garbage_collection(node):
+    def requests():
+        return sum(isinstance(each, PendingProduce) for each in gc.get_objects())
+
+    gc.collect()
+    gc.disable()
+    try:
+        batches = [batch_of("missing", [b"a"]), batch_of("missing", [b"b"])]
+        call = node.log.ProduceStream(iter([service_pb2.ProduceRequest(batches=batches)] * 5))
+        assert [len(each.results) async for each in call] == [2] * 5
+        assert requests() <= 1
+    finally:
+        gc.enable()
 
 
 async def test_batches_get_consecutive_offsets(node: LocalNode) -> None:
