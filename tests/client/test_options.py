@@ -82,7 +82,9 @@ def inner(made: Any) -> Any:
 
 
 def test_kafka_topic_configs_are_explained_and_only_close_spellings_suggested():
-    for name in (name for name, config in CONFIGS.items() if not config.setting):
+    for name in (
+        name for name, config in CONFIGS.items() if not (config.setting or name.startswith("local."))
+    ):
         with pytest.raises(errors.UnknownOption, match=r"unknown option( for a topic)?: "):
             TopicLimits().with_config({name: 2})
     for name, advice in [("replicas", "valid options: "), ("retension.ms", "did you mean retention_ms")]:

@@ -188,7 +188,7 @@ class LogModel(RuleBasedStateMachine):
         self._published = set()  # the stubs that a file list has had
         self._foreign = {}  # the object versions of the clusters before a restore
         self._had_outage = False  # since the log last settled
-        self.world = World(self.store, file_bytes, steps, many_ranges or 1)
+        self.world = World(file_bytes, steps, many_ranges or 1, self.store)
         self.world.run(self._open())
         for change in limits:
             self.limit_log(change=change)

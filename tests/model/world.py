@@ -33,7 +33,7 @@ class Stuck(AssertionError):
 class World(asyncio.BaseEventLoop):
     """When nothing is ready, the clock moves to the next timer. Code on other loops sees the real clocks."""
 
-    def __init__(self, store, file_bytes=1 << 20, smallest=(), many_ranges=planner.MANY_RANGES):
+    def __init__(self, file_bytes=1 << 20, smallest=(), many_ranges=planner.MANY_RANGES, store=None):
         """`file_bytes`: the size at which the condenser begins another archive file.
 
         `smallest`: the constants of the cleaner that get their lowest value.

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
 import grpc
@@ -291,6 +292,9 @@ class Channel:
         self._loop = loop
         self._address = address
 
+    def get_state(self) -> grpc.ChannelConnectivity:
+        return grpc.ChannelConnectivity.READY
+
     def unary_unary(self, method: str) -> Callable[..., Coroutine[Any, Any, bytes]]:
         async def call(raw: bytes, timeout: float, metadata: object = None) -> bytes:
             open_call = self._begin(method, raw, timeout)
@@ -332,6 +336,10 @@ class Channels:
     def to(self, address: str) -> Channel:
         """See node.channels."""
         return Channel(self._calls, self._loop, address)
+
+    def open(self, address):
+        """See node.channels."""
+        return nullcontext(self.to(address))
 
     async def ready(self, address: str, timeout_s: float) -> Channel | None:
         """See node.channels."""

@@ -157,6 +157,7 @@ class Process:
         self.router = Router(raft_group, channels, LIMITS.produce_timeout_s)
         peer = SimpleNamespace(advertised=f"{self.consensus.node_id}:9651")
         log_config = SimpleNamespace(
+            segment_bytes=64 << 20,
             clean_bytes_per_s=1,  # in simulated time it does not matter
             retention=cluster.retention,
         )

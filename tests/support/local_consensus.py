@@ -233,6 +233,10 @@ class LocalConsensus:
         """See Consensus."""
         return {}
 
+    def is_archive_safe(self) -> bool:
+        """See Consensus."""
+        return True
+
     def may_start_at(self, base: int) -> bool:
         """See Consensus."""
         return True
