@@ -40,7 +40,7 @@ async def test_a_queue_delivers_remote_jobs(tiered):
     done = {}
     async with tiered.log.queue("events", group="work") as queue:
         async for job in queue:
-            done[job.offset] = job.value
+            done[job.record.offset] = job.value
             await job.ack()
             if len(done) == tiered.count - 1:
                 break
