@@ -104,6 +104,8 @@ USUAL: dict[str, Any] = {
     "expires_after": "1h",
     "max_record_bytes": 1_000_000,
     "key_guards": True,
+    "local_retention": None,
+    "local_retention_bytes": None,
     "role": "consume",
     "roles": ["consume"],
     "client": "",
