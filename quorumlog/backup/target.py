@@ -46,8 +46,7 @@ class Target(Protocol):
 def open_target(where: str) -> Target:
     """Open a backup location: a directory, or s3://BUCKET/PREFIX. Raises BackupError, MissingExtra."""
     if where.startswith(S3):
-        require("s3", "a backup to S3")
-        return Bucket(where, BackupError, is_patient=True)
+        return S3Target(where)
     if _URL.match(where):
         raise BackupError(f"expected a directory or {S3}BUCKET/PREFIX, got {where}")
     return DirectoryTarget(Path(where))
@@ -116,6 +115,15 @@ class DirectoryTarget:
         with suppress(FileNotFoundError):
             self._files.unlink(self._path / name)
             self._files.sync_directory((self._path / name).parent)
+
+
+class S3Target(Bucket):
+    """Stores backups in an S3-compatible bucket, with boto3's default credentials, region and endpoint."""
+
+    def __init__(self, where: str) -> None:
+        """Create a client for s3://BUCKET/PREFIX. Raises MissingExtra, BackupError."""
+        require("s3", "a backup to S3")
+        super().__init__(where, BackupError, is_patient=True)
 
 
 class MemoryFiles(dict[str, bytearray]):
