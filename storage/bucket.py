@@ -60,7 +60,7 @@ class Bucket:
         self._connected_s = 0.0
 
     def prepare(self) -> None:
-        """Import boto3 and look up the credentials now. That takes about a second of CPU, and 40 MB."""
+        """Import boto3 and look up the credentials now. That takes about a second of CPU, and 25 MB."""
         with self._translated_errors(""):
             _ = self._client
 
