@@ -67,7 +67,7 @@ class TieringMonitor:
                 if began_s >= self._measure_at_s:
                     try:
                         await self._measure_all()
-                    except Exception:  # the alarms must go on
+                    except Exception:  # alarms must still be updated
                         logger.exception("cannot measure the tiered topics")
                     self._measure_at_s = loop.time() + _SHARE * (loop.time() - began_s)
 

@@ -496,7 +496,7 @@ class LogModel(RuleBasedStateMachine):
 
     @step(has_tiering, which=ANY, failing=one_of(*OUTAGES, ()), cause=one_of(*CAUSES, None))
     async def fail_store(self, which, failing, cause):
-        """A consumer meets a short outage. The requests in `failing` go on to fail until the log settles."""
+        """A consumer meets a short outage. The requests in `failing` keep failing until the log settles."""
         topic, self._had_outage, self.store.failing = self._topic(which), True, EVERYTHING
         await self.world.jump(remote_cache.KEEP_S)  # empties the cache
         before = topic.readable
