@@ -60,7 +60,7 @@ class ArchiveKeeper:
         self._offered = {file: until for file, until in self._offered.items() if until > now}
         if lacking or self._offered or archive.missing:
             offered = {file for file in self._offered if file not in archive.local_files}
-            archive.missing = frozenset(map(archive_file, lacking | offered))
+            archive.missing = set(map(archive_file, lacking | offered))
         if not self._is_removing:
             self._remove(self._useless(unlisted))
             self._report(file for file in unlisted if file not in self._useless_since)

@@ -15,8 +15,9 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from quorumlog.proto.checksum import Buffer
@@ -56,6 +57,7 @@ class Repairer:
         self._runner = ScriptRunner(context, self._ended)
         self._file: SealedFile | None = None
         self._copy: Copy | None = None
+        self._missing: list[SealedFile] = []  # the next is last; sorted once, since there can be thousands
         self._not_before: dict[SealedFile, float] = {}
         self._given_up: set[SealedFile] = set()  # no peer has them; this was logged
         self._report_after: dict[SealedFile, int] = {}  # by missing file: the entry to apply first
@@ -66,11 +68,9 @@ class Repairer:
         """Whether the latest repair attempt has failed for every corrupt file."""
         return all(file in self._not_before for file in self._log.quarantined)
 
-    @property
-    def _wanted(self) -> Collection[SealedFile]:
-        """The files that are corrupt or missing."""
-        missing = self._log.archive.missing
-        return missing | self._log.quarantined.keys() if missing else self._log.quarantined
+    def _is_wanted(self, file: SealedFile) -> bool:
+        """Return whether a file is corrupt or missing."""
+        return file in self._log.quarantined or file in self._log.archive.missing
 
     def stop(self) -> None:
         """Abandon the current repair, and start no other."""
@@ -81,13 +81,19 @@ class Repairer:
         """Return when the pending request to a peer times out, or when the next repair is due."""
         if self._runner.is_running or self._is_stopped:
             return self._runner.deadline()
-        return min((self._not_before.get(file, -math.inf) for file in self._wanted), default=math.inf)
+        earliest = math.inf
+        for file in chain(self._log.quarantined, self._log.archive.missing):
+            if file not in self._not_before:
+                return -math.inf
+            earliest = min(earliest, self._not_before[file])
+        return earliest
 
     def tick(self, now: float) -> None:
         """Start the next repair, or give up on an unresponsive peer."""
         self._runner.tick(now)
-        if not self._runner.is_running and self._wanted and not self._is_stopped:
-            self._begin(now)
+        if not (self._runner.is_running or self._is_stopped) and (file := self._next_file(now)):
+            self._file = file
+            self._runner.begin(self._repair(file))
 
     def peer_connected(self) -> None:
         """Retry failed repairs at once, since the newly connected peer may have intact copies."""
@@ -97,14 +103,22 @@ class Repairer:
         """Receive a chunk of a file from a peer. Ignore it if the repair did not request it."""
         self._runner.on_chunk(peer_id, chunk, attachment)
 
-    def _begin(self, now: float) -> None:
-        wanted = self._wanted
-        self._not_before = {file: moment for file, moment in self._not_before.items() if file in wanted}
-        self._report_after = {file: index for file, index in self._report_after.items() if file in wanted}
-        due = [file for file in wanted if self._not_before.get(file, now) <= now]
-        if due:
-            self._file = min(due, key=place_in_queue)
-            self._runner.begin(self._repair(self._file))
+    def _next_file(self, now: float) -> SealedFile | None:
+        def is_due(file: SealedFile) -> bool:
+            return self._is_wanted(file) and self._not_before.get(file, now) <= now
+
+        while self._missing and not is_due(self._missing[-1]):
+            self._missing.pop()
+        if not self._missing:
+            self._not_before = {file: at for file, at in self._not_before.items() if self._is_wanted(file)}
+            self._report_after = {
+                file: at for file, at in self._report_after.items() if self._is_wanted(file)
+            }
+            self._missing = sorted(
+                filter(is_due, self._log.archive.missing), key=place_in_queue, reverse=True
+            )
+        corrupt = filter(is_due, self._log.quarantined)
+        return min(chain(corrupt, self._missing[-1:]), key=place_in_queue, default=None)
 
     def _ended(self, is_repaired: bool) -> None:
         file, self._file = self._file, None
@@ -116,7 +130,8 @@ class Repairer:
             self._given_up.discard(file)
             logger.log(_level_of(file), "%s is intact", file.name)
             self._repaired()
-        elif file in self._wanted:
+            self.tick(self._clock())  # a stub takes less time than the wait for the next tick
+        elif self._is_wanted(file):
             self._not_before[file] = self._clock() + RETRY_S
 
     def _is_still_needed(self, file: SealedFile) -> bool:

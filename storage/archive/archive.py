@@ -38,7 +38,7 @@ def archive_file(sum_: int) -> SealedFile:
 class Differences(NamedTuple):
     """How this node's archive files differ from those that the replicated state says it should have."""
 
-    lacking: Set[int]  # listed files that have not arrived yet
+    lacking: set[int]  # listed files that have not arrived yet; it shrinks as they do
     unlisted: Set[int]  # local files that no topic lists
     named_index: int  # raft index of the newest entry that lists files; 0 if there is none
 
@@ -53,7 +53,7 @@ class Archive:
     def __init__(self, directory: SegmentDirectory, quarantine: Quarantine) -> None:
         """Create an empty archive for `directory`, which need not exist. Call `scan` to find its files."""
         self.topics: Mapping[int, ArchivedTopic] = {}  # owned by the state machine
-        self.missing: frozenset[SealedFile] = frozenset()  # files that this node must fetch
+        self.missing: set[SealedFile] = set()  # files that this node must fetch
         self.directory = directory
         self.origins: dict[int, tuple[int, int]] = {}  # BatchFile.origin of the files that were ever opened
         self._quarantine = quarantine
@@ -236,8 +236,11 @@ class Archive:
         """Register a complete archive file, by its content hash, as present on this node."""
         self._here.add(sum_)
         self.catalogue.found(sum_)
-        self._differences = None
-        self.missing -= {archive_file(sum_)}
+        self.missing.discard(archive_file(sum_))
+        if self._differences is not None and sum_ in self._differences.lacking:
+            self._differences.lacking.remove(sum_)  # in place, because a new node receives thousands
+        else:
+            self._differences = None
 
     def forget(self, sums: Sequence[int]) -> None:
         """Stop serving the archive files with these content hashes, which are about to be deleted."""

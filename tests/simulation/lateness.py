@@ -159,7 +159,8 @@ def _repair(replica: Replica, now: float) -> Iterator[str]:
     request = repairer._runner._request
     if request is not None and repairer._runner._deadline < now:
         yield "repairer"
-    due = [file for file in repairer._wanted if repairer._not_before.get(file, now) <= now]
+    wanted = *replica.log.quarantined, *replica.log.archive.missing
+    due = [file for file in wanted if repairer._not_before.get(file, now) <= now]
     if due and repairer._file is None and not repairer._is_stopped:
         yield f"repairer of {min(due, key=place_in_queue).name}"  # the others wait for this one
     backfiller = replica.maintenance.backfiller

@@ -3,7 +3,8 @@
 import pytest
 
 from quorumlog.node.cleaner import cleaner, planner, rewriter
-from quorumlog.raft.maintenance import script_runner, segment_server
+from quorumlog.raft import schedule
+from quorumlog.raft.maintenance import repairer, script_runner, segment_server
 from tests.simulation.run import TOPIC
 from tests.simulation.test_archives import Compacted, _eager  # noqa: F401 - an autouse fixture
 
@@ -33,6 +34,26 @@ def test_a_slow_copy_does_not_time_out(monkeypatch):
     play.fill()
     topics = play.leader.machine.archives.topics
     play.cluster.run_until(lambda: all(topics[each].next_base > before[each].next_base for each in before))
+    play.end()
+
+
+def test_many_small_files_are_copied_back_to_back_and_sorted_once(monkeypatch):
+    play, count, ranked, rank = Compacted(), 30, [], repairer.place_in_queue
+    play.follower.kill()
+    for number in range(count):
+        topic = play.do(play.client.create_topic(f"topic-{number}", cleanup="compact")).name
+        play.cluster.history.sends(topic.encode())
+        play.do(play.client._shared_producer.send(topic, topic.encode(), b"key"))
+    play.fill()
+    play.cluster.run_until(lambda: len(play.leader.machine.archives.topics) > count)
+    play.settle()
+    monkeypatch.setattr(schedule, "POLL_S", 0.1)
+    monkeypatch.setattr(repairer, "place_in_queue", lambda file: ranked.append(file) or rank(file))
+    play.follower.start()
+    play.cluster.run_until(lambda: len(play.follower.consensus.log.archive.missing) >= count)
+    play.cluster.run(count * schedule.POLL_S / 2)
+    assert not play.follower.consensus.log.archive.lacks_any
+    assert len(ranked) < 4 * count
     play.end()
 
 
