@@ -96,6 +96,11 @@ class TopicFacts:
     counted_from: Sequence[int] = ()  # likewise for its record limit; empty: every offset counts as a record
     window: LocalWindow = field(default_factory=LocalWindow)
 
+    @property
+    def is_unclean(self) -> bool:
+        """Whether a redaction or key rotation has not rewritten all of its archive files yet."""
+        return self.hidden is not None and self.archived.redacted_through < self.hidden.raft_index
+
     def needs(self, run: Run, base: int, archived: ArchivedTopic | None) -> bool:
         """Return whether a range of records in segment `base` is neither fully trimmed nor archived yet."""
         return archived is not None and archived.next_base <= base and run.end > self.starts[run.partition]
@@ -112,6 +117,7 @@ class Facts:
     active_base: int
     log_bytes: int  # from `log_start` on
     free_bytes: int
+    reserve_bytes: int = 0  # of `free_bytes`: producers cannot use it
     # All topics that have limits, archive files or redactions, or records in `oldest_segments`.
     topics: Mapping[int, TopicFacts] = field(default_factory=dict)
     files: Mapping[int, File] = field(default_factory=dict)  # by checksum, without corrupt files

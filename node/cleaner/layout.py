@@ -112,7 +112,7 @@ def moved(
 def uploadable(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:
     """Return a topic's files that are due for upload, except those that a redaction must rewrite first."""
     due = list(filter(None, map(files.get, topic.window.due_files)))
-    if not due or topic.hidden is None or topic.archived.redacted_through >= topic.hidden.raft_index:
+    if not due or not topic.is_unclean:
         return due
     begins: Sequence[int] = [0] * len(topic.starts)
     unclean = set()

@@ -444,7 +444,7 @@ def _move(
         result.blockers.append(_corrupt(topic))
         return None
     if archived.remote and own == layout.unchanged(archived) and archived.raft_index >= index and not undone:
-        if 0 < allowed_bytes < tiering.STEP_BYTES and facts.free_bytes < 2 * (tiering.STEP_BYTES + LOW_BYTES):
+        if tiering.lacks_space(facts, topic):
             result.blockers.append(f"topic {topic.name}: not enough disk space to download a remote file")
         return None
     return Rewrite(topic, own, undone)

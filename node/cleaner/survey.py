@@ -95,6 +95,7 @@ class Survey:
             active_base=bases[-1],
             log_bytes=log.size_bytes - sum(map(log.size_of, bases[:first])),
             free_bytes=log.free_bytes + log.reserve_bytes,
+            reserve_bytes=log.reserve_bytes,
             purges=sorted(set(self._purges(now_ms - int(limits.reclaim_within_s * 1000)))),
             archived_at=machine.archives.changed_at,
         )

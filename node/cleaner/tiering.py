@@ -39,7 +39,22 @@ def due_base(facts: Facts) -> int:
 
 
 def download_bytes(facts: Facts, topic: TopicFacts, left_bytes: int) -> int:
-    """Return how much of a topic's remote files a round may rewrite. Uploads must keep up with that."""
-    if facts.is_store_resting or not topic.archived.remote:
+    """Return how much of a topic's remote files a round may rewrite, given that it has `left_bytes`."""
+    if not _may_download(facts, topic):
         return 0
-    return 0 if sum(file.size for file in layout.uploadable(topic, facts.files)) >= STEP_BYTES else left_bytes
+    if topic.settings.is_tiered or topic.is_unclean:
+        return left_bytes
+    # These files stay, so a whole round of them must leave the reserve alone, or writes would be refused.
+    return min(left_bytes, facts.free_bytes - facts.reserve_bytes - STEP_BYTES)
+
+
+def lacks_space(facts: Facts, topic: TopicFacts) -> bool:
+    """Return whether the free disk space is why none of a topic's remote files is downloaded."""
+    return _may_download(facts, topic) and facts.free_bytes - facts.reserve_bytes < 2 * STEP_BYTES
+
+
+def _may_download(facts: Facts, topic: TopicFacts) -> bool:
+    """Return whether the store works, and uploads keep up with the files that were rewritten."""
+    if facts.is_store_resting or not topic.archived.remote:
+        return False
+    return sum(file.size for file in layout.uploadable(topic, facts.files)) < STEP_BYTES

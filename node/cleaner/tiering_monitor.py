@@ -78,15 +78,16 @@ class TieringMonitor:
 
     async def _measure_all(self) -> None:
         tiering, measured = self._machine.tiering, {}
-        for topic in list(filter(tiering.uses_bucket, self._machine.topics)) if tiering.bucket else ():
+        topics = list(filter(tiering.uses_bucket, self._machine.topics)) if tiering.bucket else []
+        # Without it, writes could fill the disks so far that nothing can be archived for an upload.
+        self._raft_group.log.keep_headroom(self._headroom_bytes if topics else 0)
+        for topic in topics:
             with suppress(StorageError):  # for example no free descriptor
                 measured[topic.topic_id] = await self._raft_group.reader.look_up(
                     partial(self._measure, topic)
                 )
             await yield_now()
         self._raft_group.tiered_bytes = measured
-        # Without it, writes could fill the disks so far that nothing can be archived for an upload.
-        self._raft_group.log.keep_headroom(self._headroom_bytes if measured else 0)
 
     def _movable(self, base: int) -> int:
         """Return the last segment up to `base` at which the log may start, or 0."""
@@ -118,7 +119,7 @@ class TieringMonitor:
         problem = self._cleaner.transfer_problem or self._cleaner.delete_problem or self._store.problem
         self._failure = problem and (self._failure or " ".join(problem.split())[:400])
         if problem:
-            alarms[f"{Alarm.TIERING_FAILED} {self._failure}"] = "a request to the object store failed"
+            alarms[f"{Alarm.TIERING_FAILED} {self._failure}"] = "tiered storage is not working"
         for alarm in self._alarms - alarms.keys():
             self._raft_group.consensus.set_alarm(alarm, "")
         for alarm in alarms.keys() - self._alarms:

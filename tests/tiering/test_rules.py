@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from quorumlog.node.cleaner import planner, tiering
+from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import LocalWindow
 from quorumlog.node.cleaner.sweeper import Lists
 from quorumlog.node.machine.archive.redactions import RedactedRecords
@@ -107,8 +107,14 @@ def test_a_file_with_a_redacted_record_is_not_uploaded():
 
 def test_files_come_back_only_while_they_fit():
     assert transfers(facts_of(9, 9, TopicSettings())) == [("down", 1), ("down", 2)]
-    plan = planner.plan(facts_of(9, 9, TopicSettings(), free_bytes=tiering.STEP_BYTES))
-    assert (plan.rewrites, plan.blockers) == (
-        [],
-        ["topic t1: not enough disk space to download a remote file"],
-    )
+    for free_mib in (256, 700):  # a download fits into the second, but would leave little for producers
+        facts = facts_of(9, 9, TopicSettings(), free_bytes=free_mib * MIB, reserve_bytes=392 * MIB)
+        plan = planner.plan(facts)
+        assert plan.rewrites == []
+        assert plan.blockers == ["topic t1: not enough disk space to download a remote file"]
+
+
+def test_a_redaction_may_download_into_the_reserve():
+    hidden = RedactedRecords(4, {0: (5,)})
+    facts = facts_of(9, 9, hidden=hidden, free_bytes=392 * MIB, reserve_bytes=392 * MIB)
+    assert transfers(facts) == [("down", 1)]
