@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
@@ -30,6 +31,7 @@ logger = logging.getLogger(__name__)
 
 PAUSE_S: Final = 1.0  # between two passes
 REST_PAUSES: Final = 10  # the backoff after a topic's rewrite fails, at least as long as the attempt took
+OUTAGE_S: Final = 300.0  # more backoff while the store is down: a transfer starts a process and reads a file
 BLOCKED_S: Final = 60.0  # before the alarm is raised; longer than a lagging follower may delay a drop
 _SHARE: Final = 20  # a slow survey is followed by a pause this many times as long
 _PARTITIONS_MAX: Final = 4_096  # in one entry
@@ -80,7 +82,7 @@ class _Term:
         self._busy: frozenset[int] = frozenset()  # the topics of that round
         self._compacted_at = self._moved_at = 0
         self._was_uploading = False
-        self._store_retry_at = 0.0
+        self._store_retry_at = -math.inf
         self._failures: dict[int, tuple[str, float]] = {}  # by topic id: the error, and when to retry
         # For how long it has been blocked, and when that was measured.
         self._blocked: tuple[float, float] | None = None
@@ -189,7 +191,8 @@ class _Term:
         facts.busy, facts.is_erasing = busy, self._sweeper.is_erasing
         facts.resting = {each for each, (_, retry_at) in self._failures.items() if retry_at > looked_s}
         facts.compacted_at, facts.moved_at = self._compacted_at, self._moved_at
-        facts.is_store_resting, facts.was_uploading = self._store_retry_at > looked_s, self._was_uploading
+        retry_at = self._store_retry_at + (OUTAGE_S if self._sweeper.is_store_down else 0)
+        facts.is_store_resting, facts.was_uploading = retry_at > looked_s, self._was_uploading
         return facts
 
     def _why_no_rewrites(self) -> str:

@@ -3,7 +3,8 @@
 An object's name says which version of its topic's file list it was uploaded for. Once that list has changed,
 no entry can publish the object, so if the list lacks it, it is obsolete for good. That is true of any applied
 state, however old, so even a deposed leader deletes nothing that is needed. Another cluster's objects, and
-those of the cluster that a backup came from, are in another folder.
+those of the cluster that a backup came from, are in another folder. A copy of the cluster has the same
+folder: see claim.py.
 """
 
 from __future__ import annotations
@@ -11,24 +12,25 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Mapping, Set
-from contextlib import suppress
+from collections.abc import Collection, Mapping, Set
 from functools import partial
 from typing import Final, NamedTuple
 
+from quorumlog.node.cleaner.claim import Claim
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.raft_group import object_store
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
-from quorumlog.storage.archive.remote_file import ObjectName, RemoteFile, claim_of, prefix_of
+from quorumlog.storage.archive.remote_file import ObjectName, RemoteFile, prefix_of
 from quorumlog.storage.bucket import Bucket, ObjectVersion
-from quorumlog.storage.errors import StorageError, StoreUnavailable
+from quorumlog.storage.errors import StorageError
 
 logger = logging.getLogger(__name__)
 
 GRACE_S: Final = 30.0  # reads in flight, and followers that lag, may still use an object for this long
 FULL_SWEEP_S: Final = 3_600.0  # finds the uploads that were never published, and the missing objects
 _POLL_S: Final = 0.25
+_PAGE_OBJECTS: Final = 1_000  # in one response to a listing
 
 
 class Lists(NamedTuple):
@@ -57,6 +59,7 @@ class Sweeper:
         self._url: str | None = None
         self._is_inherited = True  # an earlier leader used the bucket, and may have left objects to delete
         self._task: asyncio.Task[None] | None = None
+        self._claim: tuple[Claim, asyncio.Task[None]] | None = None  # with the task that watches it
         self._seen: Mapping[int, ArchivedTopic] = {}
         self._due: dict[str, None] = {}  # prefixes for the next sweep, in order
         self._sweeping: dict[str, None] = {}
@@ -67,6 +70,9 @@ class Sweeper:
         """Abandon the sweep. The next leader begins with a full one."""
         if self._task is not None:
             self._task.cancel()
+        if self._claim is not None:
+            self._claim[1].cancel()
+        self._claim = None
         self._task, self._seen, self._due, self._sweeping = None, {}, {}, {}
         self._full_at_s, self._erased = -math.inf, {}
         self._stats.delete_problem, self._stats.is_deleting = "", False
@@ -82,27 +88,38 @@ class Sweeper:
         """Whether a redaction waits for a sweep. That can take twice GRACE_S, and nothing is blocked."""
         return bool(self._rewritten())
 
+    @property
+    def is_store_down(self) -> bool:
+        """Whether the last of the leader's regular requests to the store failed."""
+        return self._claim is not None and self._claim[0].is_store_down
+
     def poll(self) -> None:
-        """Note which objects have become obsolete, and start a sweep if one is due."""
+        """Note which objects have become obsolete, and start a sweep if one is due. Call it on the leader."""
         machine = self._machine
         if self._url != machine.tiering.bucket:
             self.stop()
             self._url, self._is_inherited = machine.tiering.bucket, self._url is None
         if not self._is_on:
             return
+        if self._claim is None:
+            claim = Claim(self._raft_group)
+            self._claim = claim, asyncio.create_task(claim.watch())
         archives, folder = dict(machine.archives.topics), machine.object_folder
         for topic_id, old in self._seen.items():
             if (new := archives.get(topic_id)) is None:
                 self._due[prefix_of(folder, topic_id)] = None
             elif new is not old:
-                self._due |= {prefix_of(folder, topic_id, stub): None for stub in old.remote - new.remote}
+                released: Collection[int | None] = old.remote - new.remote
+                if len(released) > 1 + len(old.remote) // _PAGE_OBJECTS:  # listing the topic is cheaper
+                    released = [None]
+                self._due |= {prefix_of(folder, topic_id, stub): None for stub in released}
         self._seen = archives
         if self._task is None or self._task.done():
-            self._start(archives)
+            self._start(archives, self._claim[0])
         routine = set() if self._is_inherited else {prefix_of(folder)}
         self._stats.is_deleting = bool(self._due or self._sweeping.keys() - routine)
 
-    def _start(self, archives: Mapping[int, ArchivedTopic]) -> None:
+    def _start(self, archives: Mapping[int, ArchivedTopic], claim: Claim) -> None:
         machine, loop, folder = self._machine, asyncio.get_running_loop(), self._machine.object_folder
         self._erased = {
             each: index for each, index in self._erased.items() if each in machine.redactions.topics
@@ -110,11 +127,11 @@ class Sweeper:
         rewritten = self._rewritten()
         erasing = {prefix_of(folder, topic_id): (topic_id, index) for topic_id, index in rewritten.items()}
         self._sweeping, self._due = self._due | self._sweeping | dict.fromkeys(erasing), {}
-        if loop.time() >= self._full_at_s:
+        if loop.time() >= self._full_at_s or claim.is_disputed:
             self._sweeping[prefix_of(folder)], self._full_at_s = None, loop.time() + FULL_SWEEP_S
         if self._sweeping:
             lists = Lists(machine.applied_index, {each.topic_id for each in machine.topics}, archives)
-            self._task = loop.create_task(self._sweep(lists, erasing))
+            self._task = loop.create_task(self._sweep(lists, erasing, claim))
 
     @property
     def _is_on(self) -> bool:
@@ -130,16 +147,14 @@ class Sweeper:
             if index >= hidden.oldest.raft_index and not self.is_erased(topic_id, index)
         }
 
-    async def _sweep(self, lists: Lists, erasing: Mapping[str, tuple[int, int]]) -> None:
-        with suppress(StorageError):  # the same is required before each deletion
-            await self._claim()
+    async def _sweep(self, lists: Lists, erasing: Mapping[str, tuple[int, int]], claim: Claim) -> None:
         await asyncio.sleep(GRACE_S)
         # Under a weak sync policy, a power failure could otherwise bring an older list back.
         while not self._raft_group.consensus.is_archive_safe():  # noqa: ASYNC110 - no event reports it
             await asyncio.sleep(_POLL_S)
         for prefix in list(self._sweeping):
             try:
-                await self._claim()
+                await claim.require(GRACE_S)
                 present = await self._delete_obsolete(self._store.bucket, prefix, lists)
                 if prefix == prefix_of(self._machine.object_folder):
                     await self._report_missing(lists, present)
@@ -151,23 +166,6 @@ class Sweeper:
             if prefix in erasing:
                 self._erased.update([erasing[prefix]])
         self._stats.delete_problem = ""
-
-    async def _claim(self) -> None:
-        """Raise StorageError unless this cluster alone uses its folder. A restore can be repeated."""
-        if not (folder := self._machine.tiering.restored_folder):
-            return
-        bucket, own = self._store.bucket, claim_of(folder, self._machine.birth_id)
-
-        def others() -> set[str]:
-            claims = {each.name for page in bucket.objects(claim_of(folder)) for each in page}
-            if own not in claims:
-                bucket.write(own, b"")
-                return {each.name for page in bucket.objects(claim_of(folder)) for each in page} - {own}
-            return claims - {own}
-
-        if found := await object_store.in_own_thread(others):
-            advice = f"once it is retired, delete {bucket.where(min(found))}"
-            raise StoreUnavailable(f"another cluster was restored with the same objects; {advice}")
 
     async def _delete_obsolete(self, bucket: Bucket, prefix: str, lists: Lists) -> dict[int, int]:
         """Delete the obsolete objects under a prefix. Return the size of each other one, by stub."""

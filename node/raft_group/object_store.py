@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import secrets
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
@@ -51,6 +52,7 @@ class ObjectStore:
     """Downloads pieces of remote files, a few at a time, and records failures. Used on the event loop."""
 
     def __init__(self, tiering: Tiering) -> None:
+        self.client_id = secrets.token_hex(8)  # differs between two copies of one node
         self.damaged: dict[int, Damage] = {}  # by stub
         self.downloaded_bytes = 0
         self.pending = 0  # downloads, running or queued

@@ -14,7 +14,7 @@ from quorumlog.backup.checker import check_file
 from quorumlog.backup.index import Backup, BackupError, BackupFile
 from quorumlog.backup.target import Target, pieces_of, write_durably
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.archive.remote_file import claim_of, prefix_of
+from quorumlog.storage.archive.remote_file import claims_of, prefix_of
 from quorumlog.storage.archive.request import RewriteRequest
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.archive.upload import Uploader
@@ -66,7 +66,7 @@ class TieredRestorer:
         (self.stubs[file.sum],) = uploader.rewritten.files
 
     def _check_unused(self) -> None:
-        if any(self._bucket.objects(claim_of(self.folder))):
+        if any(self._bucket.objects(claims_of(self.folder))):
             raise BackupError(
                 f"a cluster of this name was already started from this backup, and owns "
                 f"{self._bucket.where(prefix_of(self.folder))}: add this node to it with `quorumlog cluster "

@@ -35,9 +35,9 @@ def prefix_of(folder: bytes, topic_id: int | None = None, stub: int | None = Non
     return f"{folder.hex()}/{topic}{'' if stub is None else f'{stub:020}-'}"
 
 
-def claim_of(folder: bytes, birth_id: bytes = b"") -> str:
-    """Return the name of the empty object by which a cluster shows that it uses a restored folder."""
-    return f"{folder.hex()}/used-by-{birth_id.hex()}"
+def claims_of(folder: bytes) -> str:
+    """Return the prefix of the empty objects by which clusters show that they use a folder."""
+    return f"{prefix_of(folder)}used-by-"
 
 
 class RemoteFile(NamedTuple):

@@ -542,7 +542,8 @@ class LogModel(RuleBasedStateMachine):
         return {x for each in raft_group_of(self.log).machine.archives.topics.values() for x in each.remote}
 
     def _own_objects(self):
-        return {each: name for each, name in self.store.versions.items() if each not in self._foreign}
+        versions = self.store.versions.items()
+        return {each: name for each, name in versions if each not in self._foreign and ObjectName.parse(name)}
 
     def _remote_copies(self, copies):
         """Add the copies in every version of this cluster's objects."""

@@ -36,9 +36,9 @@ class Store:
         self.on_change()
 
     def remove(self, version_id):
-        if self.versions.pop(version_id, None):
+        if name := self.versions.pop(version_id, None):
             (self.directory / version_id).unlink()
-            self.deletions += 1
+            self.deletions += name.endswith(".data")
             self.on_change()
 
     def current(self, name):

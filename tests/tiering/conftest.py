@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 import quorumlog
-from quorumlog.node.cleaner import cleaner, sweeper, tiering_monitor
+from quorumlog.node.cleaner import claim, cleaner, sweeper, tiering_monitor
 from quorumlog.node.raft_group import object_store, remote_cache
 from quorumlog.raft.maintenance import archive_keeper, retention
 from tests.support.object_store import FaultyRelay
@@ -37,11 +37,11 @@ class Tiered:
         self.url = f"s3://{bucket}/tiered"
         self.count = 0
 
-    async def open(self, cluster=None, **settings):
+    async def open(self, cluster=None, *, may_tier=True, **settings):
         self.log = quorumlog.open_async(self.path, cluster=cluster, settings=SETTINGS | settings)
         await self.log.connect()
         self.group = self.log._node._parts.raft_group
-        self.group.may_tier = True
+        self.group.may_tier = may_tier
 
     async def begin(self, partitions=2, count=120, **settings):
         self.partitions = partitions
@@ -84,7 +84,16 @@ class Tiered:
         return " | ".join(sorted(self.group.consensus.alarms))
 
     def versions(self):
-        return self.seaweed.versions(self.bucket)
+        """The key and version id of everything in the bucket but the claims."""
+        return [each for each in self.seaweed.versions(self.bucket) if "used-by-" not in each[0]]
+
+    def claims(self):
+        listed = self.seaweed.client.list_objects_v2(Bucket=self.bucket).get("Contents", ())
+        return [each["Key"] for each in listed if "used-by-" in each["Key"]]
+
+    def delete_claims(self):
+        objects = [{"Key": key} for key in self.claims()]
+        self.seaweed.client.delete_objects(Bucket=self.bucket, Delete={"Objects": objects})
 
     def is_stored(self, secret):
         """Whether any version of an object, or any local file, has these bytes."""
@@ -112,6 +121,7 @@ def eager(monkeypatch):
         (tiering_monitor, "PAUSE_S", 0.02),
         (tiering_monitor, "RECHECK_S", 0.2),
         (sweeper, "GRACE_S", 0.2),
+        (claim, "CHECK_S", 0.1),
         (remote_cache, "RETRY_S", 0.1),
         (object_store, "STALL_S", 2 * UNIT_S),
     ):

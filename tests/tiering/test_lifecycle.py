@@ -83,6 +83,20 @@ async def test_retention_deletes_objects_without_reading_them(tiered):
     assert tiered.group.reader.store.downloaded_bytes == 0
 
 
+async def test_a_trim_of_many_files_lists_the_topic_once(tiered, monkeypatch):
+    monkeypatch.setattr(tiering, "STEP_BYTES", 70_000)
+    await tiered.begin(partitions=1)
+    await until(lambda: not tiered.log._node.services.cleaner.stats.is_deleting)
+    assert len(tiered.archived.remote) > 3
+    tiered.relay.requests.clear()
+    await tiered.log.trim_topic("events", tiered.count - 1)
+    await until(lambda: not tiered.versions())
+    assert len([each for each in tiered.relay.requests if "?versions" in each and "used-by" not in each]) in (
+        1,
+        2,
+    )
+
+
 @both_buckets
 async def test_a_redaction_ends_when_no_version_has_the_record(tiered):
     await tiered.begin()
@@ -201,16 +215,14 @@ async def test_a_tiered_restore_needs_no_disk_for_the_history(tiered, tmp_path, 
             opened.push_async_callback(copy.log.close)
             assert await copy.read() == tiered.expected()
             await copy.log.compare_replicas()
-        await until(lambda: sum("used-by-" in key for key, _ in tiered.versions()) == 2)
+        await until(lambda: any("several-clusters" in key for key in tiered.claims()))
         with pytest.raises(BackupError, match="already started from this backup"):
             restore(backup, target, tmp_path / "c", "n1", "new", silent, is_tiered=True)
         await first.log.redact("events", 1, 3)
-        await until(lambda: "another cluster was restored with the same objects" in first.alarms)
+        await until(lambda: "a second cluster uses the same objects" in first.alarms)
         assert await second.read() == tiered.expected()
         await second.log.close()
-        tiered.seaweed.client.delete_object(
-            Bucket=tiered.bucket, Key=first.alarms.split(f"{tiered.bucket}/")[-1]
-        )
+        await until(lambda: tiered.delete_claims() or not first.alarms)
         await until(lambda: not first.group.machine.redactions.topics)
         assert await first.read() == tiered.expected(without={7})
         await first.log.delete_topic("events")

@@ -322,7 +322,7 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
     ),
     "TIERING_FAILED": (
         "failed",
-        "check the object store, and this node's AWS credentials and endpoint; meanwhile the disks fill up",
+        "if the alarm gives no advice, check the object store and this node's AWS credentials and endpoint",
     ),
     "OBJECT_DAMAGED": (
         "failed",
