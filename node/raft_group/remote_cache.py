@@ -36,8 +36,11 @@ RETRY_S: Final = 1.0  # for how long readers get the error of a failed download
 PENDING_MAX: Final = 32  # downloads; further readers wait for these, and then try again
 _STREAM_S: Final = 2.0  # a partition that was read so recently shares the readahead
 _STREAMS_MAX: Final = 256
+# Blocks that sequential readers have passed. If the kernel writes back many at once, the log's fsyncs wait.
+_BEHIND_MAX: Final = 2
 
 Download: TypeAlias = "asyncio.Task[Any]"
+_Key: TypeAlias = tuple[int, int]  # stub and piece number
 
 
 class StillDownloading(StoreUnavailable):
@@ -80,6 +83,14 @@ class _Piece(NamedTuple):
     size: int
 
 
+class _Stream(NamedTuple):
+    """A reader of one partition, as of its last read."""
+
+    read_s: float
+    stub: int
+    blocks: range  # empty after its first read: it may not be sequential
+
+
 class RemoteCache:
     """Downloads the pieces that readers need or will soon need, and evicts the least recently used."""
 
@@ -88,9 +99,11 @@ class RemoteCache:
         self._store = store
         self._log = log
         self._archive = log.archive
-        self._pieces: OrderedDict[tuple[int, int], _Piece] = OrderedDict()  # by stub and piece number
-        self._expiries: dict[tuple[int, int], float] = {}  # of the finished downloads
-        self._streams: OrderedDict[tuple[PartitionKey, int], float] = OrderedDict()  # where reads ended, when
+        self._pieces: OrderedDict[_Key, _Piece] = OrderedDict()
+        self._running: set[Download] = set()
+        self._expiries: dict[_Key, float] = {}  # of the finished downloads
+        self._behind: dict[_Key, None] = {}  # blocks that nobody has used since a reader passed them
+        self._streams: OrderedDict[tuple[PartitionKey, int], _Stream] = OrderedDict()  # by next offset
         log.archive.open_remote = self._open
 
     def with_bodies(self, key: PartitionKey, offset: int, located: Sequence[Located]) -> Sequence[Located]:
@@ -99,13 +112,16 @@ class RemoteCache:
             return located
         first, last = located[0][1], located[-1][1]
         blocks = file.remote.blocks(first.position, last.position + last.body_size)
+        stream, stub = self._streams.get((key, offset)), file.remote.name.stub
         try:
             pinned = file.with_blocks(dict(zip(blocks, self._results(file.remote, blocks), strict=True)))
         finally:
-            if (key, offset) in self._streams:
+            if stream is not None and (stream.stub, stream.blocks) != (stub, blocks):
+                self._drop_behind(key, stream, stub, blocks)
                 self._read_ahead(key, offset, first.position)
-        self._streams.pop((key, last.next_offset), None)
-        self._streams[key, last.next_offset] = time.monotonic()
+        for next_offset in (offset, last.next_offset):
+            self._streams.pop((key, next_offset), None)
+        self._streams[key, last.next_offset] = _Stream(time.monotonic(), stub, blocks if stream else range(0))
         if len(self._streams) > _STREAMS_MAX:
             self._streams.popitem(last=False)
         return [(pinned, row) for _, row in located]
@@ -144,10 +160,7 @@ class RemoteCache:
         if stall := self._store.stall:
             raise StoreUnavailable(stall)
         running = [each for each in downloads if each is not None and not each.done()]
-        raise StillDownloading(self._store.bucket.where(str(remote.name)), running or self._running())
-
-    def _running(self) -> list[Download]:
-        return [piece.download for piece in self._pieces.values() if not piece.download.done()]
+        raise StillDownloading(self._store.bucket.where(str(remote.name)), running or [*self._running])
 
     def _download(self, remote: RemoteFile, number: int, pending_max: int) -> Download | None:
         """Return a piece's download. Start it, unless `pending_max` others are unfinished."""
@@ -157,16 +170,18 @@ class RemoteCache:
         if key not in self._pieces:
             # During a stall, a request with a connection of its own finds out whether just one hangs.
             is_limited = self._store.stall or self._is_disk_full
-            if len(self._running()) >= (min(pending_max, REQUESTS_MAX) if is_limited else pending_max):
+            if len(self._running) >= (min(pending_max, REQUESTS_MAX) if is_limited else pending_max):
                 return None
             first, end = remote.span(number)
             self._make_space(end - first)
             url, is_in_memory = self._store.bucket.where(str(remote.name)), self._is_disk_full
             keep = partial(self._keep, url, remote, number, is_in_memory)
             self._pieces[key] = _Piece(self._store.fetch(remote, number, keep), end - first)
+            self._running.add(self._pieces[key].download)
             self._pieces[key].download.add_done_callback(partial(self._finished, key))
             self.size_bytes += end - first
         self._pieces.move_to_end(key)
+        self._behind.pop(key, None)
         return self._pieces[key].download
 
     def _keep(
@@ -179,7 +194,8 @@ class RemoteCache:
         )
         return RemoteBatchFile(url, remote, file) if number == remote.index_piece else file
 
-    def _finished(self, key: tuple[int, int], download: Download) -> None:
+    def _finished(self, key: _Key, download: Download) -> None:
+        self._running.discard(download)
         if key in self._pieces and not download.cancelled():
             has_failed = download.exception() is not None or isinstance(download.result(), StorageError)
             self._expiries[key] = time.monotonic() + (RETRY_S if has_failed else KEEP_S)
@@ -194,25 +210,41 @@ class RemoteCache:
 
     def _make_space(self, size: int) -> None:
         limit_bytes, limit = self._limit_bytes(), self._archive.directory.files.cache_limit(PIECES_MAX)
-        for key in [key for key in self._pieces if key in self._expiries]:
-            if self.size_bytes + size <= limit_bytes and len(self._pieces) < limit:
+        while self.size_bytes + size > limit_bytes or len(self._pieces) >= limit:
+            if (oldest := next(filter(self._expiries.__contains__, self._pieces), None)) is None:
                 break
-            self._evict(key)
+            self._evict(oldest)
 
-    def _evict(self, key: tuple[int, int]) -> None:
+    def _evict(self, key: _Key) -> None:
         self.size_bytes -= self._pieces.pop(key).size
         self._expiries.pop(key, None)
+        self._behind.pop(key, None)
 
     def _read_ahead(self, key: PartitionKey, offset: int, position: int) -> None:
         """Download a sequential reader's next blocks. All readers together get a quarter of the cache."""
         since_s = time.monotonic() - _STREAM_S
-        partitions = {each for (each, _), read_s in self._streams.items() if read_s > since_s} | {key}
+        partitions = {each for (each, _), stream in self._streams.items() if stream.read_s > since_s} | {key}
         left_bytes, left = self._limit_bytes() // 4 // len(partitions), REQUESTS_MAX + 1
         for remote, number in self._pieces_from(key, offset, position):
             first, end = remote.span(number)
             left_bytes, left = left_bytes - (end - first), left - (number != remote.index_piece)
             if min(left_bytes, left) < 0 or self._download(remote, number, REQUESTS_MAX) is None:
                 return
+
+    def _drop_behind(self, key: PartitionKey, stream: _Stream, stub: int, blocks: range) -> None:
+        """Evict the blocks that a reader has left for `blocks`, unless they hold another partition too."""
+        summary = self._archive.files_of(key[0]).summaries.get(stream.stub)
+        if summary is None or (remote := summary.remote) is None:
+            return
+        first, end = _positions(summary.sizes, remote, key[1])
+        for number in stream.blocks:
+            block_first, block_end = remote.span(number)
+            is_own = first <= max(block_first, ARCHIVE_HEADER_BYTES) and block_end <= end
+            is_left = stub != stream.stub or number not in blocks
+            if is_own and is_left and (stream.stub, number) in self._expiries:
+                self._behind[stream.stub, number] = None
+        while len(self._behind) > _BEHIND_MAX:
+            self._evict(next(iter(self._behind)))
 
     def _pieces_from(self, key: PartitionKey, offset: int, position: int) -> Iterator[tuple[RemoteFile, int]]:
         """Yield the pieces that a reader of a partition needs, from a batch's offset and position on."""
@@ -222,8 +254,13 @@ class RemoteCache:
         for summary in map(files.summaries.__getitem__, extents.files[number : number + REQUESTS_MAX + 1]):
             if (remote := summary.remote) is None:
                 return
-            first = ARCHIVE_HEADER_BYTES + sum(summary.sizes[:partition])
-            end = min(first + summary.sizes[partition], remote.index_position)
+            first, end = _positions(summary.sizes, remote, partition)
             yield remote, remote.index_piece
             yield from ((remote, block) for block in remote.blocks(max(first, position), end))
             position = 0
+
+
+def _positions(sizes: Sequence[int], remote: RemoteFile, partition: int) -> tuple[int, int]:
+    """Return where a partition's batches begin and end in a file whose partitions have these sizes."""
+    first = ARCHIVE_HEADER_BYTES + sum(sizes[:partition])
+    return first, min(first + sizes[partition], remote.index_position)

@@ -138,6 +138,7 @@ class FaultyRelay:
     def __init__(self, target_port):
         self.fault = None
         self.methods = (b"GET", b"PUT", b"DELETE")
+        self.only = b""  # the fault applies only to requests that contain this
         self.requests = []  # the first line of each
         self._target_port = target_port
 
@@ -171,13 +172,15 @@ class FaultyRelay:
             for each in filter(None, (writer, store)):
                 each.transport.abort()
 
+    def _fault_for(self, method, request):
+        return self.fault if method in self.methods and self.only in request else None
+
     async def _forward(self, reader, writer, store, is_muted):
         while chunk := await reader.read(1 << 20):
             if (method := chunk[:8].partition(b" /")[0]) in (b"GET", b"PUT", b"DELETE"):
                 self.requests.append(chunk.partition(b"\r\n")[0].decode())
-                while self.fault == "silent" and method in self.methods:  # noqa: ASYNC110 - another thread sets it
+                while (fault := self._fault_for(method, chunk)) == "silent":  # noqa: ASYNC110 - another thread sets it
                     await asyncio.sleep(0.02)
-                fault = self.fault if method in self.methods else None
                 if fault in ("throttled", "denied"):
                     status, body = (503, THROTTLED) if fault == "throttled" else (403, DENIED)
                     head = f"HTTP/1.1 {status} No\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n"

@@ -1,10 +1,11 @@
 """A store that fails delays nothing local and loses nothing; a damaged object is reported."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
-from quorumlog.node.cleaner import sweeper
+from quorumlog.node.cleaner import rewrite_process, sweeper
 from quorumlog.node.raft_group import remote_cache
 from quorumlog.node.raft_group.reader import Isolation
 from quorumlog.storage.errors import Corrupt, StoreUnavailable
@@ -47,15 +48,21 @@ async def test_only_remote_reads_fail_during_an_outage(tiered, fault):
 
 async def test_one_hanging_request_does_not_stop_other_downloads(tiered):
     await tiered.begin()
-    tiered.relay.fault = "silent"
+    await tiered.send(120)  # a second file
+    await tiered.uploaded()
+    tiered.relay.fault, tiered.relay.only = "silent", f"{tiered.archived.files[0]:020}".encode()
     with pytest.raises(StoreUnavailable, match="no response"):
         await select_first(tiered)
     store, files = tiered.group.reader.store, tiered.group.log.archive.files_of
     (topic_id,) = tiered.group.machine.archives.topics
     other = files(topic_id).summaries[tiered.archived.files[1]].remote
-    with pytest.raises(StoreUnavailable):
-        tiered.group.log.archive.open_remote(other)
-    assert store.pending == 2
+
+    def is_open():
+        with suppress(StoreUnavailable):
+            return tiered.group.log.archive.open_remote(other)
+
+    await until(is_open)
+    assert store.pending == 1
 
 
 async def test_a_file_stays_local_if_its_upload_is_not_confirmed(tiered):
@@ -140,3 +147,41 @@ async def test_the_cache_is_bounded_and_forgets_a_replaced_file(tiered, monkeypa
     assert tiered.group.reader.store.downloaded_bytes <= tiered.archived.remote_bytes
     await tiered.log.delete_topic("events")
     await until(lambda: not cache.size_bytes)
+
+
+@pytest.mark.parametrize("partitions", [1, 6])
+async def test_a_replay_drops_its_blocks_unless_other_partitions_share_them(tiered, monkeypatch, partitions):
+    await tiered.log.close()
+    await tiered.open(**{"log.segment_bytes": "16MiB"})
+    await tiered.log.set_setting("tiering.bucket", tiered.url)
+    await tiered.log.create_topic("events", partitions, local_retention_bytes=1)
+    async with tiered.log.producer() as producer:
+        for number in range(72):
+            await producer.send("events", value_of(number, 900_000), partition=number % partitions)
+    await until(lambda: any(x.remote_bytes > 45e6 for x in tiered.group.tiered_bytes.values()))
+    monkeypatch.setattr(remote_cache, "KEEP_S", 3600)
+    for partition in range(partitions):
+        async with tiered.log.consumer("events", partitions=[partition], end="latest") as consumer:
+            assert len([each async for each in consumer]) == 72 // partitions
+    reader = tiered.group.reader
+    assert reader.store.downloaded_bytes <= tiered.archived.remote_bytes
+    assert (reader.remote.size_bytes < 24 << 20) == (partitions == 1)
+
+
+async def test_a_failed_upload_is_not_repeated_until_the_store_responds(tiered, monkeypatch):
+    await tiered.begin()
+    uploads, run = [], rewrite_process.run_rewrites
+
+    def counted(log, orders, bytes_per_s):
+        uploads.extend(order for order in orders[:1] if order.uploads_to)
+        return run(log, orders, bytes_per_s)
+
+    monkeypatch.setattr(rewrite_process, "run_rewrites", counted)
+    tiered.relay.fault = "denied"
+    await tiered.send(60)
+    await until(lambda: "TIERING_FAILED topic events" in tiered.alarms)
+    tiered.relay.requests.clear()
+    await until(lambda: len(tiered.relay.requests) > 40)  # the checks of the claims
+    assert len(uploads) == 1
+    tiered.relay.fault = None
+    await tiered.uploaded()
