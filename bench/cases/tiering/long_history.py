@@ -92,7 +92,7 @@ class _Work:
         self._add("replace", "s", replacements[1], {"one window": replacements[0]}, what)
 
     async def replay(self) -> None:
-        """Measure a follower that has not used the store yet, so its memory includes loading boto3."""
+        """Measure a follower that has loaded the S3 client, but has not read from the store yet."""
         node = (await self._ours.followers())[0]
         remote, local = ({**offsets, "node": node.node_id} for offsets in (self._remote, self._local))
         await self._store.shape(delay_s=_DELAY_S)
@@ -135,6 +135,7 @@ class _Work:
             what = f"p99 of 100 B at {_PER_S:g}/s for {_SECONDS:g} s (open loop)"
             beside_replay = f"{what}, beside an unpaced replay from the leader"
             self._add("writes-replay", "ms", series.pop("remote"), series, beside_replay)
+            idle = await self._run.repeat(beside)  # again, because the speed of the cores drifts
             await self._store.shape(is_down=True)
             await self._history.grow_to(self._history.size_bytes + _BACKLOG_BYTES)
             await self._history.tiered()
@@ -143,9 +144,7 @@ class _Work:
             outage = await self._run.repeat(partial(beside, uncached))
             refused = await self._store.shape(is_down=True) - before
         what += ", while the store closes every connection, uploads are due, and a consumer waits for it"
-        self._add(
-            "writes-outage", "ms", outage, {"idle": series["idle"]}, what, {"refused_requests": refused}
-        )
+        self._add("writes-outage", "ms", outage, {"idle": idle}, what, {"refused_requests": refused})
 
     async def _read(self, node: NodeProcess, order: Mapping[str, object]) -> Sample:
         others = [each.pid for each in self._ours.nodes if each is not node]
