@@ -141,10 +141,10 @@ class _Work:
             await self._history.tiered()
             before = await self._store.shape(is_down=True)
             uncached = {**self._remote, "first": self._remote["end"] * 9 // 10}
-            outage = await self._run.repeat(partial(beside, uncached))
-            refused = await self._store.shape(is_down=True) - before
-        what += ", while the store closes every connection, uploads are due, and a consumer waits for it"
-        self._add("writes-outage", "ms", outage, {"idle": idle}, what, {"refused_requests": refused})
+            series = await self._run.in_turn({"outage": beside, "with a reader": partial(beside, uncached)})
+            figures = {"refused_requests": await self._store.shape(is_down=True) - before}
+        what += ", while the store closes every connection and uploads are due; a reader waits for the store"
+        self._add("writes-outage", "ms", series.pop("outage"), {"idle": idle, **series}, what, figures)
 
     async def _read(self, node: NodeProcess, order: Mapping[str, object]) -> Sample:
         others = [each.pid for each in self._ours.nodes if each is not node]
