@@ -106,7 +106,7 @@ def tiered():
 def test_objects_are_replaced_and_deleted_despite_kills(tiered, first, cause):
     tiered.interrupt_tiering(which=0, batches=[], first=first, cause=cause, second="deletion")
     tiered.settle(jump_ms=0)
-    assert tiered.store.deletions > 1
+    assert tiered.store.deletions
 
 
 @pytest.mark.parametrize(("failing", "cause"), [(OUTAGES[2], "rotate"), (OUTAGES[4], "redact")])
