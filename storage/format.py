@@ -143,7 +143,10 @@ which are no longer read from the log. <sum> is the blake2b-8 of the whole file,
 
         <tiering.bucket>/<folder>/<topic id>/<sum of the stub>-<replaces of the stub>.data
 
-    The folder is the cluster's birth id in hex, or, after `restore --tiered`, a hash.
+    The folder is the cluster's birth id in hex, or, after `restore --tiered`, a hash. It also holds the
+    leader's empty claim, used-by-<birth id>-<term>-<random>, and, if a second cluster was found there,
+    used-by-several-clusters.
+
     After the header come the message Stub of entry.proto and its masked crc (u32). The message has a crc
     for each 4 MiB block of the object's header and bodies, and one for its offset index and footer.
 
