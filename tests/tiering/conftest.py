@@ -92,8 +92,9 @@ class Tiered:
         return [each["Key"] for each in listed if "used-by-" in each["Key"]]
 
     def delete_claims(self):
-        objects = [{"Key": key} for key in self.claims()]
-        self.seaweed.client.delete_objects(Bucket=self.bucket, Delete={"Objects": objects})
+        """The record of a dispute is listed last, so the leader does not write it again meanwhile."""
+        for key in self.claims():
+            self.seaweed.client.delete_object(Bucket=self.bucket, Key=key)
 
     def is_stored(self, secret):
         """Whether any version of an object, or any local file, has these bytes."""

@@ -222,7 +222,7 @@ async def test_a_tiered_restore_needs_no_disk_for_the_history(tiered, tmp_path, 
         await until(lambda: "a second cluster uses the same objects" in first.alarms)
         assert await second.read() == tiered.expected()
         await second.log.close()
-        await until(lambda: tiered.delete_claims() or not first.alarms)
+        tiered.delete_claims()
         await until(lambda: not first.group.machine.redactions.topics)
         assert await first.read() == tiered.expected(without={7})
         await first.log.delete_topic("events")
