@@ -91,10 +91,8 @@ async def test_a_trim_of_many_files_lists_the_topic_once(tiered, monkeypatch):
     tiered.relay.requests.clear()
     await tiered.log.trim_topic("events", tiered.count - 1)
     await until(lambda: not tiered.versions())
-    assert len([each for each in tiered.relay.requests if "?versions" in each and "used-by" not in each]) in (
-        1,
-        2,
-    )
+    listings = [each for each in tiered.relay.requests if "?versions" in each and "used-by" not in each]
+    assert len(listings) in (1, 2)
 
 
 @both_buckets
