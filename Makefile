@@ -78,7 +78,7 @@ $(STAMP): $(READY)
 run: $(READY)
 	@exec $(BIN)/quorumlog local --directory var $(if $(INPUT),--input $(INPUT)) $(if $(ONCE),--once)
 
-# tests/tiers.py defines the tiers. PYTEST_ARGS narrows a target's tests down, or adds options.
+# tests/support/tiers.py defines the tiers. PYTEST_ARGS narrows a target's tests down, or adds options.
 PYTEST := $(BIN)/python -m pytest -m 'not operate'
 PARALLEL := --numprocesses auto --dist worksteal
 IN_PAIRS := --numprocesses 2 --dist loadgroup --no-loadscope-reorder
@@ -103,32 +103,32 @@ test-pythons: setup
 # The portable tests, with the features of Linux turned off: see tests/support/plain_posix.
 test-plain: setup
 	@PYTHONPATH=tests/support/plain_posix $(BIN)/python -m pytest -q $(PARALLEL) \
-		tests/client tests/embedded tests/testing \
-		$(addprefix tests/storage/test_,files.py parts.py deleted.py threads.py platform.py) $(PYTEST_ARGS)
+		tests/unit/client tests/unit/embedded tests/cluster/testing \
+		$(addprefix tests/unit/storage/test_,files.py parts.py deleted.py threads.py platform.py) $(PYTEST_ARGS)
 
 # Faults that operators meet, until each alert has fired and cleared in a real Prometheus and Alertmanager.
 operate: setup
 	@$(BIN)/python -m pytest -m operate $(PYTEST_ARGS)
 # docs/how-to/hosts.md as printed, on containers with systemd and sshd.
 test-hosts: setup
-	@$(PYTEST) --opt-in tests/cluster/test_hosts.py $(PYTEST_ARGS)
+	@$(PYTEST) --opt-in tests/system/systemd/test_hosts.py $(PYTEST_ARGS)
 
 # The chart and docs/how-to/kubernetes.md on a real Kubernetes of one host; docs/testing.md says what it needs.
 test-kubernetes: setup
-	@PATH="$(CURDIR)/.venv-kubernetes/bin:$$PATH" $(PYTEST) --opt-in tests/cluster/test_kubernetes.py $(PYTEST_ARGS)
+	@PATH="$(CURDIR)/.venv-kubernetes/bin:$$PATH" $(PYTEST) --opt-in tests/system/kubernetes/test_guide.py $(PYTEST_ARGS)
 
 # Random faults in a cluster under load, from a seed; the last line is JSON. KILLS=30 measures failover instead.
 chaos: setup
-	@$(BIN)/python -m tests.chaos $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED)) \
+	@$(BIN)/python -m tests.explore.chaos $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED)) \
 		$(if $(ON),--on $(ON)) $(if $(ONLY),--only $(ONLY)) $(if $(KILLS),--kills $(KILLS))
 
 # Each fault on the leader and on a follower, beside every kind of client; prints the table of docs/guarantees.md.
 sick-nodes: setup
-	@$(BIN)/python -m tests.sick_nodes $(if $(ONLY),--only $(ONLY)) $(if $(SEED),--seed $(SEED))
+	@$(BIN)/python -m tests.system.sick_nodes $(if $(ONLY),--only $(ONLY)) $(if $(SEED),--seed $(SEED))
 
 # Random faults in simulated clusters, from seeds; the last line is JSON.
 simulate: setup
-	@$(BIN)/python -m tests.simulation $(if $(TRACE),--trace $(TRACE),--seeds $(SEEDS) --from $(FROM)) \
+	@$(BIN)/python -m tests.explore.simulation $(if $(TRACE),--trace $(TRACE),--seeds $(SEEDS) --from $(FROM)) \
 		--nodes $(NODES) --seconds $(SECONDS) $(if $(MIX),--mix $(MIX))
 
 # Benchmarks on real processes; the results are in var/bench.json. PUBLISH=1 measures the cases of
@@ -147,28 +147,28 @@ soak: setup
 compare: setup
 	@$(BIN)/python -m bench.compare $(BASE) --rounds $(ROUNDS) $(if $(ONLY),--only $(ONLY))
 
-# Every decoder of bytes from network or disk, with mutated samples; findings go to tests/fuzz/corpus.
+# Every decoder of bytes from network or disk, with mutated samples; findings go to tests/explore/fuzz/corpus.
 fuzz: setup
-	@$(BIN)/python -m tests.fuzz $(if $(SECONDS),--seconds $(SECONDS)) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
+	@$(BIN)/python -m tests.explore.fuzz $(if $(SECONDS),--seconds $(SECONDS)) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
 # Planted bugs, one at a time: the tests of their area and random simulated runs must find each.
 mutants: setup
-	@$(BIN)/python -m tests.mutants $(if $(ONLY),--only $(ONLY)) $(if $(BY),--by $(BY)) \
+	@$(BIN)/python -m tests.explore.mutants $(if $(ONLY),--only $(ONLY)) $(if $(BY),--by $(BY)) \
 		$(if $(MINUTES),--minutes $(MINUTES))
 
 # Random checks of both promises in docs/guarantees.md; CI runs a minute of them with seed 1.
 promises: export QUORUMLOG_PROMISES_SEED = $(or $(SEED),$(shell $(BIN)/python -c 'import random; print(random.randrange(2**32))'))
 promises: export QUORUMLOG_PROMISES_SECONDS = $(if $(filter command line environment,$(origin SECONDS)),$(SECONDS),60)
 promises: setup
-	@$(BIN)/python -m pytest tests/promises -p no:cacheprovider $(if $(ONLY),-k '$(ONLY)')
+	@$(BIN)/python -m pytest tests/explore/promises -p no:cacheprovider $(if $(ONLY),-k '$(ONLY)')
 
 # Random runs of retention, compaction, redaction, keys and backups together; the last line is JSON.
 model: setup
-	@$(BIN)/python -m tests.model --runs $(or $(RUNS),2000) $(if $(SEED),--seed $(SEED))
+	@$(BIN)/python -m tests.explore.model --runs $(or $(RUNS),2000) $(if $(SEED),--seed $(SEED))
 
 # Worker programs generated from seeds, against a real node; the last line is JSON.
 workers: setup
-	@$(BIN)/python -m tests.workers --programs $(or $(PROGRAMS),2000) --from $(FROM)
+	@$(BIN)/python -m tests.explore.workers --programs $(or $(PROGRAMS),2000) --from $(FROM)
 
 check: lint types imports generated docs
 
@@ -198,11 +198,11 @@ generate generated: setup
 
 # docs/how-to/languages.md as printed. A language whose tools are missing is skipped.
 test-languages: setup
-	@$(PYTEST) --opt-in tests/cluster/test_languages.py $(PYTEST_ARGS)
+	@$(PYTEST) --opt-in tests/system/languages/test_languages.py $(PYTEST_ARGS)
 
 # Other people's Kafka clients and tests, which are downloaded into build/; docs/testing.md says what they need.
 test-kafka-suites: setup
-	@$(PYTEST) --opt-in tests/kafka/suites $(PYTEST_ARGS)
+	@$(PYTEST) --opt-in tests/system/kafka_suites $(PYTEST_ARGS)
 
 .venv-release/.installed: tools/release/requirements.txt
 	@$(PYTHON) tools/make_venv.py $(@D)

@@ -1,6 +1,6 @@
 """How Sphinx builds these pages: `make docs`. Warnings are errors, links that lead nowhere among them.
 
-Why Sphinx: decisions/0008-sphinx-builds-the-pages.md. The tests of tests/docs run what the pages show.
+Why Sphinx: decisions/0008-sphinx-builds-the-pages.md. The tests of tests/system/docs run what the pages show.
 """
 
 from __future__ import annotations

@@ -70,7 +70,7 @@ and syncing the directory.
 
 So only the last segment can be torn, and only above its watermark. If the last segment on disk is marked as
 having a successor, that successor was lost, which is corruption.
-tests/storage/transcripts/ shows these steps, each with a power loss in the middle.
+tests/unit/storage/transcripts/ shows these steps, each with a power loss in the middle.
 
 The watermark has a limit: it trails by one sync. If the disk corrupts an entry that the last sync before a
 crash made durable, recovery treats it as torn and truncates it. A sync on an idle log (it writes only the

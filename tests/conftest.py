@@ -20,7 +20,7 @@ from tests.support.compose import build_image, compose_command
 from tests.support.nodes import NodeCluster
 from tests.support.object_store import WEED, Seaweed
 
-pytest_plugins = ["tests.skips", "tests.tiers"]
+pytest_plugins = ["tests.support.skips", "tests.support.tiers"]
 
 # Speed is not asserted: a busy machine is slow at times, and bench/ measures. A failure shall be repeatable.
 settings.register_profile("quorumlog", deadline=None, print_blob=True)
@@ -72,7 +72,7 @@ def _logs_of(cluster: HasLogs) -> str:
 def _curtain() -> Iterator[None]:
     """Simulated clusters end with their test, and their clock with them."""
     yield
-    simulation = sys.modules.get("tests.simulation.process")
+    simulation = sys.modules.get("tests.explore.simulation.process")
     if simulation is not None:
         simulation.stage.clear()
 

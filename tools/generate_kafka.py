@@ -1,4 +1,4 @@
-"""Generates the tables of API keys and topic configs in docs/kafka.md. tests/docs fails when they are stale.
+"""Generates the tables of API keys and topic configs in docs/kafka.md.
 
 Usage: .venv/bin/python tools/generate_kafka.py [--check]
 """

@@ -7,7 +7,7 @@ Usage: .venv/bin/python tools/generate_kubernetes.py [--check]
     base/  base/monitoring/     what Helm makes of the chart without any values
     tls/   tls/monitoring/      the same with tls.enabled
 
-This script knows as much of Helm's templates as the chart needs for these; tests/deploy compares the result
+This script knows as much of Helm's templates as the chart needs for these; a test compares the result
 with that of Helm itself.
 """
 

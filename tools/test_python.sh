@@ -41,11 +41,11 @@ if [ ! "$venv/.installed" -nt pyproject.toml ]; then
     "$venv/bin/python" tools/install.py "installing for Python $version" --no-compile --editable '.[dev]'
     touch "$venv/.installed"
 fi
-tests=(tests/proto tests/machine tests/embedded tests/test_packages.py)
+tests=(tests/unit/proto tests/unit/machine tests/unit/embedded tests/unit/project/test_packages.py)
 [ -n "${QUICK:-}" ] || tests+=(
-    tests/client tests/node tests/testing
-    tests/storage/test_{files,parts,threads,platform,log,offset_index,deleted}.py
-    tests/raft/test_{transport,transport_tls,recent,outcomes,hardstate,accepting}.py
+    tests/unit/client tests/unit/node tests/cluster/testing
+    tests/unit/storage/test_{files,parts,threads,platform,log,offset_index,deleted}.py
+    tests/unit/raft/test_{transport,transport_tls,recent,outcomes,hardstate,accepting}.py
 )
 exec timeout "$limit" "$venv/bin/python" -m pytest -q -p no:cacheprovider -m 'not cluster' \
     --numprocesses auto --dist worksteal "${tests[@]}" "$@"

@@ -1,6 +1,6 @@
 # Unit tests of the alerts: promtool test rules deploy/prometheus/quorumlog.test.yml
 #
-# Each alert waits, fires and clears, and no other one fires along with it. tests/operate/test_rules.py runs them, and
+# Each alert waits, fires and clears, and no other one fires along with it. tests/system/monitoring/test_rules.py runs them, and
 # looks for an alert without a test.
 rule_files: [quorumlog.rules.yml]
 evaluation_interval: 1m

@@ -1,7 +1,7 @@
 """A real S3-compatible store on loopback, SeaweedFS, and a relay that makes it fail.
 
 micromamba create --prefix var/weed --channel conda-forge seaweedfs
-PATH=$PWD/var/weed/bin:$PATH .venv/bin/pytest tests/tiering
+PATH=$PWD/var/weed/bin:$PATH .venv/bin/pytest tests/cluster/tiering
 """
 
 import asyncio

@@ -27,8 +27,8 @@ from docker.models.containers import Container
 from docker.models.networks import Network
 from docker.types import EndpointConfig, IPAMConfig, IPAMPool
 
-from tests.docs.pages import DOCS, Block, blocks
 from tests.support.csi_driver import CsiDriver
+from tests.support.docs.pages import DOCS, Block, blocks
 from tests.support.nodes import free_ports
 from tests.support.observer import Observer
 from tests.support.replica import Replica

@@ -1,6 +1,6 @@
 """Snapshots: files with the expected output, so that the diff of a change shows its effect on users.
 
-    QUORUMLOG_RENEW_SNAPSHOTS=1 .venv/bin/python -m pytest tests/command/test_snapshots.py
+    QUORUMLOG_RENEW_SNAPSHOTS=1 .venv/bin/python -m pytest tests/unit/command/test_snapshots.py
 
 writes them again.
 """
@@ -11,7 +11,7 @@ import os
 from pathlib import Path
 
 RENEW = "QUORUMLOG_RENEW_SNAPSHOTS"
-DIRECTORY = Path(__file__).parents[1] / "command" / "snapshots"
+DIRECTORY = Path(__file__).parents[1] / "unit" / "command" / "snapshots"
 
 
 def check_snapshot(name: str, text: str, directory: Path = DIRECTORY) -> None:

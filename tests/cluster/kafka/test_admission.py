@@ -1,0 +1,80 @@
+"""The limits that the Kafka listener shares with the native listeners."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+
+import pytest
+from kio.schema.errors import ErrorCode
+
+from quorumlog.client import GuardFailed
+from quorumlog.node.service.appending.append_request import KEY_HASHES_MAX
+from quorumlog.proto.kafka import compression
+from quorumlog.testing.kafka import KafkaCluster
+from tests.cluster.kafka.wire import Record, Wire, batch, fetching, production
+
+pytestmark = pytest.mark.cluster
+
+MIB = 1 << 20
+
+
+def test_an_uncompressed_record_above_the_limit_of_the_node_is_refused(quorumlog_kafka):
+    with Wire(quorumlog_kafka.bootstrap_servers) as wire:
+        wire.create("t", configs={"max.message.bytes": str(4 * MIB)})
+        refused = wire.produce("t", batch(bytes(2 * MIB)))
+        assert refused.error_code == ErrorCode.message_too_large
+        assert "limits.record_bytes" in refused.error_message
+        assert wire.produce("t", batch(bytes(MIB), bytes(MIB))).base_offset == 0
+        assert wire.produce("t", batch(bytes(2 * MIB), codec=compression.GZIP)).base_offset == 2
+
+
+@pytest.mark.parametrize("extra", [0, 1])
+def test_the_limit_on_key_hashes_applies_to_the_whole_request(quorumlog_kafka, extra):
+    """Without hashes, a key guard fails after any append to its partition."""
+    counts = KEY_HASHES_MAX - 1 + extra, 1
+    partitions = [
+        {"index": number, "records": batch(*[Record(b"v", b"other")] * count)}
+        for number, count in enumerate(counts)
+    ]
+    client = quorumlog_kafka.client()
+    with Wire(quorumlog_kafka.bootstrap_servers) as wire:
+        client.create_topic("t", partitions=2, key_guards=True)
+        topics = [{"name": "t", "partition_data": partitions}]
+        (response,) = wire.call("Produce", 9, acks=-1, timeout=15_000, topic_data=topics).responses
+        assert [each.error_code for each in response.partition_responses] == [0, 0]
+        refusal = pytest.raises(GuardFailed, match="written before offset") if extra else nullcontext()
+        with refusal, client.transaction() as transaction:
+            transaction.expect_unchanged("t", 1, b"mine", 0)
+            transaction.send("t", b"v", b"mine", partition=1)
+
+
+@pytest.fixture
+def one_slot(tmp_path):
+    """The Kafka address of a node that runs one call at a time on each listener."""
+    cluster = KafkaCluster(tmp_path, 1)
+    cluster._nodes["n1"].environment["QUORUMLOG_LIMITS__CONCURRENT_CALLS"] = "1"
+    with cluster:
+        yield cluster.bootstrap_servers
+
+
+def test_a_request_beyond_the_limit_on_calls_waits_for_a_free_slot(one_slot):
+    with Wire(one_slot) as reader, Wire(one_slot) as writer:
+        writer.create("t")
+        reader.call("ApiVersions", 0)
+        reader.send("Fetch", 12, **fetching("t", {0: 0}), max_wait=1_000, min_bytes=1)
+        writer.call("ApiVersions", 0)  # the Fetch has arrived when this returns
+        writer.send("Produce", 9, **production("t", batch(b"late")))
+        assert reader.receive().responses[0].partitions[0].records == b"", "the write had to wait"
+        assert writer.receive().responses[0].partition_responses[0].base_offset == 0
+
+
+def test_pipelined_writes_and_closed_connections_release_their_slots(one_slot):
+    with Wire(one_slot) as first, Wire(one_slot) as second:
+        first.create("t")
+        with Wire(one_slot) as gone:
+            gone.send("Fetch", 12, **fetching("t", {0: 0}), max_wait=60_000, min_bytes=MIB)
+        for wire in (first, second) * 20:
+            wire.send("Produce", 9, **production("t", batch(b"v")))
+        responses = [wire.receive() for wire in (first, second) * 20]
+        offsets = [each.responses[0].partition_responses[0].base_offset for each in responses]
+        assert sorted(offsets) == list(range(40))

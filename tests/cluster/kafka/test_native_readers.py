@@ -1,0 +1,116 @@
+"""Native clients, those of the releases too, on topics with Kafka batches."""
+
+import json
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+from confluent_kafka import Consumer, Producer
+
+import quorumlog
+from quorumlog.backup.target import DirectoryTarget
+from quorumlog.backup.topic_restorer import TopicRestorer
+from quorumlog.proto.dead_letters import UNREAD_HEADER
+from tests.cluster.kafka.wire import Wire, batch
+from tests.compat.previous.build import CHECKOUT, released_build
+from tests.support.waiting import UNIT_S
+from tests.unit.backup.test_backup import back_up, silent
+
+pytestmark = pytest.mark.cluster
+
+CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
+WAIT_S = 20 * UNIT_S
+COMMAND = "-c", "import sys; from quorumlog.command.main import main; sys.exit(main(sys.argv[1:]))"
+PROGRAM = str(Path(__file__).with_name("native_program.py"))
+
+
+def fill(cluster, topic):
+    """Write 50 records under each codec and a native one, and commit an offset; return keys and values."""
+    written = []
+    with cluster.client().producer() as native:
+        for codec in CODECS:
+            producer = Producer({"bootstrap.servers": cluster.bootstrap_servers, "compression.type": codec})
+            for number in range(50):
+                written.append([f"key {number}", f"{codec} {number} " * 20])
+                producer.produce(topic, written[-1][1], written[-1][0], headers=[("null", None)])
+            assert producer.flush(WAIT_S) == 0
+            written.append([codec, "native"])
+            native.send(topic, b"native", codec.encode())
+    config = {"bootstrap.servers": cluster.bootstrap_servers, "group.id": "kafka"}
+    consumer = Consumer(config | {"auto.offset.reset": "earliest", "enable.auto.commit": False})
+    consumer.subscribe([topic])
+    consumer.commit(consumer.poll(WAIT_S), asynchronous=False)
+    consumer.close()
+    return written
+
+
+@pytest.mark.parametrize("commit", ["e65d860", "35a39b7", None])
+def test_every_release_reads_kafka_batches(quorumlog_kafka, commit):
+    build, topic = CHECKOUT if commit is None else released_build(commit), quorumlog_kafka.topic()
+    written = fill(quorumlog_kafka, topic)
+    if commit != "e65d860":  # which reads no thinned batch of any encoding
+        quorumlog_kafka.client().redact(topic, 0, 60)
+        del written[60]
+    found = json.loads(build.python(PROGRAM, quorumlog_kafka.servers, topic))
+    assert found.pop("consumer") == written
+    if commit != "e65d860":  # which has nothing else
+        assert found.pop("reverse") == written[::-1]
+        assert sorted(found.pop("queue")) == sorted(written)
+        assert found.pop("table") == dict(written)
+        assert found.pop("group") == ("kafka" if commit is None else "ordered")
+
+
+@pytest.mark.parametrize("commit", ["35a39b7", None])
+def test_a_backup_of_any_release_restores_kafka_batches_and_offsets(quorumlog_kafka, tmp_path, commit):
+    build, topic = CHECKOUT if commit is None else released_build(commit), quorumlog_kafka.topic()
+    written = fill(quorumlog_kafka, topic)
+    build.python(*COMMAND, "backup", str(tmp_path / "backup"), "-s", quorumlog_kafka.servers)
+    CHECKOUT.python(
+        *COMMAND,
+        "restore",
+        str(tmp_path / "backup"),
+        "--to",
+        str(tmp_path / "log"),
+        "--node-id",
+        "n1",
+    )
+    with quorumlog.open(tmp_path / "log") as log, log.consumer(topic, end="latest") as restored:
+        assert [[each.key.decode(), each.value.decode()] for each in restored] == written
+        assert [each.offset for each in log.describe_group("kafka").partitions] == [1]
+
+
+async def test_one_topic_is_restored_with_a_kafka_record_above_the_default_limit(quorumlog_kafka, tmp_path):
+    topic, target, value = quorumlog_kafka.topic(), DirectoryTarget(tmp_path / "backup"), bytes(2 << 20)
+    with Wire(quorumlog_kafka.bootstrap_servers) as wire:
+        assert wire.produce(topic, batch(value, codec=CODECS.index("zstd"))).error_code == 0
+    async with quorumlog.AsyncClient(quorumlog_kafka.servers) as client:
+        backup = await back_up(client, target)
+    async with quorumlog.open_async(tmp_path / "log", settings={"limits.record_bytes": "4MiB"}) as log:
+        assert await TopicRestorer(log, silent).restore(backup, target, topic, topic, resumes=False) == 1
+        async with log.consumer(topic, end="latest") as restored:
+            assert [each.value async for each in restored] == [value]
+
+
+def test_the_record_browser_shows_a_kafka_record_with_its_codec(quorumlog_kafka):
+    topic = quorumlog_kafka.topic()
+    written = fill(quorumlog_kafka, topic)
+    (node,) = quorumlog_kafka.client().status().nodes
+    with urlopen(f"http://{node.http_address}/topics/{topic}/records/0/110", timeout=WAIT_S) as response:
+        record = json.load(response)
+    assert (record["encoding"], record["codec"]) == ("kafka", "snappy")
+    assert record["value"]["size"] == len(written[110][1])
+
+
+def test_a_job_above_the_native_batch_limit_becomes_a_dead_letter_without_content(quorumlog_kafka):
+    client, topic, dead = quorumlog_kafka.client(), quorumlog_kafka.topic(), quorumlog_kafka.topic("dead")
+    large = {"compression.type": "zstd", "message.max.bytes": 16 << 20}
+    producer = Producer({"bootstrap.servers": quorumlog_kafka.bootstrap_servers} | large)
+    producer.produce(topic, bytes(9 << 20))
+    assert producer.flush(WAIT_S) == 0
+    with client.queue(topic, group=topic, max_attempts=1, dead_letters=dead) as queue:
+        job = next(queue)
+        assert len(job.record.value) == 9 << 20
+        job.nack()
+        with client.consumer(dead) as consumer:
+            (letter,) = consumer.getmany(timeout_ms=round(WAIT_S * 1000))
+    assert (letter.value, letter.headers[-1][0]) == (None, UNREAD_HEADER)

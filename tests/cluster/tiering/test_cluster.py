@@ -1,0 +1,200 @@
+"""Tiered storage on three node processes, through both protocols."""
+
+import json
+from contextlib import ExitStack, suppress
+
+import pytest
+from kio.schema.errors import ErrorCode
+
+from quorumlog.client import Client, QuorumlogError
+from tests.cluster.kafka.test_admin import alter, set_configs
+from tests.cluster.kafka.wire import Wire, batch, creation, fetching
+from tests.cluster.tiering.conftest import value_of
+from tests.compat.previous.build import released_build
+from tests.conftest import SHOWN_ON_FAILURE
+from tests.support.nodes import NodeCluster, free_ports
+from tests.support.object_store import FaultyRelay
+from tests.support.smalldisk import SmallDisk
+from tests.support.waiting import UNIT_S, eventually
+from tests.system.docs.test_pages import TIERED_STORAGE, run_page
+
+pytestmark = pytest.mark.cluster
+
+SETTINGS = {"log.segment_bytes": "256KiB", "log.replay_bytes": "1B"}
+COUNT = 400
+EARLIEST_LOCAL, LATEST_TIERED = -4, -5
+OLD_READER = """
+import json, sys
+from quorumlog.client import Client
+with Client(sys.argv[1]) as client, client.consumer("events", end="latest") as consumer:
+    print(json.dumps([record.value[:12].hex() for record in consumer]))
+"""
+
+
+@pytest.fixture
+def relay(seaweed):
+    with FaultyRelay(seaweed.port) as made, seaweed.in_environment(made.port):
+        yield made
+
+
+@pytest.fixture
+def nodes(tmp_path, relay, request):
+    with NodeCluster(tmp_path, 3, SETTINGS) as cluster:
+        request.node.stash[SHOWN_ON_FAILURE] = [cluster]
+        cluster.kafka = {}
+        for node, port in zip(cluster, free_ports(3), strict=True):
+            cluster.kafka[node.node_id] = f"127.0.0.1:{port}"
+            node.configure(
+                {"peers": cluster._peers(), **cluster._settings, "kafka.listen": f"127.0.0.1:{port}"}
+            )
+        cluster.start()
+        cluster.wait_for_leader()
+        yield cluster
+
+
+@pytest.fixture
+def client(nodes):
+    with Client(nodes.bootstrap_servers) as made:
+        yield made
+
+
+def send(client, first, end):
+    with client.producer() as producer:
+        for number in range(first, end):
+            producer.send("events", value_of(number))
+            if number % 10 == 0:
+                producer.flush()
+
+
+def wait_for_upload(client, size):
+    def is_uploaded():
+        tiered = client.describe_topic("events").tiered
+        return tiered and tiered.remote_bytes > size
+
+    eventually(is_uploaded, "the upload", units=90)
+
+
+def fill(client, seaweed):
+    bucket = seaweed.new_bucket()
+    client.set_setting("tiering.bucket", f"s3://{bucket}")
+    client.create_topic("events", local_retention_bytes="50KB")
+    send(client, 0, COUNT)
+    wait_for_upload(client, COUNT * 2000)
+    return bucket
+
+
+def read(client, **options):
+    with client.consumer("events", end="latest", **options) as consumer:
+        return [each.value for each in consumer]
+
+
+def test_the_how_to_works_as_printed(tmp_path, seaweed, request):
+    seaweed.new_bucket("history")
+    with seaweed.in_environment(), NodeCluster(tmp_path / "nodes") as cluster:
+        request.node.stash[SHOWN_ON_FAILURE] = [cluster]
+        cluster.start()
+        cluster.wait_for_leader()
+        run_page(TIERED_STORAGE, ",".join(cluster.bootstrap_servers), tmp_path)
+
+
+def test_every_replica_and_every_release_reads_remote_records(nodes, client, seaweed, relay):
+    fill(client, seaweed)
+    expected = [value_of(number) for number in range(COUNT)]
+    for node in nodes:
+        assert read(client, from_node=node.node_id) == expected
+    for commit in ("e65d860", "35a39b7", "f248bb03"):
+        printed = released_build(commit).python("-c", OLD_READER, nodes["n1"].client_address)
+        assert json.loads(printed) == [value[:12].hex() for value in expected]
+    assert client.compare_replicas().equal
+
+
+def test_an_outage_fails_remote_reads_and_delays_no_kafka_partition_beside_them(
+    nodes, client, seaweed, relay
+):
+    bucket = fill(client, seaweed)
+    client.create_topic("tail")
+    relay.fault = "silent"
+    with Wire(nodes.kafka[nodes.wait_for_leader()]) as wire:
+        assert wire.produce("tail", batch(b"new")).error_code == 0
+        topics = fetching("events", {0: 0})["topics"] + fetching("tail", {0: 0})["topics"]
+        request = fetching("tail", {0: 0}) | {"topics": topics, "max_wait": 60_000, "min_bytes": 1}
+        remote, tail = (each.partitions[0] for each in wire.call("Fetch", 12, **request).responses)
+        assert (remote.error_code, bool(remote.records), b"new" in tail.records) == (0, False, True)
+        waited = wire.fetch("events", max_wait=60_000, min_bytes=1)
+        assert waited.error_code.retriable
+        first_local = wire.list_offset("events", EARLIEST_LOCAL, version=9).offset
+        assert 0 < wire.list_offset("events", LATEST_TIERED, version=9).offset < COUNT
+        assert first_local > COUNT // 2 - 10
+        relay.fault = "denied"
+        with (
+            Client(nodes.bootstrap_servers, request_timeout_ms=int(3000 * UNIT_S)) as impatient,
+            pytest.raises(QuorumlogError, match=f"s3://{bucket}") as failed,
+        ):
+            read(impatient)
+        assert failed.value.retriable
+        relay.fault = None
+        eventually(
+            lambda: value_of(0) in (wire.fetch("events", max_wait=5_000, min_bytes=1).records or b""),
+            "a fetch",
+            60,
+        )
+        assert wire.list_offset("events", 0).offset == 0
+
+
+@pytest.mark.skipif(not SmallDisk.works(), reason="cannot mount a tmpfs")
+def test_disks_that_fill_up_during_an_outage_recover_under_load(tmp_path, seaweed, relay, request):
+    values = []
+
+    def write_until_refused(client):
+        with suppress(QuorumlogError), client.producer(delivery_timeout_ms=int(3000 * UNIT_S)) as producer:
+            while len(values) < limit:
+                producer.send("events", value := value_of(len(values), 900_000))
+                producer.flush()
+                values.append(value)
+        return len(values) == limit
+
+    with ExitStack() as stack:
+        cluster = NodeCluster(tmp_path, 3, {"log.segment_bytes": "8MiB", "log.clean_mb_per_s": 1000})
+        for node in cluster:
+            stack.enter_context(SmallDisk(node.data, 120 << 20))
+        request.node.stash[SHOWN_ON_FAILURE] = [stack.enter_context(cluster)]
+        cluster.start()
+        client = stack.enter_context(Client(cluster.bootstrap_servers))
+        client.set_setting("tiering.bucket", f"s3://{seaweed.new_bucket()}")
+        client.create_topic("events", local_retention="1h")
+        for node in cluster:
+            with Client(node.client_address) as own:
+                eventually(lambda: own.describe_topic("events", consistency="session").tiered, "tiering")
+        limit = 200
+        assert not write_until_refused(client)
+        relay.fault = "down"
+        eventually(lambda: client.alter_topic("events", local_retention="1ms"), "the change")
+        eventually(lambda: client.describe_topic("events").tiered.backlog_bytes > 32 << 20, "a backlog", 60)
+        relay.fault = None
+        eventually(lambda: write_until_refused(client), "more than a disk holds is written", units=150)
+        assert set(values) <= set(read(client))
+
+
+def test_kafka_configs_take_effect_only_when_set_with_a_bucket(nodes, client, seaweed):
+    tiered = {"remote.storage.enable": "true", "local.retention.ms": "5000"}
+    with Wire(nodes.kafka[nodes.wait_for_leader()]) as wire:
+        wire.create("events", 1, tiered)
+        assert set_configs(wire, "events") == tiered
+        client.set_setting("tiering.bucket", f"s3://{seaweed.new_bucket()}")
+        assert alter(wire, "IncrementalAlterConfigs", "events", {"retention.ms": "9000"}) == 0
+        assert set_configs(wire, "events")["remote.storage.enable"] == "false"
+        assert client.describe_topic("events", consistency="linearizable").local_retention_ms == 0
+        assert alter(wire, "IncrementalAlterConfigs", "events", {"remote.storage.enable": "true"}) == 0
+        assert client.describe_topic("events", consistency="linearizable").local_retention_ms == 5000
+        client.alter_topic("events", local_retention="0s", local_retention_bytes=77)
+        assert alter(wire, "IncrementalAlterConfigs", "events", {"retention.ms": "8000"}) == 0
+        shown = set_configs(wire, "events")
+        assert (shown["local.retention.ms"], shown["local.retention.bytes"]) == ("-2", "77")
+        compacted = creation("compacted", 1, tiered | {"cleanup.policy": "compact"})
+        (refused,) = wire.call("CreateTopics", 7, topics=[compacted]).topics
+        assert (refused.error_code, "cannot be tiered" in refused.error_message) == (
+            ErrorCode.invalid_config,
+            True,
+        )
+        assert alter(wire, "AlterConfigs", "events", {}) == 0
+        assert client.describe_topic("events", consistency="linearizable").local_retention_bytes == 0

@@ -1,0 +1,150 @@
+"""Data that was written once is read for ever."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import tarfile
+from pathlib import Path
+
+import pytest
+
+import quorumlog
+from quorumlog.node import verify
+from quorumlog.proto.batch import decode_batch
+from quorumlog.proto.entry import parse_entry
+from quorumlog.storage.archive.batch_file import BatchFile
+from quorumlog.storage.files import OsFiles
+from quorumlog.storage.format import KIND_COMMANDS
+from quorumlog.storage.log import Log
+from quorumlog.storage.offset_index import ActiveOffsetIndex
+from tests.compat.golden import make, make_archive, make_cleaned, make_transactions
+from tests.compat.previous import records
+
+HERE = Path(__file__).parent
+VERSIONS = sorted(path for path in HERE.iterdir() if path.name.startswith("version-"))
+
+
+def entries(version: Path) -> list[dict[str, object]]:
+    listed: list[dict[str, object]] = json.loads((version / "entries.json").read_text())
+    return listed
+
+
+@pytest.mark.parametrize("version", VERSIONS, ids=lambda version: version.name)
+def test_every_version_opens_and_holds_the_written_entries(version: Path, tmp_path: Path) -> None:
+    shutil.copytree(version, tmp_path / "data")
+    log = Log.open(tmp_path / "data" / "group-0", make.IDENTITY, options=make.OPTIONS)
+    assert (log.first_index, log.last_index) == (5, 14)
+    assert log.recovery.is_clean
+    assert not log.recovery.quarantined
+    expected = entries(version)
+    assert log.term_at(4) == expected[3]["term"]
+    for index in range(log.first_index, log.last_index + 1):
+        frame = log.read(index)
+        assert {
+            "index": frame.index,
+            "term": frame.term,
+            "kind": frame.kind,
+            "flags": frame.flags,
+            "chain": f"{frame.chain:016x}",
+            "payload": bytes(frame.payload()).hex(),
+        } == expected[index - 1]
+        if frame.kind == KIND_COMMANDS:
+            header, position = parse_entry(frame.payload())
+            batch = header.commands[0].operations[0].append.batch
+            columns = decode_batch(batch, bytes(frame.payload())[position:])
+            assert columns.values == [b"value of entry %d" % index, None]
+    base, state = log.load_snapshot()
+    assert (base, state) == (13, b"state as of 12")
+    log.close()
+
+
+@pytest.mark.parametrize("version", VERSIONS, ids=lambda version: version.name)
+def test_every_version_serves_records_by_offset_and_takes_appends(version: Path, tmp_path: Path) -> None:
+    shutil.copytree(version, tmp_path / "data")
+    log = Log.open(tmp_path / "data" / "group-0", make.IDENTITY, options=make.OPTIONS)
+    active = ActiveOffsetIndex(13)
+    active.ensure(make.TOPIC, 0, 16)
+    log.offset_indexes.begin(active)
+    located = log.offset_indexes.rows(make.TOPIC, 0, 5, 10_000, 100)
+    assert [row.base_offset for _, row in located] == [4, 6, 8, 10, 12, 14]
+    for base, row in located:
+        body = log.read_body(base, row.position, row.body_size)
+        assert decode_batch(row.header(), body).values[0] == b"value of entry %d" % row.raft_index
+    assert log.offset_indexes.offset_at_time(make.TOPIC, 0, make.TIME_MS + 9) == (10, make.TIME_MS + 9)
+    frame = make.Frame.build(15, 9, KIND_COMMANDS, make.produce(15), 0, log.last_chain)
+    log.append([frame])
+    log.close()
+    log = Log.open(tmp_path / "data" / "group-0", make.IDENTITY, options=make.OPTIONS)
+    assert log.last_index == 15
+    log.close()
+
+
+def test_this_build_writes_version_2_to_the_byte(tmp_path: Path) -> None:
+    """If this fails, the format has changed: it needs a new version number and a directory of its own."""
+    make.make(tmp_path / "group-0")
+    kept = HERE / "version-2" / "group-0"
+    for path in sorted(kept.rglob("*")):
+        if path.is_file():
+            assert (tmp_path / "group-0" / path.relative_to(kept)).read_bytes() == path.read_bytes(), (
+                path.name
+            )
+
+
+@pytest.mark.parametrize("newest_only", [False, True])
+@pytest.mark.parametrize("merges", [False, True])
+def test_archive_files_are_written_and_read_as_ever(newest_only: bool, merges: bool, tmp_path: Path) -> None:
+    rewritten = make_archive.make(tmp_path, newest_only=newest_only, merges=merges)
+    (name,) = rewritten.files
+    kept = HERE / "archive" / f"{name:020}.data"
+    assert (tmp_path / kept.name).read_bytes() == kept.read_bytes()
+    file = BatchFile.of_archive(OsFiles(), kept, lambda _: None)
+    rows = file.offset_index.rows(make.TOPIC, 0, 4, 10_000, 100)
+    read = {
+        row.base_offset + delta: value
+        for row in rows
+        for columns in [decode_batch(row.header(), file.read(row.position, row.body_size))]
+        for delta, value in zip(columns.offset_deltas, columns.values, strict=True)
+    }
+    entries = zip(range(4, 16, 2), (5, 7, 8, 9, 10, 11), strict=True)
+    values = {offset: b"value of entry %d" % entry for offset, entry in entries}
+    without_key = dict.fromkeys(range(5, 16, 2))
+    assert read == ({14: values[14]} | without_key if newest_only else values | without_key)
+
+
+def unpack(name: str, directory: Path) -> None:
+    with tarfile.open(HERE / name) as packed:
+        packed.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+        packed.extractall(directory)
+
+
+def test_a_directory_of_format_version_3_opens_and_upgrades(tmp_path: Path) -> None:
+    unpack("format-3.tar.gz", tmp_path)
+    assert verify.main([str(tmp_path / "data")]) == 0
+    with quorumlog.open(tmp_path / "data") as log:
+        records.resume(log)
+        assert log.status().feature_level == 3
+        log.upgrade()
+        assert [(each.name, each.mark) for each in log.list_producers()] == [("relay", 41)]
+    assert verify.main([str(tmp_path / "data")]) == 0
+
+
+def test_a_directory_with_archive_files_of_each_kind_opens(tmp_path: Path) -> None:
+    unpack("cleaned.tar.gz", tmp_path)
+    assert verify.main([str(tmp_path / "data")]) == 0
+    with quorumlog.open(tmp_path / "data", settings=make_cleaned.SETTINGS) as log:
+        for topic, offsets in make_cleaned.OFFSETS.items():
+            assert log.describe_topic(topic).archived is not None
+            with log.consumer(topic, end="latest") as consumer:
+                found = {record.offset: (record.key, record.value) for record in consumer}
+            assert found == {offset: make_cleaned.RECORDS[offset] for offset in offsets}
+
+
+def test_a_directory_with_kafka_transactions_opens(tmp_path: Path) -> None:
+    unpack("transactions.tar.gz", tmp_path)
+    assert verify.main([str(tmp_path / "data")]) == 0
+    with quorumlog.open(tmp_path / "data", settings=make_transactions.SETTINGS) as log:
+        log.forget_producer("open")  # aborts its transaction
+        with log.consumer("orders", end="latest") as consumer:
+            found = {record.offset: record.value for record in consumer}
+        assert found == {2: b"commit"} | dict.fromkeys((5, 6, 7), make_transactions.LATER)

@@ -1,0 +1,20 @@
+"""The accepted differences from the Python API of a release. Every other difference fails the tests."""
+
+# Release -> a regular expression for whole lines of the comparison -> why they are accepted.
+ACCEPTED = {
+    "e65d860": {
+        # The first two releases contradict each other, and the second applies (docs/api/deprecated.md).
+        r"quorumlog: __all__ lacks open": "`import *` would shadow the builtin",
+        r".*\.Record: tuple field 8 was absent, is fence": "a tuple has only one length",
+        r".*\.RecordMetadata: tuple field 4 was raft_index, is token": "a position has only one field",
+        r".*Consumer\.getmany: the default of timeout_ms was 0, is None": "a parameter has only one default",
+        # The signature differs, but every valid call works (tests/unit/client/test_deprecated.py).
+        r".*Consumer\.assign: parameter places is no longer at position 1": "`partitions` takes it there",
+        r".*\.(Record|Batch)Metadata: parameter (raft_index is gone|token is new and required)": (
+            "a wrapper of the constructor accepts `raft_index`"
+        ),
+        r".*\.PendingRecords?: parameter (thread|delivery|batch|position) is .*": (
+            "only a producer constructs these, from private objects"
+        ),
+    },
+}

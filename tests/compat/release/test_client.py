@@ -1,0 +1,103 @@
+"""The client of every release works with a cluster of this checkout."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from quorumlog.testing.cluster import LocalCluster
+from tests.compat.previous import COMMITS, records
+from tests.compat.previous.build import released_build
+from tests.support.waiting import UNIT_S, eventually
+
+pytestmark = pytest.mark.integration
+
+ROUND_TRIP = """
+import runpy, sys
+from quorumlog.client import Client
+program, servers, prefix = runpy.run_path(sys.argv[1]), *sys.argv[2:]
+with Client(servers) as client:
+    program["fill"](client, prefix)
+    program["resume"](client, prefix)
+"""
+
+# Writes a record, then reads the topic at one node for each consistency level that arrives on stdin.
+OWN_WRITE = """
+import sys
+from quorumlog.client import Client, QuorumlogError
+leader, follower, topic, timeout_ms = sys.argv[1:]
+with Client(leader, request_timeout_ms=int(timeout_ms)) as client:
+    with client.producer() as producer:
+        producer.send(topic, b"mine")
+    for line in sys.stdin:
+        try:
+            with client.consumer(topic, from_node=follower, end="latest", consistency=line.strip()) as read:
+                print([record.value for record in read])
+        except QuorumlogError as error:
+            print(type(error).__name__)
+"""
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    with LocalCluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("commit", COMMITS)
+def test_it_writes_and_reads_through_a_follower(commit: str, nodes: LocalCluster) -> None:
+    follower = min(set(nodes.node_ids) - {nodes.wait_leader()})
+    released_build(commit).python("-c", ROUND_TRIP, records.__file__, nodes.address(follower), commit)
+    with nodes.client() as client:
+        records.resume(client, commit)
+
+
+@pytest.mark.parametrize("commit", COMMITS)
+def test_it_reads_its_own_write_at_a_lagging_follower(commit: str, nodes: LocalCluster) -> None:
+    with reading_at_a_lagging_follower(commit, nodes) as read:
+        assert read("committed") == "[]"  # the follower responds, and lacks the record
+        assert read("session") in ("NotCaughtUp", "Timeout")
+        nodes.heal()
+        values = eventually(lambda: re.fullmatch(r"\[.*]", read("session")), "the follower catches up", 60)
+        assert values[0] == "[b'mine']"
+
+
+class ReleasedCluster(LocalCluster):
+    """Starts plain nodes: a release lacks the entry point that injects disk faults."""
+
+    async def _start(self, *node_ids: str) -> None:
+        for node in self._nodes:
+            node.entry_point = ["quorumlog.node"]
+        await super()._start(*node_ids)
+
+
+def test_a_stale_read_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The nodes of 35a39b7 have this defect: they ignore the session token of an e65d860 client."""
+    release = released_build("35a39b7")
+    monkeypatch.setenv("PYTHONPATH", release.environment["PYTHONPATH"])
+    with ReleasedCluster(tmp_path) as nodes, reading_at_a_lagging_follower("e65d860", nodes) as read:
+        assert read("session") == "[]"
+
+
+@contextmanager
+def reading_at_a_lagging_follower(commit: str, nodes: LocalCluster) -> Iterator[Callable[[str], str]]:
+    """The follower is partitioned before the write, so it cannot have the record until `nodes.heal()`."""
+
+    def read(consistency: str) -> str:
+        print(consistency, file=client.stdin, flush=True)
+        return client.stdout.readline().strip()
+
+    release, topic, leader = released_build(commit), nodes.topic(), nodes.wait_leader()
+    follower = min(set(nodes.node_ids) - {leader})
+    arguments = nodes.address(leader), nodes.address(follower), topic, str(int(2000 * UNIT_S))
+    nodes.wait_caught_up()
+    nodes.partition([follower])
+    try:
+        with release.running("-c", OWN_WRITE, *arguments) as client:
+            yield read
+    finally:
+        nodes.heal()

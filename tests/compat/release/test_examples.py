@@ -1,0 +1,42 @@
+"""The Python examples of every release run on this checkout's package, driven by that release's own tests."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests.compat.previous import COMMITS
+from tests.compat.previous.build import CHECKOUT, Build, patched_build, released_build
+
+pytestmark = pytest.mark.integration
+
+
+def run_examples(release: Build, package: Build, directory: Path, *options: str) -> str:
+    """The source of a release has no `quorumlog`; on the path it supplies only the helpers of its tests."""
+    (directory / "pytest.ini").write_text(
+        "[pytest]\naddopts = -p no:hypothesispytest\nmarkers =\n  cluster\n  integration\n"
+    )
+    own = ["-c", str(directory / "pytest.ini"), f"--basetemp={directory / 'tmp'}", "--noconftest", "-q"]
+    build = replace(package, path=(*package.path, release.source))
+    return build.python("-m", "pytest", *own, *options, str(release.source / "tests" / "examples"), units=280)
+
+
+@pytest.mark.parametrize("commit", COMMITS)
+def test_the_examples_of_a_release_run(commit: str, tmp_path: Path) -> None:
+    release = released_build(commit)
+    tests = "".join(file.read_text() for file in (release.source / "tests" / "examples").glob("*.py"))
+    assert [
+        file.name for file in (release.source / "examples").glob("*.py") if f'"{file.stem}"' not in tests
+    ] == []
+    assert re.search(
+        r"^\d+ passed(, \d+ warnings?)? in ", run_examples(release, CHECKOUT, tmp_path), re.MULTILINE
+    )
+
+
+def test_a_break_is_found(tmp_path: Path) -> None:
+    broken = patched_build(tmp_path, "from quorumlog.client import Record\ndel Record.datetime")
+    with pytest.raises(AssertionError, match="has no attribute 'datetime'"):
+        run_examples(released_build(COMMITS[0]), broken, tmp_path, "-k", "account")

@@ -1,0 +1,79 @@
+"""Every configuration key and HTTP route of every release still exists. Defaults are unchanged."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from quorumlog.node.config import settings
+from tests.compat.previous import COMMITS
+from tests.compat.previous.build import CHECKOUT, Build, patched_build, released_build
+from tests.compat.release.surfaces import routes
+from tests.support.nodes import free_ports
+
+pytestmark = pytest.mark.integration
+
+Extract = Callable[[Build, Path], set[str]]
+
+REPLICATED = """
+import quorumlog, sys
+with quorumlog.open(sys.argv[1]) as log:
+    print(*(each.key for each in getattr(log, "settings", list)() if each.replicated))
+"""
+
+
+def flags(directory: Path) -> list[str]:
+    client, peer, http = (f"127.0.0.1:{port}" for port in free_ports(3))
+    listen = [f"--client-listen={client}", f"--peer-listen={peer}", f"--http-listen={http}"]
+    return ["--node-id=n1", f"--data={directory}", f"--peers=n1={peer}", *listen]
+
+
+def settings_of(build: Build, directory: Path) -> set[str]:
+    """Return each key of a node, each key with its default, and the keys of `cluster config set`."""
+    shown = build.python("-m", "quorumlog.node", "--print-config", *flags(directory))
+    keys = re.findall(r"^(?:# )?([\w.]+) (?:=|is not set)", shown, re.MULTILINE)
+    defaults = re.findall(r"^(.*)  # default$", shown, re.MULTILINE)
+    replicated = build.python("-c", REPLICATED, str(directory)).split()
+    assert {"tls.key", 'cluster = "quorumlog"'} <= {*keys, *defaults}, shown
+    return {*keys, *defaults, *(f"{key} is replicated" for key in replicated)}
+
+
+def routes_of(build: Build, directory: Path) -> set[str]:
+    found = set(json.loads(build.python(routes.__file__, *flags(directory))))
+    assert "GET /metrics" in found
+    return found
+
+
+@pytest.mark.parametrize("extract", [settings_of, routes_of])
+@pytest.mark.parametrize("commit", COMMITS)
+def test_nothing_of_a_release_is_missing(commit: str, extract: Extract, tmp_path: Path) -> None:
+    missing = extract(released_build(commit), tmp_path / "old") - extract(CHECKOUT, tmp_path / "new")
+    # This default is now the minimum of a rate that follows the data: see docs/how-to/upgrade.md.
+    assert missing <= {'log.scrub_mb_per_s = "4"'}
+
+
+@pytest.mark.parametrize(
+    ("extract", "patch", "missing"),
+    [
+        (
+            settings_of,
+            f"from {settings.__name__} import SETTINGS\n"
+            "object.__setattr__(SETTINGS['raft.heartbeat'], 'default', '50ms')",
+            {'raft.heartbeat = "100ms"'},
+        ),
+        (
+            routes_of,
+            "from starlette.routing import Route\nmake = Route.__init__\n"
+            "Route.__init__ = lambda self, path, *a, **k: make(self, path.replace('livez', 'live'), *a, **k)",
+            {"GET /livez", "HEAD /livez"},
+        ),
+    ],
+    ids=["default", "route"],
+)
+def test_a_break_is_found(extract: Extract, patch: str, missing: set[str], tmp_path: Path) -> None:
+    broken = patched_build(tmp_path, patch)
+    assert extract(CHECKOUT, tmp_path / "old") - extract(broken, tmp_path / "new") == missing

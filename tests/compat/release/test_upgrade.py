@@ -1,0 +1,176 @@
+"""Row 57: the newest release and this checkout as processes: in one cluster, and on the same directories."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from quorumlog.client import Client, QuorumlogError
+from quorumlog.node.__main__ import EXIT_CANNOT_START
+from tests.compat.previous import COMMITS, shop
+from tests.compat.previous.build import Build, next_build, released_build
+from tests.conftest import StartCluster
+from tests.support.load import Load, check_replica
+from tests.support.nodes import NodeCluster, NodeProcess
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.integration
+
+TOPIC = "events"
+
+
+@pytest.fixture(scope="module")
+def old() -> Build:
+    return released_build(COMMITS[-1])
+
+
+@pytest.fixture(scope="module")
+def new(tmp_path_factory: pytest.TempPathFactory, old: Build) -> Build:
+    return next_build(tmp_path_factory.mktemp("next"), old)
+
+
+def switch(cluster: NodeCluster, build: Build, *names: str) -> None:
+    """Start these nodes with a build, after stopping those that run."""
+    for name in names:
+        if cluster[name].is_running:
+            cluster[name].stop()
+        cluster[name].environment.update(build.environment)
+    cluster.start(*names)
+    cluster.wait_for_leader()
+    for name in names:
+        status = eventually(lambda name=name: cluster.status(name), f"{name} answers")
+        assert status.feature_level_max == build.level
+
+
+def upgrade(client: Client, level: int = 0) -> int | str:
+    """Return the level after an upgrade, or why it was refused."""
+    try:
+        return client.upgrade(level)
+    except QuorumlogError as error:
+        return error.message
+
+
+def level_at(client: Client, name: str) -> int:
+    return client.status(node=name, local=True).feature_level
+
+
+def lead(client: Client, name: str) -> None:
+    def leads() -> bool:
+        try:
+            return client.transfer_leadership(name) == name
+        except QuorumlogError:  # it is still catching up
+            return False
+
+    eventually(leads, f"{name} leads", 60)
+
+
+def check_refused(node: NodeProcess, old: Build, new: Build) -> None:
+    """It ends when it meets the level in its own log; until then its peers refuse it."""
+    said_before = len(node.log_text())
+    node.environment.update(old.environment)
+    node.start()
+    by_peers = f"{node.node_id} supports feature level {old.level}, but the cluster is at level {new.level}"
+    eventually(lambda: not node.is_running or by_peers in node.log_text(), "it is refused", 60)
+    said = node.log_text()[said_before:]
+    assert "Traceback" not in said
+    if by_peers in said:
+        node.kill()
+    else:
+        assert node.wait_for_exit() == EXIT_CANNOT_START
+        assert f"expected at most {old.level}, got {new.level}: a newer quorumlog wrote this log" in said
+
+
+def test_rolling_upgrade_and_rollback_under_load(start_cluster: StartCluster, old: Build, new: Build) -> None:
+    cluster = start_cluster(settings={"log.segment_entries": 200}, serving=False)
+    switch(cluster, old, *cluster.nodes)
+    cluster.replica("n1").create_topic(TOPIC)
+    servers = cluster.bootstrap_servers
+    with Client(servers) as client, Load("load", servers, TOPIC) as load:
+
+        def roll(build: Build, *names: str) -> None:
+            for name in names:
+                eventually(lambda name=name: client.check_stop(name).safe, f"{name} may stop", 60)
+                switch(cluster, build, name)
+                lead(client, name)  # so each build leads the other one
+                load.wait_for_more(200)
+
+        load.wait_for_more(200)
+        roll(new, "n1", "n2")
+        eventually(lambda: upgrade(client) == old.level, "the level stays")
+        eventually(lambda: "is not supported by n3" in str(upgrade(client, new.level)), "n3 is named")
+        roll(new, "n3")
+        roll(old, "n3", "n2", "n1")  # even after all nodes have run the new version
+        roll(new, "n1", "n2", "n3")
+        eventually(lambda: upgrade(client) == new.level, "the level rises")
+
+        eventually(lambda: all(level_at(client, name) == new.level for name in cluster.nodes), "all know it")
+        cluster["n1"].stop()
+        check_refused(cluster["n1"], old, new)
+        load.wait_for_more(200)
+        switch(cluster, new, "n1")
+        load.wait_for_more(200)
+        promised = load.finish()
+        for name in cluster.nodes:
+            check_replica(cluster.replica(name), TOPIC, promised)
+        assert client.compare_replicas().equal
+
+
+@pytest.mark.parametrize("segment_entries", [2, 1000], ids=["level in a state", "level in an entry"])
+def test_the_old_version_refuses_a_newer_log_and_leaves_it_usable(
+    start_cluster: StartCluster, old: Build, new: Build, segment_entries: int
+) -> None:
+    cluster = start_cluster(1, {"log.segment_entries": segment_entries}, serving=False)
+    switch(cluster, new, "n1")
+    with Client(cluster.bootstrap_servers) as client:
+        for name in "abcdef":
+            client.create_topic(name)
+    cluster.stop()
+    check_refused(cluster["n1"], old, new)
+    switch(cluster, new, "n1")
+    with Client(cluster.bootstrap_servers) as client:
+        assert len(client.list_topics(consistency="linearizable")) == 6
+
+
+@pytest.mark.parametrize("direction", ["upgrade after a crash", "rollback"])
+def test_groups_queues_and_data_files_survive(
+    start_cluster: StartCluster, old: Build, new: Build, direction: str
+) -> None:
+    """The program keeps its version, so each client also meets the other version's node."""
+    cluster = start_cluster(1, {"log.segment_entries": 8}, serving=False)
+    node = cluster["n1"]
+    switch(cluster, old, "n1")
+    cluster.replica("n1").create_topic(TOPIC)  # the first command decides the log's level
+    writer, reader = (new, old) if direction == "rollback" else (old, new)
+    if writer is new:
+        switch(cluster, new, "n1")
+    writer.python(shop.__file__, "fill", node.client_address)
+
+    def prices() -> list[int]:
+        with Client(node.client_address) as client:
+            return [record.offset for record in client.consumer("prices", end="latest")]
+
+    eventually(lambda: len(prices()) <= shop.KEYS + 8, "all but the last segment is compacted", 90)
+    kept = prices()
+    assert list(node.data.rglob("*.data"))
+    if writer is old:
+        node.kill()
+
+    switch(cluster, reader, "n1")
+    writer.python(shop.__file__, "resume", node.client_address)
+    assert set(prices()) <= set(kept)
+    node.stop()
+    reader.python("-m", "quorumlog.node.verify", str(node.data))
+
+
+def test_an_old_embedded_log_refuses_a_newer_directory(old: Build, new: Build, tmp_path: Path) -> None:
+    program = """
+import sys, quorumlog, quorumlog.client
+try:
+    with quorumlog.open(sys.argv[1]) as log:
+        log.ensure_topic("orders")
+except quorumlog.client.DirectoryRefused as error:
+    print(error)
+"""
+    assert new.python("-c", program, str(tmp_path / "log")) == ""
+    assert "a newer quorumlog wrote this log" in old.python("-c", program, str(tmp_path / "log"))

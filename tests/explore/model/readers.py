@@ -1,0 +1,118 @@
+"""The ways to read a topic. Each reads, and returns a check for when the topic has been observed again.
+
+The cleaner works meanwhile, so a reader has to give all that is readable afterwards, and nothing that was not
+readable before. Those in WAITING read to the topic's end, so they wait for its open Kafka transactions.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from tests.explore.model.oracle import COMMITTED, check_content
+
+IDLE_MS = 300
+
+
+@dataclass
+class Progress:
+    """How far a group or a queue has come."""
+
+    given: set = field(default_factory=set)
+    passed: set = field(default_factory=set)  # gaps included: an undo may fill them later
+
+
+async def read_backwards(log, topic, _directory):
+    before = topic.present
+    async with log.consumer(topic.name, reverse=True) as consumer:
+        records = [record async for record in consumer]
+    _check_order(records[::-1])
+    return _between(topic, before, records, Progress())
+
+
+async def read_in_group(log, topic, _directory):
+    before, name, records = topic.readable, f"group-{topic.number}", []
+    async with log.consumer(topic.name, group=name, on_gap=lambda *_: None) as consumer:
+        await log.configure_group(name, expires_after_ms=0)
+        while (more := await consumer.getmany(IDLE_MS)) or not await consumer.assignment():
+            records += more
+    _check_order(records)
+    return _between(topic, before, records, topic.progress.setdefault(name, Progress()))
+
+
+async def read_as_queue(log, topic, _directory):
+    before, name, records = topic.readable, f"queue-{topic.number}", []
+    async with log.queue(topic.name, group=name, idle_ms=IDLE_MS) as queue:
+        async for job in queue:
+            records.append(job.record)
+            await job.ack()
+    await log.configure_group(name, expires_after_ms=0)
+    return _between(topic, before, records, topic.progress.setdefault(name, Progress()))
+
+
+async def read_new_table(log, topic, _directory):
+    present = [each for each in topic.records if each.is_present]
+    async with log.table(topic.name) as table:
+        items = dict(await table.items())
+    before = _newest(present)
+
+    def check():
+        after = _newest(each for each in topic.records if each.is_present)
+        for key in {*items, *before}:
+            assert items.get(key) in (before.get(key), after.get(key)), f"a new table is wrong about {key}"
+
+    return check
+
+
+async def read_stored_table(log, topic, directory):
+    """It keeps values that limits have deleted, or that were redacted, but it misses no write or deletion."""
+    before = topic.present
+    async with log.table(topic.name, store=directory / f"{topic.name}.db") as table:
+        items = dict(await table.items())
+
+    def check():
+        assert items.keys() <= {record.key for record in topic.records}, f"a table has {list(items)}"
+        for number, partition in enumerate(topic.partitions):
+            committed = [each for each in partition.records if each.state == COMMITTED]
+            for key in {record.key for record in partition.records} - {None}:
+                allowed = set()
+                for record in reversed([each for each in committed if each.key == key]):
+                    allowed.add(record.value)
+                    is_deletion = record.size is None and (record.is_key_redacted or not record.is_redacted)
+                    if is_deletion or (record.is_present and (number, record.offset) in before):
+                        break
+                else:
+                    allowed.add(None)
+                assert items.get(key) in allowed, f"a stored table has {items.get(key)!r:.20} for {key}"
+
+    return check
+
+
+READERS = (read_backwards, read_in_group, read_as_queue, read_new_table, read_stored_table)
+WAITING = (read_backwards, read_new_table, read_stored_table)
+
+
+def _newest(records):
+    return {each.key: each.value for each in records if each.state == COMMITTED and each.key is not None}
+
+
+def _check_order(records):
+    for partition in {record.partition for record in records}:
+        offsets = [record.offset for record in records if record.partition == partition]
+        assert offsets == sorted(offsets), f"partition {partition}: offsets {offsets}"
+
+
+def _between(topic, before, records, progress):
+    for each in records:
+        check_content(topic.partitions[each.partition].records[each.offset], each)
+    got = [(each.partition, each.offset) for each in records]
+
+    def check():
+        assert len(got) == len({*got}), f"{topic.name}: some of {got} came twice"
+        extra, missed = {*got} - (before - progress.given), topic.readable - progress.passed - {*got}
+        assert not extra, f"{topic.name}: {sorted(extra)} were given before, or were not readable"
+        assert not missed, f"{topic.name}: {sorted(missed)} were left out"
+        progress.given.update(got)
+        for number, partition in enumerate(topic.partitions):
+            progress.passed.update((number, offset) for offset in range(partition.stable_end))
+
+    return check

@@ -1,0 +1,172 @@
+"""World: an event loop in virtual time, on which a real embedded log runs without threads or processes."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import ExitStack
+from functools import partial
+from unittest.mock import patch
+
+from quorumlog.node.cleaner import compaction_steps, planner, rewrite_process, sweeper
+from quorumlog.node.raft_group import object_store
+from quorumlog.node.service import bucket_setting
+from quorumlog.proto.deadline import Deadline
+from quorumlog.raft import consensus, engine
+from quorumlog.storage.archive import remote_file, source
+from quorumlog.storage.archive.rewrite import rewrite_all
+from quorumlog.storage.archive.source import OpenFiles
+from quorumlog.storage.segment_directory import SegmentDirectory
+from tests.explore.model.store import StoreClient
+
+EPOCH_S = 1_800_000_000
+TURN_S = 1e-5  # what one turn of the loop takes
+TURNS_MAX = 200_000  # of one call: a hundred times the usual
+BATCH_S = 0.02  # what the condenser takes for a batch, so that other steps happen meanwhile
+SMALLEST = (compaction_steps, "GROUP_BYTES", 1), (planner, "STEP_S", 0), (planner, "STEP_BYTES", 1)
+
+
+class Stuck(AssertionError):
+    """A call does not end."""
+
+
+class World(asyncio.BaseEventLoop):
+    """When nothing is ready, the clock moves to the next timer. Code on other loops sees the real clocks."""
+
+    def __init__(self, file_bytes=1 << 20, smallest=(), many_ranges=planner.MANY_RANGES, store=None):
+        """`file_bytes`: the size at which the condenser begins another archive file.
+
+        `smallest`: the constants of the cleaner that get their lowest value.
+        """
+        super().__init__()
+        self.problems = []  # exceptions that no one has received
+        self.behind_s = 0  # how far the wall clock was set back; `now_ms` ignores that
+        self.on_turn = lambda: None
+        self._now_s = 1.0
+        self._turns = self._condensing = 0
+        self._file_bytes = file_bytes
+        self._selector = self
+        self._clock_resolution = TURN_S / 10
+        self.set_exception_handler(lambda _, context: self.problems.append(context))
+        self._patches = ExitStack()
+        monotonic = _either(time.monotonic, self.time)
+        for owner, name, stand_in in (
+            (time, "monotonic", monotonic),
+            (time, "time", _either(time.time, self.wall_s)),
+            (time, "time_ns", _either(time.time_ns, lambda: int(self.wall_s() * 1e9))),
+            (Deadline.after.__func__, "__defaults__", (monotonic,)),
+            (Deadline.__init__, "__defaults__", (monotonic,)),
+            (engine.syncobj_module, "monotonicTime", monotonic),
+            (consensus, "ThreadWorker", _Worker),
+            (rewrite_process, "run_rewrites", self._condense),
+            (planner, "MANY_RANGES", many_ranges),
+            (source, "Bucket", partial(StoreClient, store, "download")),
+            (object_store, "Bucket", partial(StoreClient, store, "read")),
+            (bucket_setting, "Bucket", partial(StoreClient, store, "read")),
+            (object_store, "in_own_thread", partial(self.run_in_executor, None)),
+            (sweeper, "GRACE_S", 1.0),
+            (remote_file, "BLOCK_BYTES", 24 << 10),  # a large record crosses blocks
+            *(each for each in SMALLEST if each[1] in smallest),
+        ):
+            self._patches.enter_context(patch.object(owner, name, stand_in))
+
+    @property
+    def now_ms(self):
+        return int((EPOCH_S + self._now_s) * 1000)
+
+    @property
+    def is_condensing(self):
+        return bool(self._condensing)
+
+    def wall_s(self):
+        return EPOCH_S + self._now_s - self.behind_s
+
+    def run(self, coroutine):
+        self._turns = 0
+        return self.run_until_complete(coroutine)
+
+    async def jump(self, seconds):
+        """Let time pass at no cost, as if the process slept while it had nothing to do."""
+        await asyncio.sleep(BATCH_S)
+        while self._condensing:  # noqa: ASYNC110 - virtual time
+            await asyncio.sleep(1)
+        self._now_s += seconds
+
+    def close(self):
+        with self._patches:
+            for task in (tasks := asyncio.all_tasks(self)):
+                task.cancel()
+            if tasks:
+                self.run(asyncio.wait(tasks, timeout=60))
+            self.run(self.shutdown_asyncgens())
+            super().close()
+
+    async def _condense(self, log, orders, _bytes_per_s):
+        archive, outcomes = log.archive, []
+        archive.prepare()
+        segments = SegmentDirectory(archive.directory.files, archive.directory.path.parent / "log")
+        self._condensing += 1
+        try:
+            for step in rewrite_all(
+                orders, OpenFiles(segments, archive.directory), "model", self._file_bytes
+            ):
+                if isinstance(step, int):
+                    await asyncio.sleep(BATCH_S)
+                else:
+                    outcomes.append(step)
+            archive.adopt_all(orders, outcomes)
+        finally:
+            self._condensing -= 1
+            archive.remove_unfinished("model")
+        return outcomes
+
+    # What asyncio calls
+
+    def time(self):
+        return self._now_s
+
+    def select(self, timeout_s):
+        self.on_turn()
+        self._turns += 1
+        if timeout_s is None or self._turns > TURNS_MAX:
+            raise Stuck(f"no end after {self._turns} turns of the event loop")
+        self._now_s += max(timeout_s, TURN_S)
+
+    def run_in_executor(self, _executor, function, *arguments):
+        async def call():
+            return function(*arguments)
+
+        return self.create_task(call())
+
+    def _process_events(self, _events):
+        pass
+
+    def _write_to_self(self):
+        pass
+
+
+class _Worker:
+    """Raft's worker thread: the work happens in the loop's next turn."""
+
+    def __init__(self, _name, guard):
+        self._loop, self._guard = asyncio.get_running_loop(), guard
+
+    def submit(self, work, done):
+        self._loop.call_soon(self._work, work, done)
+
+    def _work(self, work, done):
+        error = None
+        try:
+            work()
+        except Exception as caught:  # noqa: BLE001 - whatever it is, the loop must hear of it
+            error = caught
+        self._loop.call_soon(self._guard, partial(done, error))
+
+    def end(self):
+        pass
+
+    stop = end
+
+
+def _either(real, virtual):
+    return lambda: virtual() if isinstance(asyncio._get_running_loop(), World) else real()

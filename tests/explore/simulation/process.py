@@ -1,0 +1,222 @@
+"""What a node's process asks of the machine under it besides disk and network: clocks, randomness, threads.
+
+`install` puts a stand-in for each in the place of the real thing. A stand-in asks which loop is running:
+in a simulated one it is the simulation's, anywhere else the real thing, so that other tests of the same
+process are not touched. A script that calls into a replica from outside of any loop gets `stage.cluster`'s
+clock.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, Final
+
+from quorumlog.client.connection import connection, stale_reads, targets, topics
+from quorumlog.client.consumer.fetching import reader, replica_choice
+from quorumlog.client.consumer.group import membership, stream
+from quorumlog.client.producer import producer as producer_module
+from quorumlog.client.producer import sender
+from quorumlog.client.queue import jobs as queue_jobs
+from quorumlog.client.queue import sender as job_sender
+from quorumlog.client.transaction import outbox, transaction
+from quorumlog.node.cleaner import rewrite_process
+from quorumlog.node.service.group.queue import manager as queue_manager
+from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.invariants import enforce
+from quorumlog.raft import consensus as consensus_module
+from quorumlog.raft import engine as engine_module
+from quorumlog.raft import event_loop
+from quorumlog.raft.network import transport as transport_module
+from quorumlog.storage import keyring
+from quorumlog.storage.archive.request import Outcome, RewriteRequest
+from quorumlog.storage.archive.rewrite import rewrite_all
+from quorumlog.storage.archive.source import OpenFiles
+from quorumlog.storage.log import Log
+from quorumlog.storage.segment_directory import SegmentDirectory
+from tests.explore.simulation.events import Running, get_running
+from tests.explore.simulation.loop import SimulatedLoop
+from tests.explore.simulation.network import Acceptor, NodeLoop
+from tests.explore.simulation.paths import CountedReplica
+
+if TYPE_CHECKING:
+    from tests.explore.simulation.cluster import Cluster
+
+
+class Stage:
+    """The clusters that are open; a script plays with the newest."""
+
+    def __init__(self) -> None:
+        self.clusters: list[Cluster] = []
+
+    @property
+    def cluster(self) -> Cluster | None:
+        return self.clusters[-1] if self.clusters else None
+
+    def clear(self) -> None:
+        """End all of them: nothing of theirs is left waiting, and time is real again."""
+        while self.clusters:
+            self.clusters[-1].close()
+
+
+stage = Stage()
+
+
+class Randomness:
+    """Stands for the module `random`; draws from the cluster's generator within a simulation."""
+
+    def __getattr__(self, name: str) -> Any:
+        loop = get_running()
+        if isinstance(loop, NodeLoop):
+            return getattr(loop.node.cluster.random, name)
+        if stage.cluster is not None and (loop is None or isinstance(loop, SimulatedLoop)):
+            return getattr(stage.cluster.random, name)
+        return getattr(random, name)
+
+
+def monotonic() -> float:
+    """Stands for time.monotonic."""
+    events = Running.events
+    if events is not None:
+        return events.now
+    if stage.cluster is not None and not isinstance(get_running(), asyncio.BaseEventLoop):
+        return stage.cluster.events.now
+    return time.monotonic()
+
+
+def time_ns() -> int:
+    """Stands for time.time_ns: each node has its own wall clock, which may be wrong and may jump."""
+    loop = get_running()
+    if isinstance(loop, NodeLoop):
+        return loop.node.wall_clock_ns()
+    if isinstance(loop, SimulatedLoop):  # a client's
+        return int(loop.time() * 1e9)
+    if loop is None and stage.cluster is not None:
+        return int(stage.cluster.events.now * 1e9)
+    return time.time_ns()
+
+
+class Worker:
+    """raft's worker thread in simulated time: one piece of work after the other.
+
+    A piece takes effect at one moment of the time that it takes, and is answered at its end: so data may be
+    on the disk long before that is known.
+    """
+
+    def __init__(self, name: str, guard: Callable[[Callable[[], None]], None]) -> None:
+        loop = get_running()
+        assert isinstance(loop, NodeLoop)
+        self._loop = loop
+        self._guard = guard
+        self._free_at = 0.0
+
+    def submit(self, work: Callable[[], None], done: Callable[[BaseException | None], None]) -> None:
+        node, now = self._loop.node, self._loop.time()
+        start = max(self._free_at, now)
+        self._free_at = end = start + node.cluster.draw(node.disk_delay or node.cluster.conditions.disk_delay)
+        effect = end if node.cluster.random.random() < 0.5 else node.cluster.random.uniform(start, end)
+        result: list[BaseException | None] = []
+        self._loop.call_at(effect, self._work, work, result)
+        self._loop.call_at(end, self._answer, work, done, result)
+
+    def end(self) -> None:
+        """There is no thread that would have to end."""
+
+    def stop(self) -> None:
+        """Nothing is left to be done: the engine has drained before."""
+
+    def _work(self, work: Callable[[], None], result: list[BaseException | None]) -> None:
+        if result:
+            return  # done already: a pause that ended let the answer pass
+        try:
+            work()
+        except Exception as error:  # noqa: BLE001 (whatever it is, the loop must hear of it)
+            result.append(error)
+        else:
+            result.append(None)
+
+    def _answer(
+        self,
+        work: Callable[[], None],
+        done: Callable[[BaseException | None], None],
+        result: list[BaseException | None],
+    ) -> None:
+        self._work(work, result)
+        self._guard(partial(done, result[0]))
+
+
+BATCHES_AT_ONCE: Final = 10
+
+
+async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> list[Outcome]:
+    """What a process of its own does, piece by piece in simulated time."""
+    loop = get_running()
+    assert isinstance(loop, NodeLoop)
+    archive, cluster = log.archive, loop.node.cluster
+    archive.prepare()
+    segments = SegmentDirectory(archive.directory.files, archive.directory.path.parent / "log")
+    file_bytes = cluster.random.choice((500, 5_000, 1 << 20))
+    outcomes: list[Outcome] = []
+    steps = rewrite_all(orders, OpenFiles(segments, archive.directory), "process", file_bytes)
+    try:
+        for number, step in enumerate(steps):
+            if not isinstance(step, int):
+                outcomes.append(step)
+            elif number % BATCHES_AT_ONCE == 0:
+                await asyncio.sleep(cluster.draw(cluster.conditions.disk_delay))
+    except (Exception, asyncio.CancelledError):  # but not the death of the node
+        archive.remove_unfinished("process")
+        raise
+    archive.adopt_all(orders, outcomes)
+    archive.remove_unfinished("process")
+    archive.directory.sync()
+    return outcomes
+
+
+_RealCondense = rewrite_process.run_rewrites
+
+
+def _condense(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> Awaitable[list[Outcome]]:
+    is_simulated = isinstance(get_running(), NodeLoop)
+    return (run_rewrites if is_simulated else _RealCondense)(log, orders, bytes_per_s)
+
+
+_RealWorker = consensus_module.ThreadWorker
+_RealAcceptor = transport_module.Acceptor
+
+
+def _acceptor(make: Callable[[], Any], tls: Any) -> Any:
+    return Acceptor(make, tls) if isinstance(get_running(), NodeLoop) else _RealAcceptor(make, tls)
+
+
+def _worker(name: str, guard: Callable[[Callable[[], None]], None]) -> Any:
+    return Worker(name, guard) if isinstance(get_running(), NodeLoop) else _RealWorker(name, guard)
+
+
+def install() -> None:
+    """Put the stand-ins in place, and check invariants after every change."""
+    clocks = SimpleNamespace(monotonic=monotonic, time_ns=time_ns)
+    randomness = Randomness()
+    consensus_module.time = event_loop.time = clocks  # type: ignore[assignment]
+    consensus_module.ThreadWorker = _worker  # type: ignore[assignment, misc]
+    consensus_module.Replica = CountedReplica
+    transport_module.Acceptor = _acceptor  # type: ignore[assignment, misc]
+    rewrite_process.run_rewrites = _condense  # type: ignore[assignment]
+    keyring.urandom = lambda size: randomness.randbytes(size)  # type: ignore[attr-defined]
+    transport_module.random = randomness  # type: ignore[assignment]
+    engine_module.install_time(monotonic, randomness)
+    in_groups = reader, replica_choice, membership, stream, queue_jobs, job_sender
+    producing = producer_module, sender
+    for module in (connection, stale_reads, targets, topics, outbox, transaction, *in_groups, *producing):
+        module.time = clocks  # type: ignore[attr-defined]
+    connection.random = queue_manager.random = randomness  # type: ignore[assignment]
+    vars(Deadline)["after"].__func__.__defaults__ = (monotonic,)
+    Deadline.__init__.__defaults__ = (monotonic,)
+    enforce()
+
+
+__all__ = ["Worker", "install", "stage"]

@@ -1,0 +1,56 @@
+"""A sample of the generated worker programs; `make workers` runs 2,000."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+
+from tests.explore.workers.program import draw
+from tests.explore.workers.run import stage
+
+FIRST_SEEDS = 16
+# Shapes that have lost or repeated records, and are too rare for the first seeds; and how many of each.
+SHAPES = [
+    (1, lambda p: p.kind == "processor" and (p.stop, p.closing, p.size) == ("return", "with", 50)),
+    (
+        1,
+        lambda p: (
+            p.kind == "processor" and (p.stop, p.closing, p.size) == ("Ctrl-C", "except inside with", 50)
+        ),
+    ),
+    (1, lambda p: commits_itself(p) and (p.stop, p.closing) == ("exception", "except, then close()")),
+    (
+        1,
+        lambda p: (
+            commits_itself(p) and (p.reading, p.closing, p.size) == ("getmany", "except inside with", 50)
+        ),
+    ),
+    (4, lambda p: commits_itself(p) and p.is_async and not p.is_batched and blocks_through_a_rebalance(p)),
+]
+
+
+def commits_itself(p):
+    return (p.kind, p.commit) == ("consumer", "after")
+
+
+def blocks_through_a_rebalance(p):
+    return (
+        (p.handler, p.rebalance) == ("blocking", "joins")
+        and p.partitions > 1
+        and p.stop_at > p.rebalance_at + 10
+    )
+
+
+def rare_programs():
+    for count, has_shape in SHAPES:
+        yield from itertools.islice(filter(has_shape, map(draw, itertools.count())), count)
+
+
+@pytest.mark.cluster
+@pytest.mark.quick
+def test_generated_workers_never_lose_repeat_or_stall(tmp_path):
+    programs = dict.fromkeys([*rare_programs(), *map(draw, range(FIRST_SEEDS))])
+    with stage(tmp_path) as started:
+        failures = list(started.failures(programs))
+    assert not failures, "\n".join(failures)

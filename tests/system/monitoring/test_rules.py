@@ -1,0 +1,124 @@
+"""The rules and dashboards as files: promtool accepts them, and nothing is left out of the pages."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import subprocess
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from click.exceptions import NoArgsIsHelpError
+
+from quorumlog.command.generate.alerts import ALERTS, RECORDINGS, anchor_of, rule_file
+from quorumlog.command.generate.dashboards import DASHBOARDS
+from tests.support.monitoring import program
+from tests.support.waiting import UNIT_S
+from tests.unit.command.test_examples import parsed
+
+TOP = Path(__file__).parents[3]
+FILES = TOP / "deploy" / "prometheus"
+TESTS = FILES / "quorumlog.test.yml"
+RUNBOOKS = TOP / "docs" / "runbooks.md"
+
+
+def promtool(*arguments: str | Path) -> str:
+    command = [program("promtool"), *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60 * UNIT_S, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_promtool_accepts_the_committed_files() -> None:
+    checked = promtool("check", "config", FILES / "prometheus.yml")
+    assert f"{len(ALERTS) + len(RECORDINGS)} rules found" in checked
+
+
+@pytest.mark.parametrize("faster", [7, 60, 1000])
+def test_promtool_accepts_rules_that_are_faster(faster: int, tmp_path: Path) -> None:
+    rules = tmp_path / "quorumlog.rules.yml"
+    rules.write_text(rule_file("https://wiki.example/runbooks.html", faster))
+    promtool("check", "rules", rules)
+    assert "runbook_url: 'https://wiki.example/runbooks.html#quorumlognoleader'" in rules.read_text()
+
+
+def test_each_alert_waits_fires_and_clears() -> None:
+    promtool("test", "rules", TESTS)
+
+
+def test_each_alert_has_such_a_test() -> None:
+    tested = {test["name"].split(",")[0] for test in yaml.safe_load(TESTS.read_text())["tests"]}
+    assert tested == {alert.name for alert in ALERTS}
+
+
+def test_each_alert_has_a_runbook_with_advice_and_no_runbook_is_left_over() -> None:
+    sections = re.split(r"^## ", RUNBOOKS.read_text(), flags=re.MULTILINE)[1:]
+    found = {section.partition("\n")[0]: section for section in sections}
+    alerts = {name: text for name, text in found.items() if name.startswith("Quorumlog")}
+    assert list(alerts) == [alert.name for alert in ALERTS], "in the order of the rules"
+    assert {anchor_of(alert) for alert in ALERTS} == {name.lower() for name in alerts}
+    for name, text in alerts.items():
+        for part in ("**For your data:**", "**Look at:**", "**Do:**"):
+            assert part in text, f"{name}: {part}"
+
+
+@pytest.mark.parametrize("call", sorted(set(re.findall(r"`quorumlog ([^`]+)`", RUNBOOKS.read_text()))))
+def test_a_runbook_names_commands_that_exist(call: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with suppress(NoArgsIsHelpError):  # it names the command alone
+        parsed(shlex.split(call), monkeypatch)
+
+
+# Dashboards. Grafana itself is not here: these are the fields of its published schema that we use.
+
+FIELDS = {
+    "dashboard": (
+        "uid title description tags schemaVersion editable graphTooltip time refresh links templating panels"
+    ),
+    "panel": "id type title description datasource gridPos targets fieldConfig options",
+    "target": "refId datasource expr legendFormat range",
+    "variable": "type name label datasource definition query refresh sort multi includeAll allValue current",
+    "link": "type title tags asDropdown includeVars keepTime icon tooltip url",
+}
+UNITS = {"short", "s", "bytes", "Bps", "cps", "reqps", "percentunit"}
+
+
+def check_fields(value: dict[str, Any], kind: str) -> None:
+    assert value.keys() <= set(FIELDS[kind].split()), kind
+
+
+@pytest.mark.parametrize("name", DASHBOARDS)
+def test_a_dashboard_has_the_form_that_grafana_reads(name: str) -> None:
+    dashboard = json.loads((TOP / "deploy" / "grafana" / f"{name}.json").read_text())
+    check_fields(dashboard, "dashboard")
+    assert 8 <= len(dashboard["uid"]) <= 40
+    for link in dashboard["links"]:
+        check_fields(link, "link")
+    variables = dashboard["templating"]["list"]
+    for variable in variables:
+        check_fields(variable, "variable")
+    known = {variable["name"] for variable in variables} | {"__rate_interval"}
+    numbers = [panel["id"] for panel in dashboard["panels"]]
+    assert len(set(numbers)) == len(numbers)
+    for panel in dashboard["panels"]:
+        check_fields(panel, "panel")
+        assert panel["type"] in ("timeseries", "stat")
+        assert panel["fieldConfig"]["defaults"]["unit"] in UNITS
+        assert [target["refId"] for target in panel["targets"]] == ["A", "B"][: len(panel["targets"])]
+        for target in panel["targets"]:
+            check_fields(target, "target")
+            assert set(re.findall(r"\$(\w+)", target["expr"])) <= known
+    assert len(set(cells(dashboard))) == len(list(cells(dashboard))), "panels lie on each other"
+
+
+def cells(dashboard: dict[str, Any]) -> Iterator[tuple[int, int]]:
+    """Yield the cells of the grid that panels take."""
+    for panel in dashboard["panels"]:
+        place = panel["gridPos"]
+        assert place["x"] + place["w"] <= 24
+        for x in range(place["x"], place["x"] + place["w"]):
+            yield from ((x, y) for y in range(place["y"], place["y"] + place["h"]))

@@ -1,0 +1,91 @@
+"""The scenarios: one fault, on the leader or on a follower of a new cluster."""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import random
+import signal
+from collections.abc import Callable
+from contextlib import suppress
+from multiprocessing.connection import Connection
+from pathlib import Path
+
+from quorumlog.local.process import end_of_log
+from quorumlog.testing.cluster import LocalCluster
+from quorumlog.testing.kafka import KafkaCluster
+from tests.support.waiting import UNIT_S
+from tests.system.sick_nodes.probe import Result
+from tests.system.sick_nodes.workload import LOAD_BYTES_PER_S, Plan, serve
+
+
+def _one_way(cluster: LocalCluster, node: str, seed: int) -> None:
+    """With an odd seed, the follower still hears the leader, which is harder to detect than the reverse."""
+    is_deaf = (node == cluster.wait_leader()) == bool(seed % 2)
+    for peer in set(cluster.node_ids) - {node}:
+        cluster.block_link(*((peer, node) if is_deaf else (node, peer)))
+
+
+FAULTS: dict[str, Callable[[LocalCluster, str, int], None]] = {
+    "full-disk": lambda cluster, node, _: cluster.fill_disk(node),
+    "slow-disk": lambda cluster, node, _: cluster.slow_disk(node, 1.5 * UNIT_S),
+    "slow-link": lambda cluster, node, _: cluster.slow_link(node, bytes_per_s=LOAD_BYTES_PER_S / 2),
+    "cut-off": lambda cluster, node, _: cluster.isolate(node),
+    "one-way": _one_way,
+    "frozen": lambda cluster, node, _: cluster.pause(node),
+    "removed": lambda cluster, node, _: cluster.remove(node),
+}
+SCENARIOS = [f"{fault}-{role}" for fault in FAULTS for role in ("leader", "follower")]
+
+
+def run(scenario: str, directory: Path, seed: int, pause_s_max: float) -> list[Result]:
+    """Return the result of each client. The logs of the nodes and the clients stay in `directory`."""
+    fault, _, role = scenario.rpartition("-")
+    with KafkaCluster(directory) as cluster:
+        cluster.wait_caught_up()
+        leader = cluster.wait_leader()
+        followers = sorted(set(cluster.node_ids) - {leader})
+        sick = leader if role == "leader" else random.Random(seed).choice(followers)
+        nodes = sorted(cluster.node_ids, key=lambda node: node != sick)
+        servers, kafka = list(map(cluster.address, nodes)), list(map(cluster.kafka_address, nodes))
+        metrics_url = f"http://{cluster.http_address(sick)}/metrics"
+        log = directory / f"clients-beside-{sick}.log"
+        plan = Plan(servers, kafka, metrics_url, fault == "frozen", seed, pause_s_max, log)
+        pipe, child_pipe = multiprocessing.Pipe()
+        clients = multiprocessing.get_context("spawn").Process(target=serve, args=(plan, child_pipe))
+        with child_pipe:
+            clients.start()
+        try:
+            if failed := _receive(pipe, log):
+                return [
+                    Result(each.kind, f"{each.variant}, before the fault", 0, each.problems)
+                    for each in failed
+                ]
+            if cluster.wait_leader() != leader:  # a busy machine can cause an election
+                cluster.client().transfer_leadership(leader)
+            FAULTS[fault](cluster, sick, seed)
+            pipe.send(None)
+            return _receive(pipe, log)
+        finally:
+            assert clients.pid is not None
+            with suppress(ProcessLookupError):
+                os.killpg(clients.pid, signal.SIGKILL)  # with its CLI commands
+            clients.kill()
+            clients.join()
+            pipe.close()
+
+
+def _receive(pipe: Connection, log: Path) -> list[Result]:
+    with suppress(EOFError):
+        if pipe.poll(180 * UNIT_S):
+            return list(pipe.recv())
+    raise AssertionError(f"the clients did not report; {end_of_log(log)}")
+
+
+def failures(results: list[Result]) -> list[str]:
+    """Return a line for each client that failed."""
+    return sorted(
+        f"{each.kind} ({each.variant}): " + "; ".join(map(": ".join, each.problems.items()))
+        for each in results
+        if each.problems
+    )

@@ -1,0 +1,112 @@
+"""Streams that began on gRPC or at a follower move to the faster route once it is available."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+
+import pytest
+
+from quorumlog.client import AsyncClient
+from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.wire import link
+from quorumlog.proto import service_pb2
+from tests.support.local_node import LocalNode, config_for, until
+from tests.unit.client.conftest import addresses
+
+
+class Gate:
+    """Closes every new fast wire connection of a node until `is_open` is set."""
+
+    def __init__(self, node, monkeypatch):
+        self.node, self.is_open, self.refused = node, False, 0
+        register = node.wire.register
+
+        def guarded(connection):
+            self.refused += not self.is_open
+            return self.is_open and register(connection)
+
+        monkeypatch.setattr(node.wire, "register", guarded)
+
+    @property
+    def streams(self):
+        return sum(len(each._streams) for each in self.node.wire._connections)
+
+
+@pytest.fixture
+async def gate(tmp_path, monkeypatch):
+    node = await LocalNode.start(config_for(tmp_path, wire__listen="127.0.0.1:0"))
+    await node.create("orders")
+    yield Gate(node, monkeypatch)
+    await node.stop()
+
+
+@pytest.mark.parametrize("is_idempotent", [True, False], ids=["idempotent", "plain"])
+@pytest.mark.parametrize("is_pipelined", [False, True], ids=["awaited", "pipelined"])
+async def test_a_producer_and_a_consumer_move_to_the_fast_wire_and_keep_the_order(
+    gate, monkeypatch, is_idempotent, is_pipelined
+):
+    monkeypatch.setattr(link, "_AGAIN_S", 0.05)
+    async with (
+        asyncio.timeout(30),
+        AsyncClient(gate.node.address, attempt_timeout_ms=2000) as client,
+        client.producer(enable_idempotence=is_idempotent, max_batch_size=200, buffer_memory=4000) as producer,
+        client.consumer("orders") as consumer,
+    ):
+        received, last = [], None
+
+        async def read():
+            async for record in consumer:
+                received.append(int(record.value))
+
+        reading = asyncio.create_task(read())
+        for number in itertools.count():
+            await (producer.submit if is_pipelined else producer.send)("orders", b"%d" % number)
+            await asyncio.sleep(0)
+            if received and gate.refused >= 2:
+                gate.is_open = True
+            if last is None and gate.streams == 2:
+                last = number + 20
+            if number == last:
+                break
+        await producer.flush()
+        await until(lambda: len(received) > last)
+        reading.cancel()
+        assert received == list(range(last + 1))
+        assert (await client.describe_topic("orders")).partitions[0].high_watermark == last + 1
+
+
+async def test_a_group_member_joins_over_the_fast_wire_right_after_a_failed_dial(gate, monkeypatch):
+    monkeypatch.setattr(link, "_AGAIN_S", 3600)
+    monkeypatch.setattr(link, "_LATE_S", 20)
+    async with asyncio.timeout(30), AsyncClient(gate.node.address) as client:
+        await until(lambda: bool(client._connection._link._not_before_s))
+        gate.is_open = True
+        async with client.queue("orders", group="workers"):
+            assert gate.streams == 1
+
+
+async def test_a_group_member_asks_the_leader_for_its_fast_wire_before_it_joins(gate, monkeypatch):
+    monkeypatch.setattr(link, "_LATE_S", 20)
+    gate.is_open = True
+    wire_link = link.WireLink("worker", None)
+    follower = service_pb2.NodeStatus(node_id="n2", client_address="n2:9650", wire_address="n2:9653")
+    wire_link._learn("n3:9650", service_pb2.StatusResponse(nodes=[follower, service_pb2.NodeStatus()]))
+    stream = wire_link.open_join(Target(gate.node.address))
+    try:
+        await asyncio.wait_for(until(lambda: gate.streams == 1), 30)
+    finally:
+        stream.cancel()
+        await wire_link.close()
+
+
+async def test_a_producer_leaves_a_follower_once_the_leader_responds(near):
+    leader = near.nodes["n1"]
+    await leader.stop()
+    async with asyncio.timeout(30), AsyncClient(addresses(near)) as client, client.producer() as producer:
+        offsets = [(await producer.send("one", b"relayed")).offset]
+        await leader.start()
+        while not leader.requests:
+            client._connection.discover()  # as it does once a minute
+            offsets.append((await producer.send("one", b"value")).offset)
+    assert offsets == list(range(len(offsets)))

@@ -1,0 +1,7 @@
+"""The fake clusters of the client's tests."""
+
+from __future__ import annotations
+
+from tests.unit.client.conftest import both, cluster, distant
+
+__all__ = ["both", "cluster", "distant"]

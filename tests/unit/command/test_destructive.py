@@ -1,0 +1,97 @@
+"""Commands that delete or skip records change only what was asked for."""
+
+import asyncio
+import pty
+
+import pytest
+
+from quorumlog.client import AsyncClient
+from quorumlog.command.shell.retention_preview import cluster_loss, topic_loss
+from tests.unit.command.test_main import COMMAND, run, start
+from tests.unit.node.conftest import node, start_node
+
+__all__ = ["node", "start_node"]
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture
+async def client(node):
+    async with AsyncClient(node.address) as client, client.producer() as producer:
+        for topic in ("a", "b"):
+            await client.create_topic(topic)
+            await producer.send_many(topic, [b"1", b"2", b"3"])
+        yield client
+
+
+async def test_trim_refuses_a_time_in_the_future(node, client):
+    done = await run(None, "-s", node.address, "topic", "trim", "a", "--before", "@20200101120000", "--yes")
+    assert done.code == 2
+    assert "2610" in done.err
+    assert (await client.describe_topic("a")).records == 3
+
+
+async def test_seek_from_a_file_moves_only_the_named_topic(node, client, tmp_path):
+    await client.commit_offsets("g", {("a", 0): 1, ("b", 0): 1})
+    (tmp_path / "offsets").write_text("a,0,3\nb,0,3\n")
+    seek = "group", "seek", "g", "--from-file", str(tmp_path / "offsets"), "--execute", "--topic"
+    assert "no offsets for c" in (await run(None, "-s", node.address, *seek, "c")).err
+    assert (await run(None, "-s", node.address, *seek, "a")).code == 0
+    assert (await client.describe_group("g")).offsets == {("a", 0): 3, ("b", 0): 1}
+
+
+async def test_trim_counts_first_and_refuses_a_date_without_its_at_sign(node, client):
+    trim = "-s", node.address, "topic", "trim", "a", "--before"
+    assert "a: deleting 2 of 3 records, before 2\n" in (await run(None, *trim, "2")).err
+    assert "looks like a time" in (await run(None, *trim, "20200101", "--yes")).err
+    assert (await client.describe_topic("a")).records == 3
+
+
+@pytest.mark.parametrize(
+    "time", ["@2020-10-25T02:30", "@2020-03-29T02:30", "@2020-01-31-05:00", "@2999-01-01"]
+)
+async def test_seek_refuses_an_ambiguous_or_future_time(node, client, time):
+    await client.commit_offsets("g", {("a", 0): 1})
+    seek = "-s", node.address, "group", "seek", "g", "--execute", "--to", time
+    process = await start(None, *seek, more={"TZ": "CET-1CEST,M3.5.0,M10.5.0/3"})
+    await process.communicate()
+    assert process.returncode == 2
+
+
+@pytest.mark.parametrize("line", [b"a,0,4", b"a,1,0", b"c,0,0"])
+async def test_a_dry_run_refuses_what_execute_refuses(node, client, line):
+    await client.commit_offsets("g", {("a", 0): 1})
+    seek = "-s", node.address, "group", "seek", "g", "--from-file", "-"
+    assert [(await run(None, *seek, *more, stdin=line)).code for more in ((), ("--execute",))] == [1, 1]
+
+
+@pytest.mark.parametrize(("typed", "code", "limit"), [(b"\n", 1, 0), (b"y\n", 0, 1)])
+async def test_a_limit_that_deletes_records_asks_on_a_terminal(node, client, typed, code, limit):
+    ours, theirs = pty.openpty()
+    with open(ours, "r+b", 0) as keyboard, open(theirs, "r+b", 0) as terminal:  # noqa: ASYNC230
+        keyboard.write(typed)
+        alter = "-s", node.address, "topic", "alter", "a", "-c", "retention_records=1"
+        process = await asyncio.create_subprocess_exec(*COMMAND, *alter, stdin=terminal, stderr=terminal)
+        assert await process.wait() == code
+        assert b"a: this limit deletes 2 of 3 records" in keyboard.read(4096)
+    assert (await client.describe_topic("a")).retention_records == limit
+
+
+async def test_a_limit_needs_no_confirmation_without_a_terminal(node, client):
+    done = await run(None, "-s", node.address, "topic", "alter", "a", "-c", "retention_records=1")
+    assert (done.code, done.err) == (0, "")
+
+
+async def test_every_kind_of_limit_is_counted(client):
+    assert not await topic_loss(
+        client, "a", {"retention": "1h", "retention_records": 3, "retention.bytes": -1}
+    )
+    assert not await cluster_loss(client, "log.retention_age", "1h")
+    assert not await cluster_loss(client, "log.retention_bytes", "none")
+    assert "about 3 of 3" in await topic_loss(client, "a", {"retention_bytes": 1})
+    assert "compaction deletes" in await topic_loss(client, "a", {"cleanup": "compact"})
+    assert "about 6 of 6" in await cluster_loss(client, "log.retention_bytes", "1B")
+    (node,) = (await client.status()).nodes
+    assert await cluster_loss(client, "log.retention_bytes", f"{node.log_bytes}B"), "indexes count too"
+    assert "deletes 3 of 3" in await topic_loss(client, "a", {"retention.ms": 1})
+    assert "up to 6 of 6" in await cluster_loss(client, "log.retention_age", "1ms")

@@ -1,0 +1,60 @@
+"""`quorumlog doctor` against nodes of this process, and without a node."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from quorumlog.local.addresses import free_ports
+from tests.support.fake_node import FakeCluster
+from tests.unit.command.test_main import Done, run
+
+
+def checks(done: Done) -> dict[tuple[str, str], dict[str, Any]]:
+    return {(check["name"], check["subject"]): check for check in json.loads(done.out)["checks"]}
+
+
+@pytest.mark.integration
+async def test_values_that_an_old_node_does_not_report_are_unknown(cluster: FakeCluster) -> None:
+    done = await run(cluster, "doctor", "-o", "json")
+    found = checks(done)
+    assert (done.code, json.loads(done.out)["outcome"]) == (0, "unknown")
+    assert found["leader", ""]["found"] == "n1 is the leader of term 1"
+    assert found["quorum", ""]["outcome"] == "ok"
+    for name in ("clock", "disk", "fsync", "descriptors"):
+        assert found[name, "n2"]["outcome"] == "unknown"
+        assert "version is too old" in found[name, "n2"]["found"]
+
+
+@pytest.mark.integration
+async def test_a_stopped_node_is_a_failure(cluster: FakeCluster) -> None:
+    gone = cluster.nodes["n3"].address
+    await cluster.nodes["n3"].stop()
+    done = await run(cluster, "doctor")
+    assert done.code == 1
+    line, advice = next(
+        (line, below)
+        for line, below in zip(done.out.splitlines(), done.out.splitlines()[1:], strict=False)
+        if line.split()[:3] == ["failed", "server", gone]
+    )
+    assert line.endswith("connection refused")
+    assert advice.strip().startswith("fix: nothing listens on the port")
+    assert "one more failure loses quorum" in done.out
+
+
+@pytest.mark.integration
+async def test_a_missing_leader_is_a_failure(cluster: FakeCluster) -> None:
+    cluster.leader = None
+    done = await run(cluster, "doctor", "-o", "json")
+    assert done.code == 1
+    assert checks(done)["leader", ""]["outcome"] == "failed"
+
+
+async def test_no_node_answers() -> None:
+    (port,) = free_ports(1)
+    done = await run(None, "doctor", "-s", f"127.0.0.1:{port}")
+    assert done.code == 1
+    assert done.out.startswith(f"failed  server  127.0.0.1:{port}  connection refused\n")
+    assert done.out.endswith("\n1 check: 1 failed\n")

@@ -1,0 +1,28 @@
+"""`consume --group --exit` commits exactly the records that it prints."""
+
+import pytest
+
+from quorumlog.command.consume.group_end import GroupEnd
+from tests.unit.command.test_destructive import client, node, start_node
+from tests.unit.command.test_main import run
+
+__all__ = ["client", "node", "start_node"]
+
+pytestmark = pytest.mark.integration
+
+
+async def test_each_run_resumes_after_the_previous_one(node, client):
+    await client.add_partitions("a", 2)
+    for more, printed in [(("a", "-n", "1"), "1\n"), (("a*",), "2\n3\n"), (("a",), "")]:
+        done = await run(None, "-s", node.address, "consume", "-g", "g", "-e", *more)
+        assert (done.code, done.out) == (0, printed), done.err
+
+
+async def test_records_after_the_end_stay_uncommitted(client):
+    ends, values = {("a", 0): 2, ("b", 0): 0}, []
+    async with client.consumer("a", "b", group="g", commit_interval_ms=20) as consumer:
+        reader = GroupEnd(client, consumer, "g", ends)
+        while batch := await reader.getbatch():
+            values += batch.values
+    assert values == [b"1", b"2"]
+    assert (await client.describe_group("g")).offsets == ends

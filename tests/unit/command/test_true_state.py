@@ -1,0 +1,126 @@
+"""The CLI shows the true state of groups, queues and topics, and its errors name its own options."""
+
+from dataclasses import replace
+
+import pytest
+
+from quorumlog.client import AsyncClient
+from quorumlog.client.admin.describe_groups import Group, GroupMember, GroupPartition
+from quorumlog.command.doctor import evidence
+from quorumlog.command.group.command import _lag_rows, _state
+from quorumlog.command.group.queue import _text
+from quorumlog.command.terminal.output import exact_duration, exact_size
+from quorumlog.proto.units import duration_us, size_bytes
+from tests.unit.command.test_checkup import node as node_status
+from tests.unit.command.test_main import run
+from tests.unit.node.conftest import node, start_node
+
+__all__ = ["node", "start_node"]
+
+PARTITION = GroupPartition("orders", 0, 400, 0, 1000, 0, 1, 0, 0, "", None)
+MEMBER = GroupMember(1, "app", "host", "", "", ("orders",), 10_000, 0)
+
+
+def group_with(*partitions: GroupPartition) -> Group:
+    return Group("billing", "earliest", "sticky", None, (MEMBER,), partitions, ())
+
+
+@pytest.fixture
+def cli(node):
+    async def output_of(line: str) -> str:
+        done = await run(None, "-s", node.address, *line.split())
+        return done.out + done.err
+
+    return output_of
+
+
+@pytest.mark.integration
+async def test_a_queue_shows_its_pause_and_settings_but_not_its_delay_topic(node, cli):
+    async with AsyncClient(node.address) as client:
+        await client.create_topic("mails")
+        async with client.queue("mails", group="mailer") as queue:
+            await queue.send(b"later", delay="1h")
+            await queue.send(b"now")
+            await anext(aiter(queue))
+    changed = await cli("group set mailer --max-per-second 4321 --max-age 36h --expires-after 90d")
+    await cli("group pause mailer --for 2h --reason maintenance")
+    described = await cli("group describe mailer")
+    for setting in ("max-per-second=4321", "max-age=1d12h", "expires-after=90d"):
+        assert setting in changed
+        assert setting in described
+    assert "kind: queue, state: paused" in described
+    assert "(maintenance)" in described
+    assert "delayed: 1" in described
+    assert (await cli("group ls")).splitlines()[1].split() == ["mailer", "queue", "paused", "0", "1", "1"]
+    assert "_later" not in described + await cli("group lag mailer") + await cli("group explain mailer")
+
+
+@pytest.mark.integration
+async def test_a_queue_without_a_worker_shows_its_delayed_jobs_and_no_count_of_ready_ones(node, cli):
+    async with AsyncClient(node.address) as client:
+        await client.create_topic("mails")
+        queue = client.queue("mails", group="mailer")
+        await queue.send(b"later", delay="1h")
+        await queue.send(b"now")
+        assert "open: unknown, delayed: 1," in await cli("group describe mailer")
+        assert (await cli("group ls")).split()[-1] == "-"
+        assert "lag of mailer is unknown" in await cli("group lag mailer")
+        assert "no worker has joined" in await cli("group peek mailer")
+        async with queue:
+            await anext(aiter(queue))
+    assert "open: 1, delayed: 1," in await cli("group describe mailer")
+    delayed = (await cli("group peek mailer --which delayed")).splitlines()[1]
+    assert delayed.split()[:3] == ["mails", "-", "-"]
+
+
+@pytest.mark.integration
+async def test_errors_name_the_option_of_the_running_command(node, cli):
+    async with AsyncClient(node.address) as client:
+        await client.create_topic("mails")
+        await client.commit_offsets("mailer", {("mails", 0): 0})
+    assert "error: --max-in-flight: " in await cli("group set mailer --max-in-flight -1")
+    assert "error: --requests: " in await cli("quota set app --requests -1")
+
+
+@pytest.mark.integration
+async def test_topic_settings_are_shown_without_rounding(cli):
+    await cli("topic create clicks")
+    altered = await cli("topic alter clicks -c retention=60h -c retention_bytes=10GB")
+    assert altered == "updated topic clicks (retention=2d12h, retention_bytes=10GB)\n"
+
+
+@pytest.mark.parametrize("number", [1, 999, 1500, 4096, 90_000, 10**10, 86_400_001])
+def test_exact_durations_and_sizes_can_be_typed_again(number: int) -> None:
+    assert duration_us(exact_duration(number)) == number * 1000
+    assert size_bytes(exact_size(number)) == number
+
+
+def test_a_group_is_rebalancing_while_a_subscribed_partition_changes_owner() -> None:
+    assert _state(group_with(PARTITION)) == "stable"
+    assert _state(group_with(replace(PARTITION, next_member_id=2))) == "rebalancing"
+    assert _state(group_with(replace(PARTITION, member_id=0))) == "rebalancing"
+    assert _state(group_with(PARTITION, replace(PARTITION, topic="old", member_id=0))) == "stable"
+    assert _state(replace(group_with(PARTITION), members=())) == "empty"
+
+
+def test_unknown_lag_is_not_shown_as_zero() -> None:
+    unknown = replace(PARTITION, partition=1, offset=None, has_lag=False)
+    assert _lag_rows(group_with(unknown), 0) == [["billing", "orders", "-", "-", "-"]]
+    assert _lag_rows(group_with(PARTITION, unknown), 0) == [["billing", "orders", ">=600", 600, 0]]
+
+
+def test_peek_shows_escaped_json_as_text() -> None:
+    assert _text(rb'{"city": "Z\u00fcrich"}') == '{"city": "Zürich"}'
+    assert _text(rb"C:\users") == r"C:\users"
+    assert _text("ü".encode() * 100) == "ü" * 60
+
+
+def test_doctor_reads_the_usage_of_tables_from_the_metrics(monkeypatch: pytest.MonkeyPatch) -> None:
+    metrics = (
+        'quorumlog_state_table_used{table="groups"} 8500.0\n'
+        'quorumlog_state_table_limit{table="groups"} 1e+04\n'
+    )
+    monkeypatch.setattr(evidence, "get", lambda *_: (200, metrics))
+    alarmed = replace(node_status("n1"), alarms=("TABLE_NEARLY_FULL groups",))
+    assert evidence._table_usage([alarmed], None) == (("groups", 8500, 10_000),)
+    assert evidence._table_usage([node_status("n1")], None) == ()

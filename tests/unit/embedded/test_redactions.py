@@ -1,0 +1,109 @@
+"""Redactions together with other features, on a whole node: what else is kept, and that it can be read."""
+
+import asyncio
+
+import pytest
+
+import quorumlog
+from quorumlog.node.cleaner import cleaner
+from quorumlog.node.machine import feature_level
+from quorumlog.node.raft_group.proposals import propose_one
+from quorumlog.proto import entry_pb2
+from tests.unit.node.test_compaction import until
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture(params=[2, 3], ids=["level 2", "level 3"])
+async def log(request, tmp_path, monkeypatch):
+    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", request.param)
+    monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
+    async with quorumlog.open_async(tmp_path / "log", settings={"log.segment_entries": 20}) as log:
+        yield log
+
+
+def group_of(log):
+    return log._node._parts.raft_group
+
+
+def cleaner_of(log):
+    return log._node._parts.services.cleaner
+
+
+async def passes(log):
+    """Wait until the cleaner has made one whole pass."""
+    stats = cleaner_of(log).stats
+    wanted = stats.passes + 2
+    await until(lambda: stats.passes >= wanted)
+
+
+async def redact(log, *place):
+    """Redact a record, and wait until its bytes are gone."""
+    await log.redact(*place)
+    machine, segments = group_of(log).machine, group_of(log).log
+    await until(lambda: not machine.redactions.topics and segments.first_index == machine.log_start)
+    await passes(log)
+
+
+async def send(log, *values, **options):
+    async with log.producer() as producer:
+        for value in values:
+            await producer.send("orders", value, **options)
+
+
+async def values(log):
+    async with asyncio.timeout(20), log.consumer("orders", end="latest") as consumer:
+        return sorted([record.value async for record in consumer])
+
+
+async def test_a_partition_whose_records_are_all_redacted_can_be_read(log):
+    await log.create_topic("orders", 2)
+    await send(log, b"secret", partition=0)
+    await send(log, b"trimmed", partition=1)
+    await redact(log, "orders", 0, 0)
+    await log.trim_topic("orders", 1, partition=1)
+    await passes(log)
+    (archived,) = group_of(log).machine.archives.topics.values()
+    await passes(log)
+    assert [*group_of(log).machine.archives.topics.values()] == [archived], "nothing is left to do"
+    assert archived.files
+    await send(log, b"tea", partition=0)
+    assert await values(log) == [b"tea"]
+    await log.trim_topic("orders", 1, partition=0)
+    await until(lambda: not any(each.files for each in group_of(log).machine.archives.topics.values()))
+    assert await values(log) == [b"tea"]
+
+
+async def test_a_gap_whose_file_an_earlier_release_dropped_is_restored(log):
+    topic = await log.create_topic("orders")
+    await send(log, b"secret")
+    await redact(log, "orders", 0, 0)
+    archived = group_of(log).machine.archives.topics[topic.topic_id]
+    dropped = entry_pb2.ArchiveTopic(
+        topic_id=topic.topic_id, replaces=archived.raft_index, next_base=archived.next_base
+    )
+    await propose_one(group_of(log), entry_pb2.Operation(archive_topic=dropped), 5.0)
+    await send(log, b"tea")
+    assert await values(log) == [b"tea"]
+
+
+async def test_redactions_do_not_compact_young_records(log):
+    await log.create_topic("orders", cleanup="compact", min_compaction_lag="30d")
+    await send(log, b"secret", key=b"ada")
+    await send(log, b"secret", key=b"bob")
+    await send(log, b"1", b"2", b"3", key=b"balance")
+    for offset in (0, 1):
+        await redact(log, "orders", 0, offset)
+    assert await values(log) == [b"1", b"2", b"3"]
+
+
+async def test_a_raised_lag_holds_for_records_that_were_old_enough_before(log):
+    await log.create_topic("orders", cleanup="compact")
+    sent = [b"%02d" % number for number in range(30)]
+    await send(log, *sent, key=b"balance")
+    await until(lambda: cleaner_of(log).stats.waiting_bytes > 0)
+    await log.alter_topic("orders", min_compaction_lag="30d")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("quorumlog.node.cleaner.planner.COMPACT_BYTES", 1)
+        await passes(log)
+    assert await values(log) == sent

@@ -1,0 +1,183 @@
+"""Ordinary use does not fill the state machine's tables."""
+
+import random
+from pathlib import Path
+
+import pytest
+
+from quorumlog.node.machine.capacity import tables
+from quorumlog.node.machine.group import groups
+from quorumlog.node.machine.group.groups import Totals
+from quorumlog.node.machine.producer import producers
+from quorumlog.node.service.group.expiry import EMPTY_MS, expired
+from quorumlog.proto import entry_pb2 as pb
+from quorumlog.proto.reason import Reason
+from tests.support.commands import append, create, delete, expiry_before, machine_on_log, open_producer
+from tests.support.work import counting
+from tests.unit.machine.test_groups import Side, one
+
+
+@pytest.fixture
+def level():
+    return 4
+
+
+@pytest.fixture
+def node(tmp_path, level, monkeypatch):
+    with machine_on_log(tmp_path, segment_entries=4) as made:
+        made.entry(create("orders", 3), level=level)
+        yield made
+        assert made.machine.groups.usage == Totals(made.machine.groups).current()
+        state = made.machine.snapshot()
+    with machine_on_log(tmp_path, segment_entries=4) as reopened:
+        assert reopened.machine.snapshot() == state
+
+
+@pytest.mark.parametrize(("level", "slots"), [(3, 3), (4, 0)])
+def test_an_empty_group_without_offsets_holds_no_slots_and_expires(node, slots):
+    side = Side(node)
+    sync = pb.SyncGroup(group_id=side.group_id, owners=[pb.TopicMoves(topic_id=1)])
+    sync.members.add(kafka_id="a")
+    node.one(one(sync_group=sync))
+    assert node.machine.groups.usage.partitions == 3
+    side.leave(*side.group.members)
+    assert node.machine.groups.usage.partitions == slots
+    assert bool(list(expired([side.group], node.machine, 1_000 + EMPTY_MS))) == (not slots)
+
+
+@pytest.mark.parametrize(("level", "count"), [(3, 0), (4, 1)])
+def test_the_cluster_sets_the_expiry_of_groups(node, count):
+    side = Side(node)
+    side.seek(0, 0)
+    assert not list(expired([side.group], node.machine, 1_000 + EMPTY_MS))
+    node.one(one(set_log_limit=pb.SetLogLimit(limit=pb.LOG_GROUP_EXPIRY_MS, value=5_000)))
+    assert len(list(expired([side.group], node.machine, 6_000))) == count
+
+
+@pytest.mark.parametrize(("level", "count"), [(3, 10), (4, 20)])
+def test_level_4_has_room_for_more_groups_and_encodes_them_ahead(node, count, monkeypatch):
+    monkeypatch.setattr(groups, "LEVEL_3_GROUPS", 10)
+    node.entry(*(one(create_group=pb.CreateGroup(name=f"g{n}")) for n in range(20)))
+    while node.machine.groups.encode_idle():
+        pass
+    assert sum(group.frozen is not None for group in node.machine.groups) == count
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda side: side.join("a"),
+        lambda side: side.commit(0, 0, 3),
+        lambda side: side.result(one(sync_group=pb.SyncGroup(group_id=side.group_id))),
+    ],
+    ids=["join", "commit", "kafka"],
+)
+def test_an_idle_group_of_a_large_table_learns_of_a_trim_when_it_is_used(node, monkeypatch, use):
+    monkeypatch.setattr(groups, "LEVEL_3_GROUPS", 0)
+    node.one(append(1, [b"x"] * 10))
+    side = Side(node)
+    side.seek(0, 2)
+    node.no_op()
+    node.one(((expiry_before(node.machine, 5),), ()))
+    assert side.offset(0) == 2
+    use(side)
+    assert side.offset(0) == 10
+    assert "8 records are gone" in [event.reason for event in side.group.events]
+
+
+def commit(group_id, topic_id, metadata=""):
+    offsets = pb.TopicOffsets(topic_id=topic_id, partitions=[0], offsets=[0], metadata=[metadata])
+    return one(commit_offsets=pb.CommitOffsets(group_id=group_id, topics=[offsets]))
+
+
+async def test_a_topic_change_and_the_next_snapshot_copy_no_idle_group(node):
+    created = node.entry(*(one(create_group=pb.CreateGroup(name=f"g{n}")) for n in range(50)))
+    node.entry(*(commit(each.group_id, 1) for (each,) in created))
+    node.no_op()
+    node.no_op()  # starts a segment, so that the counted entries write no snapshot
+    while node.machine.groups.encode_idle():
+        pass
+    for change, slots in (
+        (one(add_partitions=pb.AddPartitions(topic_id=1, partitions=4)), 200),
+        (delete(1), 0),
+    ):
+        with counting("group/ownership.py") as work:
+            node.one(change)
+            node.machine.capture()
+            assert node.machine.groups.usage.partitions == slots
+        assert work.total < 50
+
+
+def random_command(rng, machine):
+    topic, group = rng.choice([None, *machine.topics]), rng.choice([None, *machine.groups])
+    if topic is None:
+        return create(f"t{machine.applied_index}")
+    if group is None:
+        settings = pb.GroupSettings(dead_letters=rng.choice([0, topic.topic_id]))
+        return one(create_group=pb.CreateGroup(name=f"g{machine.applied_index}", settings=settings))
+    group_id, topic_id = group.group_id, topic.topic_id
+    return rng.choice(
+        [
+            *[commit(group_id, topic_id, "m" * rng.randrange(50))] * 6,
+            *[one(add_partitions=pb.AddPartitions(topic_id=topic_id, partitions=len(topic.partitions) + 1))]
+            * 3,
+            *[one(leave_group=pb.LeaveGroup(group_id=group_id, member_ids=group.members))] * 2,
+            one(join_group=pb.JoinGroup(group_id=group_id, uuid=bytes(16), topics=["t"], lease_ms=30_000)),
+            one(sync_group=pb.SyncGroup(group_id=group_id)),
+            one(delete_group=pb.DeleteGroup(group_id=group_id)),
+            append(topic_id),
+            ((expiry_before(machine, machine.active_base),), ()),
+            delete(topic_id),
+        ]
+    )
+
+
+@pytest.mark.parametrize("level", [3, 4])
+@pytest.mark.parametrize("seed", range(3))
+def test_the_state_does_not_depend_on_encoding_lookups_or_restores(tmp_path, monkeypatch, seed, level):
+    monkeypatch.setattr(groups, "LEVEL_3_GROUPS", 4)
+    rng, captures = random.Random(seed), []
+    with (
+        machine_on_log(tmp_path / "eager", segment_entries=40) as eager,
+        machine_on_log(tmp_path / "lazy", segment_entries=40) as lazy,
+    ):
+        table = lazy.machine.groups
+        for time_ms in range(1, 300):
+            command = random_command(rng, eager.machine)
+            first, second = (each.entry(command, time_ms=time_ms, level=level) for each in (eager, lazy))
+            assert first == second
+            for group in eager.machine.groups:
+                group.frozen = None
+            state = eager.machine.snapshot()
+            match rng.randrange(8):
+                case 0:
+                    table.encode_idle()
+                case 1:
+                    table.load(pb.StateSnapshot.FromString(state))()
+                case 2:
+                    assert [each.partition_count for each in table] == [
+                        each.partition_count for each in eager.machine.groups
+                    ]
+                case 3 | 4:
+                    assert table.usage == Totals(eager.machine.groups).current()
+                case 5 | 6:
+                    captures.append((lazy.machine.capture(), state))
+    assert all(capture.to_bytes() == state for capture, state in captures)
+
+
+def test_recent_producers_are_kept_and_old_ones_make_room(node, monkeypatch):
+    monkeypatch.setattr(producers, "MAX_STREAMS", 1)
+    monkeypatch.setattr(producers, "MAX_RECENT_STREAMS", 2)
+    node.entry(*[open_producer()] * 3)
+    first, second, third = (append(1, producer=(number, 0, 0)) for number in (1, 2, 3))
+    node.entry(first, second)
+    refused = node.one(third)
+    assert (refused.reason, refused.full_table) == (Reason.BUSY, "producer_partitions")
+    assert node.one(first, time_ms=producers.RECENT_MS)[0].duplicate
+    node.one(open_producer(), time_ms=producers.RECENT_MS)
+    assert not node.one(append(1, producer=(4, 0, 0)), time_ms=1_000 + producers.RECENT_MS)[0].duplicate
+
+
+def test_every_table_is_documented(node):
+    page = (Path(__file__).parents[3] / "docs/limits.md").read_text()
+    assert [each for each in tables(node.machine) if f"| `{each.name}` | {each.limit:,} |" not in page] == []

@@ -1,0 +1,79 @@
+"""More streams than one connection takes: gRPC lets the others wait without a word, and calls with them."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack
+
+import pytest
+
+from quorumlog.client import AsyncClient
+from quorumlog.client.grpc.channels import FOR_CALLS, StreamSlots
+from quorumlog.node.grpc import listener as listening
+from quorumlog.node.peers import channels as node_channels
+from quorumlog.proto import service_pb2, service_pb2_grpc
+from quorumlog.proto.protocol import STREAMS_PER_CONNECTION
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, until
+from tests.unit.node.conftest import StartNode
+
+MORE_THAN_FIT = listening._STREAMS_PER_CONNECTION + 76
+
+
+def test_a_connection_is_never_given_more_streams_than_a_node_takes() -> None:
+    for most in (STREAMS_PER_CONNECTION, node_channels.STREAMS_MAX):
+        assert most <= listening._STREAMS_PER_CONNECTION // 2
+
+
+def test_streams_share_connections_up_to_a_bound_and_reuse_free_ones() -> None:
+    places = StreamSlots()
+    numbers = [places.take("a") for _ in range(STREAMS_PER_CONNECTION * 2 + 1)]
+    assert [numbers.count(each) for each in (FOR_CALLS, 1, 2, 3)] == [
+        0,
+        *[STREAMS_PER_CONNECTION] * 2,
+        1,
+    ]
+    assert places.take("b") == 1
+    places.release("a", 2)
+    assert [places.take("a") for _ in range(2)] == [2, 3]
+
+
+@pytest.mark.integration
+async def test_more_partitions_than_a_connection_has_streams_are_all_read(node: LocalNode) -> None:
+    partitions = {"a": 1000, "b": MORE_THAN_FIT - 1000}
+    for topic, count in partitions.items():
+        await node.create(topic, count)
+        batches = [batch_of(topic, partition=partition) for partition in range(count)]
+        await node.log.Produce(service_pb2.ProduceRequest(batches=batches), timeout=TIMEOUT_S)
+    async with AsyncClient(node.address) as client, client.consumer(*partitions) as consumer:
+        # Before the end of the topics is reached all streams are open, and stay so.
+        records = [await consumer.getone() for _ in range(MORE_THAN_FIT)]
+        assert len({(record.topic, record.partition) for record in records}) == MORE_THAN_FIT
+        assert [topic.name for topic in await client.list_topics()] == ["a", "b"]
+        async with client.producer() as producer:
+            assert (await producer.send("a", b"and on", partition=7)).offset == 1
+        assert (await consumer.getone()).value == b"and on"
+
+
+async def test_relayed_streams_hold_up_neither_each_other_nor_forwarded_calls(
+    start_node: StartNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(node_channels, "STREAMS_MAX", 10)
+    monkeypatch.setattr(listening, "_STREAMS_PER_CONNECTION", 20)
+    leader = await start_node("n1")
+    follower = await start_node("n2", leads=False)
+    follower.follow(leader)
+    await follower.create("orders")
+    async with AsyncExitStack() as opened:
+        for number in range(35):
+            channel = follower.channel_as(None)  # its own connection: the bound is the relay's here
+            log = service_pb2_grpc.LogStub(channel)  # type: ignore[no-untyped-call]
+            stream = log.ProduceStream()
+            opened.callback(stream.cancel)
+            await stream.write(service_pb2.ProduceRequest(batches=[batch_of("orders")]))
+            async with asyncio.timeout(TIMEOUT_S):
+                assert (await stream.read()).results[0].base_offset == number
+        assert (await follower.produce(batch_of("orders"))).base_offset == 35
+        lent = follower.node._parts.channels._lent
+        assert sorted(lent.values()) == [5, 10, 10, 10]
+    async with asyncio.timeout(TIMEOUT_S):
+        await until(lambda: not lent)

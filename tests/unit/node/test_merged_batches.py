@@ -1,0 +1,306 @@
+"""Every reader sees the same records before and after the archive merges their batches."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import quorumlog
+from quorumlog.backup import maker
+from quorumlog.backup.cluster_reader import ClusterReader
+from quorumlog.backup.directory_reader import read_directory
+from quorumlog.backup.index import Backup
+from quorumlog.backup.restorer import restore
+from quorumlog.backup.target import DirectoryTarget
+from quorumlog.client import AsyncClient, Client, ProducerRecord, Record
+from quorumlog.local.addresses import free_addresses
+from quorumlog.node import verify
+from quorumlog.node.cleaner import cleaner
+from quorumlog.node.http.records import scan
+from quorumlog.node.machine import feature_level
+from quorumlog.node.raft_group import reader
+from quorumlog.proto import delays
+from quorumlog.proto.batch import ENCODING_COLUMNS, ENCODING_MERGED
+from quorumlog.storage.archive.batch_file import BatchFile
+from quorumlog.storage.files import OsFiles
+from quorumlog.storage.format import ROW_ENCRYPTED
+from quorumlog.storage.offset_index import BatchRow
+from tests.cluster.kafka.test_fetch import LARGEST, consumed
+from tests.cluster.kafka.test_fetch import found as found_at
+from tests.cluster.kafka.wire import Wire
+from tests.compat.previous import RELEASES
+from tests.compat.previous.build import released_build
+from tests.support.keys import OLD, write_keys
+from tests.support.local_node import LocalNode, batch_of
+from tests.unit.backup.test_backup import back_up, content, silent
+from tests.unit.node.conftest import StartNode
+from tests.unit.node.test_http_records import search
+
+TOPIC = "users"
+
+
+@pytest.fixture(autouse=True)
+def eager(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
+
+
+@pytest.fixture
+async def node(start_node: StartNode) -> LocalNode:
+    return await start_node(http__listen="127.0.0.1:0", log__reclaim_within="1s")
+
+
+@pytest.fixture
+async def client(node: LocalNode) -> AsyncIterator[AsyncClient]:
+    async with AsyncClient(node.address) as client:
+        yield client
+
+
+async def fill(client: AsyncClient, batches: int = 120) -> None:
+    dice = random.Random(batches)
+    await client.ensure_topic(TOPIC, 2)
+    async with client.producer(compression_type="zstd") as producer:
+        for number in range(batches):
+            records = [
+                ProducerRecord(
+                    dice.choice([None, b"", b"secret %d" % number, b"long" * 200]),
+                    dice.choice([None, b"key %d" % dice.randrange(30)]),
+                    dice.choice([{}, {"h": b"1"}]),
+                    number % 2,
+                    dice.randrange(1, 10**12),
+                )
+                for _ in range(20 if number == 80 else dice.choice([1, 1, 1, 3]))
+            ]
+            await producer.send_records(TOPIC, records)
+
+
+async def archive(client: AsyncClient, topic: str = TOPIC) -> None:
+    """Purge a later record, which moves all earlier ones to the archive."""
+    await client.create_topic("gone")
+    async with client.producer() as producer:
+        await producer.send("gone", b"x")
+    await client.delete_topic("gone")
+    while (await client.describe_topic(topic)).archived is None:  # noqa: ASYNC110
+        await asyncio.sleep(0.02)
+
+
+async def read(client: AsyncClient, **options: Any) -> list[Record]:
+    async with client.consumer(TOPIC, partitions=[0], **(options or {"end": "latest"})) as consumer:
+        return [record async for record in consumer]
+
+
+async def batches(client: AsyncClient, **options: Any) -> list[object]:
+    async with client.consumer(TOPIC, partitions=[0], **options) as consumer:
+        return [
+            (each.base_offset, each.append_time_ms, any(each.keys or ()), list(each.records()))
+            async for each in consumer.batches()
+        ]
+
+
+def alternating(address: str) -> list[Record]:
+    found: list[Record] = []
+    with Client(address) as client, client.consumer(TOPIC, partitions=[0], end="latest") as consumer:
+        while (batch := consumer.getbatch()) is not None:
+            found += [*batch.records(), *consumer.getmany(max_records=2)]
+    return found
+
+
+async def observe(node: LocalNode, client: AsyncClient) -> dict[str, object]:
+    records = await read(client)
+    times = sorted({each.append_time_ms + later for each in records for later in (0, 1)})
+    fetched = [await node.fetch(TOPIC, each.offset, max_bytes=1) for each in records[3:]]
+    assert await asyncio.to_thread(alternating, node.address) == records
+    return {
+        "records": records,
+        "range": await read(client, start=17, end=43),
+        "reverse": await read(client, reverse=True),
+        "batches": await batches(client, start=17, end="latest"),
+        "reverse batches": await batches(client, reverse=True),
+        "seeks": [await client.offsets_for_time(TOPIC, each) for each in (1, *times)],
+        "split": [
+            [(each.base_offset, each.header.span, each.append_time_ms, each.header.encoding) for each in one]
+            for one in (response.batches for response in fetched)
+        ],
+        "times": [(m.first_append_time_ms, m.last_append_time_ms) for m in await client.measure_topic(TOPIC)],
+        "waiting": [each.waiting_since_ms for each in (await client.describe_group("group")).partitions],
+        "page": [await search(node, order=order, limit=37) for order in ("oldest", "newest")],
+    }
+
+
+async def test_merging_is_invisible(
+    node: LocalNode, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scan, "WINDOW_BYTES", 3_000)
+    await fill(client)
+    async with client.consumer(TOPIC, group="group") as consumer:
+        for _ in range(30):
+            await consumer.getone()
+    before = await observe(node, client)
+    await archive(client)
+    stored = (await node.fetch(TOPIC, 0, encodings=[ENCODING_MERGED])).batches
+    assert [each.header.encoding for each in stored] == [ENCODING_MERGED, ENCODING_COLUMNS, ENCODING_MERGED]
+    for name, found in (await observe(node, client)).items():
+        assert found == before[name], name
+
+
+async def test_a_split_response_continues_into_the_next_merged_batch(
+    node: LocalNode, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reader, "MAX_BATCHES", 10)
+    await node.create(TOPIC)
+    for _ in range(40):
+        await node.produce(batch_of(TOPIC, [bytes(4_000)]))  # 16 fill a merged batch
+    await archive(client)
+    response = await node.fetch(TOPIC, 14)
+    assert [each.base_offset for each in response.batches] == list(range(14, 24))
+    assert response.next_offset == 24
+
+
+async def test_trimming_redaction_and_queues_work_inside_a_merged_batch(client: AsyncClient) -> None:
+    await fill(client, 60)
+    records = await read(client)
+    await archive(client)
+    await client.trim_topic(TOPIC, 7, partition=0)
+    await client.trim_topic(TOPIC, "latest", partition=1)
+    for offset in (12, records[-1].offset):
+        await client.redact(TOPIC, 0, offset)
+    left = records[7:12] + records[13:-1]
+    assert await read(client) == left
+    assert (await client.offsets_for_time(TOPIC, 1))[0] == 7
+    assert (await client.measure_topic(TOPIC))[0].first_append_time_ms == left[0].append_time_ms
+    jobs = []
+    async with client.queue(TOPIC, group="workers") as queue:
+        async for job in queue:
+            jobs.append(job.record._replace(fence=0))
+            await job.ack()
+            if len(jobs) == len(left):
+                break
+    assert sorted(jobs, key=lambda each: each.offset) == left  # a queue fetches its jobs concurrently
+
+
+def rows_of(backup: Backup, directory: Path) -> list[BatchRow]:
+    (topic,), rows = backup.topics, []
+    for file in topic.files:
+        offset_index = BatchFile.of_archive(OsFiles(), directory / file.name).offset_index
+        for number, first in enumerate(file.starts):
+            rows += offset_index.rows(topic.topic_id, number, first, 1 << 20, 512)
+    return rows
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+async def test_backups_begin_and_end_inside_merged_batches(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_encrypted: bool
+) -> None:
+    monkeypatch.setattr(maker, "SMALL_BYTES", 0)
+    monkeypatch.setattr(maker, "FILE_BYTES", 600)
+    settings = {"log.reclaim_within": "1s"}
+    if is_encrypted:
+        settings["encryption.key_file"] = write_keys(tmp_path / "keys", OLD)
+    target = DirectoryTarget(tmp_path / "backups")
+    async with quorumlog.open_async(tmp_path / "data", settings=settings) as log:
+        await fill(log, 50)
+        first = await back_up(log, target)
+        await fill(log)
+        await archive(log)
+        await log.trim_topic(TOPIC, 2, partition=0)  # the first file is read again, up to the second
+        expected = await content(log)
+        backups = [await back_up(log, target)]
+        assert set(first.files) & set(backups[0].files)
+        backups.append(await maker.BackupMaker(ClusterReader(log), target, 0, silent, is_full=True).make())
+    assert verify.main([str(tmp_path / "data")]) == 0
+    with read_directory(tmp_path / "data") as source:  # without the key
+        backups.append(await maker.BackupMaker(source, target, 0, silent).make())
+    incremental, full = (rows_of(each, tmp_path / "backups") for each in backups[:2])
+    assert sum(row.count for row in incremental) == sum(row.count for row in full) == len(expected)
+    assert {row.encoding for row in full} == {ENCODING_COLUMNS, ENCODING_MERGED}
+    assert {bool(row.flags & ROW_ENCRYPTED) for row in incremental + full} == {is_encrypted}
+    for backup in backups:
+        restore(backup, target, tmp_path / backup.id, "n1", "quorumlog", silent)
+        async with quorumlog.open_async(tmp_path / backup.id, settings=settings) as copy:
+            assert await content(copy) == expected
+
+
+async def test_a_clock_rewind_caps_the_times_inside_a_merged_batch(
+    node: LocalNode, client: AsyncClient
+) -> None:
+    await fill(client, 60)
+    await archive(client)
+    times = [each.append_time_ms for each in await read(client)]
+    machine, to_ms = node.raft_group.machine, times[20]
+    machine.clock_changes.rewinds.append((machine.active_base, to_ms))
+    expected = [min(each, to_ms) for each in times]
+    assert [each.append_time_ms for each in await read(client)] == expected
+    assert [each.append_time_ms for each in await asyncio.to_thread(alternating, node.address)] == expected
+    assert {each.append_time_ms for each in (await node.fetch(TOPIC, 0)).batches} == set(expected)
+    assert (await client.offsets_for_time(TOPIC, to_ms))[0] == times.index(to_ms)
+    assert (await client.offsets_for_time(TOPIC, to_ms + 1))[0] == len(times)
+
+
+async def test_nothing_is_merged_below_level_4(
+    start_node: StartNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", 3)
+    node = await start_node(log__reclaim_within="1s")
+    async with AsyncClient(node.address) as client:
+        await fill(client, 10)
+        await archive(client)
+    assert len((await node.fetch(TOPIC, 0, encodings=[ENCODING_MERGED])).batches) == 5
+
+
+async def test_delayed_jobs_are_not_merged(node: LocalNode, client: AsyncClient) -> None:
+    await client.create_topic(TOPIC)
+    async with client.queue(TOPIC, group="workers") as queue:
+        for _ in range(3):
+            await queue.send(b"job", delay="1h")
+    hidden = delays.topic_of(node.raft_group.machine.groups.named("workers").group_id)
+    await archive(client, hidden)
+    response = await node.fetch(hidden, 0, partition=delays.lane_of(3_600_000), encodings=[ENCODING_MERGED])
+    assert len(response.batches) == 3
+
+
+async def test_kafka_clients_fetch_and_seek_in_merged_batches(start_node: StartNode) -> None:
+    address = free_addresses(1)[0].client
+    node = await start_node(kafka__listen=address, log__reclaim_within="1s")
+    timestamps = [30, 10, 50, 90, 20, 90, 70, 40]
+
+    def observe_kafka() -> list[object]:
+        with Wire(address) as wire:
+            return [
+                consumed(wire),
+                consumed(wire, 3),
+                *(found_at(wire, each) for each in (LARGEST, 91, *timestamps)),
+            ]
+
+    async with AsyncClient(node.address) as client, client.producer() as producer:
+        await client.create_topic("t")
+        for each in timestamps:
+            await producer.send("t", b"%d" % each, timestamp_ms=each)
+        before = await asyncio.to_thread(observe_kafka)
+        await archive(client, "t")
+    assert len((await node.fetch("t", 0, encodings=[ENCODING_MERGED])).batches) == 1
+    assert await asyncio.to_thread(observe_kafka) == before
+
+
+_READER = """
+import sys
+from quorumlog.client import Client
+with Client(sys.argv[1]) as client:
+    for options in ({"start": 17, "end": "latest"}, {"reverse": True}):
+        with client.consumer("users", partitions=[0], **options) as consumer:
+            print(list(consumer))
+"""
+
+
+@pytest.mark.integration
+async def test_released_clients_read_merged_batches(node: LocalNode, client: AsyncClient) -> None:
+    def read_with_each() -> list[str]:
+        return [released_build(commit).python("-c", _READER, node.address) for commit in RELEASES]
+
+    await fill(client, 300)
+    before = await asyncio.to_thread(read_with_each)
+    await archive(client)
+    assert await asyncio.to_thread(read_with_each) == before

@@ -1,0 +1,219 @@
+"""Clients that do not read: they get an error, are cut if others wait for room, and never block others."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Callable
+from typing import Any
+
+import grpc
+import pytest
+
+from quorumlog.node.grpc.listener import close_connection
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.service import response_budget as module
+from quorumlog.node.service.response_budget import ResponseBudget
+from quorumlog.proto import service_pb2
+from tests.support import raw_http2
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, until
+from tests.support.raw_http2 import RawHttp2
+from tests.support.waiting import UNIT_S
+from tests.unit.node.conftest import StartNode
+
+CONSUME = "/quorumlog.v1.Log/Consume"
+FETCH = "/quorumlog.v1.Log/Fetch"
+
+
+async def stuck(node: LocalNode, method: str, count: int = 1) -> RawHttp2:
+    """A connection with calls that never reads their responses."""
+    request = {
+        CONSUME: service_pb2.ConsumeRequest(topic="orders"),
+        FETCH: service_pb2.FetchRequest(topic="orders"),
+    }
+    connection = await asyncio.to_thread(RawHttp2, node.address, window=0)
+    for _ in range(count):
+        await asyncio.to_thread(connection.call, method, request[method].SerializeToString())
+    return connection
+
+
+@pytest.fixture
+async def node(start_node: StartNode) -> LocalNode:
+    """A node with some records. Tests shorten its write timeout only once their readers are stuck."""
+    node = await start_node(limits__write_timeout="10m")
+    assert budget_of(node).write_timeout_s == 600
+    await node.create("orders")
+    await node.produce(batch_of("orders", [bytes(100_000)]))
+    return node
+
+
+def budget_of(node: LocalNode) -> ResponseBudget:
+    return node.grpc.budget
+
+
+async def until_soon(condition: Callable[[], bool]) -> None:
+    """Wait for an event on another thread, or for a timer."""
+    async with asyncio.timeout(20 * UNIT_S):
+        while not condition():  # noqa: ASYNC110 - the condition has no event of its own
+            await asyncio.sleep(0.01)
+
+
+async def until_overdue(budget: ResponseBudget, count: int) -> None:
+    """Wait until the transport has held `count` responses for a while, and make them overdue."""
+    time = asyncio.get_running_loop().time
+    await until_soon(
+        lambda: sum(bool(slot.peer) and time() - slot.since_s > 0.4 for slot in budget._slots) >= count
+    )
+    budget.write_timeout_s = 0.3
+
+
+async def test_a_stream_that_is_not_read_ends_and_says_why(node: LocalNode) -> None:
+    """Row 45: the status is there when the reader comes back; other readers notice nothing."""
+    for _ in range(100):
+        await node.produce(batch_of("orders", [bytes(200_000)]))
+    stream = node.log.Consume(service_pb2.ConsumeRequest(topic="orders"), timeout=TIMEOUT_S)
+    first = await stream.read()
+    assert first.batches
+    budget = budget_of(node)
+    await until_overdue(budget, 1)
+    assert len((await node.fetch("orders", 0)).batches) > 0
+    with pytest.raises(grpc.aio.AioRpcError) as caught:
+        await read_on(stream)
+    assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+    assert error_info(caught.value).reason == "SLOW_READER"
+    await until(lambda: budget.held_bytes == 0)
+
+
+async def test_who_does_not_read_holds_up_no_other_who_follows(node: LocalNode) -> None:
+    """Row 45: what all are given is made once, and each gets it at its own pace."""
+    with contextlib.closing(await stuck(node, CONSUME, 3)):
+        await until_soon(lambda: len(budget_of(node)._slots) == 3)
+        stream = node.log.Consume(service_pb2.ConsumeRequest(topic="orders", offset=1), timeout=TIMEOUT_S)
+        for number in range(1, 20):
+            await node.produce(batch_of("orders", [bytes(1000)]))
+            (batch,) = (await stream.read()).batches
+            assert batch.base_offset == number
+        stream.cancel()
+
+
+async def read_on(stream: Any) -> None:
+    while await stream.read():
+        pass
+
+
+@pytest.mark.parametrize("method", [CONSUME, FETCH])
+async def test_what_is_not_taken_counts_until_the_connection_ends(node: LocalNode, method: str) -> None:
+    """Row 45: gRPC holds it, whatever was told."""
+    connection = await stuck(node, method, 5)
+    budget = budget_of(node)
+    await until_soon(lambda: budget.held_bytes >= 5 * 100_000)
+    with contextlib.closing(connection):
+        await until_overdue(budget, 5)
+        assert budget.held_bytes >= 5 * 100_000
+    await until_soon(lambda: budget.held_bytes == 0)
+
+
+@pytest.mark.parametrize("method", [CONSUME, FETCH])
+async def test_who_waits_for_room_gets_it_from_those_who_do_not_read(
+    node: LocalNode, method: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Row 45: memory stays within its bound, and others are served."""
+    monkeypatch.setattr(module, "BYTES", 550_000)
+    monkeypatch.setattr(module, "_SHORT_S", 0.05)
+    budget = budget_of(node)
+    budget.write_timeout_s = 20.0
+    with contextlib.closing(await stuck(node, method, 10)) as connection:
+        await until_soon(lambda: "it is not reading its responses" in caplog.text)
+        assert budget.held_bytes <= 550_000
+        assert (await node.fetch("orders", 0)).batches
+        assert await asyncio.to_thread(connection.read_until, raw_http2.GOAWAY) is None
+    await until_soon(lambda: budget.held_bytes == 0)
+
+
+async def test_too_many_overdue_answers_are_cut_and_a_few_are_left(
+    node: LocalNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Row 45: calls without a reader do not use up the limit of concurrent calls."""
+    monkeypatch.setattr(module, "_OVERDUE_MAX", 2)
+    budget = budget_of(node)
+    connections = []
+    with contextlib.ExitStack() as opened:
+        for _ in range(5):  # one at a time, so that the node takes them in this order
+            connections.append(opened.enter_context(contextlib.closing(await stuck(node, FETCH))))
+            await until_soon(lambda: len(budget._slots) == len(connections))
+        await until_overdue(budget, 5)
+        await until_soon(lambda: len(budget._slots) == 2)
+        for connection in connections[:3]:
+            assert await asyncio.to_thread(connection.read_until, raw_http2.GOAWAY) is None
+    await until_soon(lambda: not budget._slots)
+
+
+async def test_a_connection_that_is_slow_to_close_costs_no_other(monkeypatch):
+    monkeypatch.setattr(module, "_OVERDUE_MAX", 2)
+    monkeypatch.setattr(module, "_SWEEP_S", 0)
+    budget = ResponseBudget(0, lambda peer: None)
+    slots = [budget.hold(1) for _ in range(3)]
+    for slot in slots:
+        slot.sent_to(lambda: "a peer")
+    sweeping = asyncio.create_task(budget.sweep())
+    for _ in range(10):  # as many sweeps
+        await asyncio.sleep(0)
+    sweeping.cancel()
+    assert [slot.is_cut for slot in slots] == [True, False, False]
+
+
+async def test_without_anybody_to_cut_room_is_waited_for_and_then_refused() -> None:
+    budget = ResponseBudget(0.05, lambda peer: pytest.fail(peer))
+    slot = budget.hold(module.BYTES)
+    with pytest.raises(Refusal, match="the response buffer is full"):
+        await budget.reserve(1)
+    asyncio.get_running_loop().call_later(0.01, slot.release)
+    budget.write_timeout_s = 20.0
+    again = await budget.reserve(module.BYTES)
+    again.release()
+    again.release()
+    assert budget.held_bytes == 0
+    larger = await budget.reserve(2 * module.BYTES)  # alone, whatever its size
+    larger.release()
+
+
+def test_exactly_one_connection_is_cut() -> None:
+    with socket.socket() as listening:
+        listening.bind(("127.0.0.1", 0))
+        listening.listen()
+        port = listening.getsockname()[1]
+        local, other = socket.socketpair()  # a Unix socket has no address to compare
+        clients = [socket.create_connection(("127.0.0.1", port)) for _ in range(3)]
+        servers = [listening.accept()[0] for _ in clients]
+        own = clients[1].getsockname()[1]
+        close_connection(f"ipv4:127.0.0.1:{own}", port + 1)  # another port of this process
+        close_connection("unix:/tmp/x", port)
+        close_connection("nonsense", port)
+        for each in servers:
+            each.sendall(b"x")
+        close_connection(f"ipv4:127.0.0.1:{own}", port)
+        with pytest.raises(OSError, match=r"pipe|reset"):
+            servers[1].sendall(b"x")
+        assert [client.recv(10) for client in clients] == [b"x"] * 3
+        assert clients[1].recv(10) == b""
+        for each in (servers[0], servers[2]):
+            each.sendall(b"y")
+        for each in (*clients, *servers, local, other):
+            each.close()
+
+
+async def test_an_answer_to_who_has_hung_up_counts_no_more(node: LocalNode) -> None:
+    """Row 50."""
+    calls = [node.log.Consume(service_pb2.ConsumeRequest(topic="orders")) for _ in range(20)]
+    for call in calls:
+        await call.read()
+        call.cancel()
+    fetches = [asyncio.ensure_future(node.fetch("orders", 1, max_wait_ms=20_000)) for _ in range(20)]
+    await asyncio.sleep(0)
+    for fetch in fetches:
+        fetch.cancel()
+    await asyncio.gather(*fetches, return_exceptions=True)
+    budget = budget_of(node)
+    await until_soon(lambda: not budget._slots)
+    assert budget.held_bytes == 0

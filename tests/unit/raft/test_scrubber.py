@@ -1,0 +1,70 @@
+"""The scrub's schedule, in simulated time."""
+
+import pytest
+
+from quorumlog.raft.maintenance import scrubber
+from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.scrub import Scrub
+from tests.explore.simulation.node import GROUP
+from tests.unit.raft.test_repair import grown, spoil, up
+
+
+def scrubbing(rate, period_s, segments=8):
+    cluster = grown(nodes=1, segments=segments)
+    (node,) = cluster.nodes.values()
+    node.settings = {"scrub_bytes_per_s": rate, "scrub_period_s": period_s}
+    restart(node)
+    return cluster, node
+
+
+def restart(node):
+    node.kill()
+    node.start()
+
+
+def status(node):
+    return up(node).maintenance.scrubber.status
+
+
+def test_short_runs_add_up_to_a_walk():
+    cluster, node = scrubbing(50_000, 1000.0)
+    spoil(node, SealedFile(up(node).log.bases[-3], "log"))
+    found = walks = 0
+    for _ in range(10):
+        cluster.run(2.0)
+        found, walks = found + status(node).found, walks + status(node).walks
+        restart(node)
+    assert (found, walks) == (1, 1)
+
+
+def test_a_corrupt_checkpoint_restarts_the_walk():
+    cluster, node = scrubbing(None, 1000.0)
+    cluster.run_until(lambda: status(node).walks == 1)
+    node.disk.flip(GROUP / "scrub", 8, 0)
+    restart(node)
+    cluster.run_until(lambda: status(node).walks == 1)
+
+
+@pytest.mark.parametrize("segments", [8, 32])
+def test_the_default_rate_follows_the_size(segments, monkeypatch):
+    monkeypatch.setattr(scrubber, "BYTES_PER_S_MIN", 1000)
+    cluster, node = scrubbing(None, 50.0, segments)
+    cluster.run(5.0)
+    assert status(node).walks == 0
+    cluster.run(5.0)
+    assert (status(node).walks, status(node).overdue_s) == (1, 0)
+
+
+@pytest.mark.parametrize(("rate", "is_overdue"), [(0, False), (10_000, True), (None, False)])
+def test_a_slow_scrub_is_overdue_even_after_a_restart(rate, is_overdue):
+    cluster, node = scrubbing(rate, 3.0)
+    cluster.run(5.0)
+    restart(node)
+    assert (status(node).overdue_s > 0) == is_overdue
+
+
+def test_the_archive_does_not_wait_for_the_segments():
+    log = up(scrubbing(0, 1.0)[1]).log
+    log.archive.found(77)
+    Scrub(log).step(1)
+    assert list(log.quarantined) == [SealedFile(77, "data")]

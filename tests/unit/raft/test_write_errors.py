@@ -1,0 +1,154 @@
+"""A disk that refuses an append: the node ends, wherever the append was asked for, and promises nothing."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from quorumlog.raft.base.alarms import Alarm
+from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, NoSpace, OutcomeUnknown, RaftError, Stopping
+from quorumlog.raft.base.proposal import Proposal
+from quorumlog.raft.consensus import Consensus
+from tests.explore.simulation.network import ProcessExit
+from tests.explore.simulation.script import Cluster
+from tests.unit.raft.test_membership import settled, up
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    cluster = Cluster(3, seed=1)
+    cluster.start()
+    return cluster
+
+
+def remove(consensus: Consensus, others: list[str]) -> Awaitable[object]:
+    return consensus.remove_member(others[0], 5.0)
+
+
+def add(consensus: Consensus, others: list[str]) -> Awaitable[object]:
+    return consensus.add_member("n9", "n9:1", 5.0)
+
+
+def propose(consensus: Consensus, others: list[str]) -> Awaitable[object]:
+    return consensus.propose(Proposal(b"", (b"value",)), 5.0)
+
+
+@pytest.mark.parametrize("ask", [remove, add, propose])
+@pytest.mark.parametrize("operation", ["pwritev", "rename"])
+def test_a_leader_whose_append_fails_ends(
+    cluster: Cluster, ask: Callable[[Consensus, list[str]], Awaitable[object]], operation: str
+) -> None:
+    """Rows 15 and 52: the others go on without it, and with one configuration."""
+    leader = settled(cluster)
+    cluster.run_until(cluster.converged)
+    cluster.run(1.0)  # the sync's own writes are done
+    others = sorted(name for name in cluster.names if name != leader.name)
+    if operation == "rename":  # the entry starts a segment
+        log = up(leader).log
+        log.should_roll = lambda size: True  # type: ignore[method-assign]
+    leader.disk.fail(operation, errno.EIO, name=".log")
+    before = up(leader).members.current
+    last = up(leader).raft_log.last_index
+    replica = up(leader)
+    task = leader.loop.spawn(ask(leader.consensus, others))  # type: ignore[arg-type]
+    cluster.run_until(lambda: not leader.running)
+    assert leader.exit_code == EXIT_SYNC_FAILED
+    assert not task.done() or isinstance(task.exception(), ProcessExit), "it answered before it ended"
+    assert (replica.raft_log.last_index, replica.members.current) == (last, before), (
+        "memory ran ahead of the disk"
+    )
+    cluster.run_until(lambda: cluster.leader is not None and cluster.leader is not leader)
+    leader.start()
+    cluster.run_until(cluster.converged)
+    configurations = {up(node).members.current.index for node in cluster.nodes.values()}
+    assert len(configurations) == 1
+    cluster.check()
+
+
+@pytest.mark.parametrize("ask", [remove, add, propose])
+def test_a_log_within_a_program_fails_for_good(
+    cluster: Cluster, ask: Callable[[Consensus, list[str]], Awaitable[object]]
+) -> None:
+    """The process is not ours to end: callers learn that the outcome is unknown, and later ones why."""
+    leader = settled(cluster)
+    cluster.run(1.0)
+    consensus = leader.consensus
+    consensus._fail_stop._fatal = lambda code, why: None
+    leader.disk.fail("pwritev", errno.EIO, name=".log")
+    others = sorted(name for name in cluster.names if name != leader.name)
+    task = leader.loop.spawn(_outcome(ask(consensus, others)))
+    cluster.run_until(lambda: task.done() or consensus._fail_stop.why_failed is not None)
+    cluster.run(6.0)
+    assert task.done() or ask is propose  # a proposal is answered when the log is closed
+    assert not task.done() or isinstance(task.result(), OutcomeUnknown)
+    later = leader.loop.spawn(_outcome(ask(consensus, others)))
+    cluster.run(6.0)
+    assert isinstance(later.result(), Stopping)
+    assert "has failed" in str(later.result())
+
+
+async def _outcome(work: Awaitable[object]) -> object:
+    try:
+        return await work
+    except RaftError as error:
+        return error
+
+
+def test_a_follower_that_finds_no_room_after_all_takes_nothing_and_says_so(cluster: Cluster) -> None:
+    """Row 13: the room that was made sure of is gone when the entry is written."""
+    leader = settled(cluster)
+    cluster.run_until(cluster.converged)
+    cluster.run(1.0)
+    follower = next(node for node in cluster.nodes.values() if node is not leader)
+    last = up(follower).raft_log.last_index
+    follower.disk.fail("pwritev", errno.ENOSPC, name=".log")
+    seen: list[tuple[set[str], int, int]] = []  # the alarm ends as soon as there is room
+    replica = up(follower)
+    replica.alarms.on_change.append(
+        lambda: seen.append((set(replica.alarms.raised), replica.raft_log.last_index, replica.log.last_index))
+    )
+    outcomes = cluster.propose(leader)
+    cluster.run_until(lambda: bool(seen))
+    assert seen[0] == ({Alarm.DISK_FULL}, last, last)
+    cluster.run_until(lambda: bool(outcomes))
+    cluster.run_until(cluster.converged)
+    assert follower.running
+    cluster.check()
+
+
+@pytest.mark.parametrize("ask", [remove, propose])
+def test_a_leader_that_finds_no_room_after_all_refuses_and_stays(
+    cluster: Cluster, ask: Callable[[Consensus, list[str]], Awaitable[object]]
+) -> None:
+    """On a copy-on-write file system, allocated space is no promise."""
+    leader = settled(cluster)
+    cluster.run_until(cluster.converged)
+    cluster.run(1.0)
+    others = sorted(name for name in cluster.names if name != leader.name)
+    leader.disk.fail("pwritev", errno.ENOSPC, name=".log")
+    refused = leader.loop.spawn(_outcome(ask(leader.consensus, others)))
+    cluster.run_until(refused.done)
+    assert isinstance(refused.result(), NoSpace)
+    outcomes = cluster.propose(leader)
+    cluster.run_until(lambda: bool(outcomes))
+    assert not isinstance(outcomes[0], RaftError)
+    assert cluster.leader is leader
+    cluster.check()
+
+
+def test_a_winner_without_room_for_its_first_entry_stays_a_follower(cluster: Cluster) -> None:
+    leader = settled(cluster)
+    cluster.run_until(cluster.converged)
+    cluster.run(1.0)
+    others = [node for node in cluster.nodes.values() if node is not leader]
+    for node in others:
+        node.disk.fail("pwritev", errno.ENOSPC, name=".log")
+    leader.kill()
+    cluster.run_until(lambda: cluster.leader in others)
+    outcomes = cluster.propose(cluster.leader)
+    cluster.run_until(lambda: bool(outcomes))
+    assert not isinstance(outcomes[0], RaftError)
+    assert all(node.running for node in others)
+    cluster.check()
