@@ -45,7 +45,7 @@ ON_CONTAINERS = (
 @pytest.mark.cluster
 @pytest.mark.timeout(300)
 def test_a_short_round_on_processes_breaks_no_promise(tmp_path: Path, request: pytest.FixtureRequest) -> None:
-    """Rows 1, 21, 22, 29, 31, 33, 35, 36, 39, 41, 44, 52, 55 and 70: each fault once, under load."""
+    """Each fault once, under load."""
     with Processes(tmp_path / "nodes", SEED) as target:
         request.node.stash[SHOWN_ON_FAILURE] = [target]
         target.kinds = ON_PROCESSES
@@ -59,7 +59,7 @@ def test_a_short_round_on_processes_breaks_no_promise(tmp_path: Path, request: p
 def test_a_short_round_on_containers_breaks_no_promise(
     tmp_path: Path, request: pytest.FixtureRequest, docker_engine: docker.DockerClient, image: str
 ) -> None:
-    """Rows 1, 21, 29, 31, 35 and 70: the same in containers, with failures of whole networks."""
+    """The same in containers, with failures of whole networks."""
     with Containers(tmp_path, docker_engine, image) as target:
         request.node.stash[SHOWN_ON_FAILURE] = [target]
         target.kinds = [kind for kind in ON_CONTAINERS if kind not in target.missing]

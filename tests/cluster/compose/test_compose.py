@@ -186,7 +186,7 @@ def test_a_node_that_loses_its_network_catches_up_when_it_is_back(nodes: Compose
 
 
 def test_nodes_that_come_back_with_other_addresses_are_found_again(nodes: ComposeCluster) -> None:
-    """Row 40: two nodes swap addresses but keep their names; the others soon resolve the names again."""
+    """Two nodes swap addresses but keep their names; the others soon resolve the names again."""
     nodes.replica("n1").create_topic("moved")
     leader = nodes.wait_for_leader()
     moved = [name for name in NODES if name != leader]

@@ -35,7 +35,7 @@ def clocks(start_cluster: StartCluster) -> tuple[NodeCluster, dict[str, Shim]]:
 def test_a_clock_that_jumps_an_hour_changes_no_leader_and_loses_nothing(
     clocks: tuple[NodeCluster, dict[str, Shim]], role: str, jump_ns: int
 ) -> None:
-    """Row 24: elections and acknowledgements know no wall clock; append times never go back."""
+    """Elections and acknowledgements know no wall clock; append times never go back."""
     cluster, shims = clocks
     leader = cluster.wait_for_leader()
     term = cluster.replica(leader).status().term
@@ -61,7 +61,7 @@ def test_a_clock_that_jumps_an_hour_changes_no_leader_and_loses_nothing(
 def test_a_new_leader_whose_clock_is_an_hour_behind_does_not_turn_back_time(
     clocks: tuple[NodeCluster, dict[str, Shim]],
 ) -> None:
-    """Row 24: the leader's time is at least that of the last entry, from any leader."""
+    """The leader's time is at least that of the last entry, from any leader."""
     cluster, shims = clocks
     leader = cluster.wait_for_leader()
     for name in cluster.followers():
@@ -79,7 +79,7 @@ def test_a_new_leader_whose_clock_is_an_hour_behind_does_not_turn_back_time(
 
 
 def test_a_clock_that_strobes_is_not_noticed(clocks: tuple[NodeCluster, dict[str, Shim]]) -> None:
-    """Row 24: 200 ms to and fro, on the leader, under load."""
+    """200 ms to and fro, on the leader, under load."""
     cluster, shims = clocks
     leader = cluster.wait_for_leader()
     term = cluster.replica(leader).status().term

@@ -63,7 +63,7 @@ def alarms(cluster: NodeCluster, node_id: str) -> list[str] | None:
 def test_a_flipped_byte_is_found_by_verify_and_repaired_under_load(
     start_cluster: StartCluster, suffix: str
 ) -> None:
-    """Row 7: other replicas serve, nothing is truncated, and the files are equal in the end."""
+    """Other replicas serve, nothing is truncated, and the files are equal in the end."""
     cluster = start_cluster(settings=SETTINGS)
     cluster.replica("n1").create_topic("t")
     damaged = cluster.followers()[0]

@@ -53,7 +53,7 @@ def small_disk(cluster: NodeCluster, node_id: str) -> Iterator[SmallDisk]:
 def test_a_node_whose_fsync_fails_ends_and_the_cluster_goes_on(
     shims: tuple[NodeCluster, dict[str, Shim]], role: str
 ) -> None:
-    """Row 14: one EIO, the next fsync would succeed: it is never asked."""
+    """One EIO, the next fsync would succeed: it is never asked."""
     cluster, shim = shims
     leader = cluster.wait_for_leader()
     victim = leader if role == "leader" else cluster.followers()[0]
@@ -74,7 +74,7 @@ def test_a_node_whose_fsync_fails_ends_and_the_cluster_goes_on(
 def test_a_node_whose_last_fsync_fails_while_it_stops_says_so(
     shims: tuple[NodeCluster, dict[str, Shim]],
 ) -> None:
-    """Row 14: nothing waits for that sync any more, but the exit code must report the disk."""
+    """Nothing waits for that sync any more, but the exit code must report the disk."""
     cluster, shim = shims
     cluster.wait_for_leader()
     victim = cluster.followers()[0]
@@ -90,7 +90,7 @@ def test_a_node_whose_last_fsync_fails_while_it_stops_says_so(
 def test_a_node_whose_disk_takes_no_writes_is_done_without(
     shims: tuple[NodeCluster, dict[str, Shim]], role: str, number: int
 ) -> None:
-    """Rows 15 and 16: the data directory cannot be written any more; others lead, nothing is lost."""
+    """The data directory cannot be written any more; others lead, nothing is lost."""
     cluster, shim = shims
     leader = cluster.wait_for_leader()
     victim = leader if role == "leader" else cluster.followers()[0]
@@ -111,7 +111,7 @@ def test_a_node_whose_disk_takes_no_writes_is_done_without(
 
 
 def test_a_leader_whose_data_directory_vanishes_is_done_without(start_cluster: StartCluster) -> None:
-    """Row 16: open files can still be written; the node notices that the directory is gone, and ends."""
+    """Open files can still be written; the node notices that the directory is gone, and ends."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)
     cluster.replica("n1").create_topic(TOPIC)
     victim = cluster.wait_for_leader()
@@ -132,7 +132,7 @@ def test_a_leader_whose_data_directory_vanishes_is_done_without(start_cluster: S
 
 
 def test_a_full_disk_refuses_writes_serves_reads_and_resumes_by_itself(start_cluster: StartCluster) -> None:
-    """Row 13: RESOURCE_EXHAUSTED, reads go on, and the same process takes writes when there is room again."""
+    """RESOURCE_EXHAUSTED, reads go on, and the same process takes writes when there is room again."""
     cluster = start_cluster(1, SMALL_SEGMENTS, serving=False)
     with small_disk(cluster, "n1") as disk:
         cluster.start()
@@ -162,7 +162,7 @@ def test_a_full_disk_refuses_writes_serves_reads_and_resumes_by_itself(start_clu
 def test_a_log_that_has_reached_its_limit_goes_on_when_the_limit_is_raised(
     start_cluster: StartCluster,
 ) -> None:
-    """Row 72: the limit is the size of its file system, which grows while the node runs."""
+    """The limit is the size of its file system, which grows while the node runs."""
     cluster = start_cluster(1, SMALL_SEGMENTS, serving=False)
     with small_disk(cluster, "n1") as disk:
         cluster.start()
@@ -181,7 +181,7 @@ def test_a_log_that_has_reached_its_limit_goes_on_when_the_limit_is_raised(
 def test_a_follower_with_a_full_disk_does_not_stop_the_others_and_catches_up(
     start_cluster: StartCluster,
 ) -> None:
-    """Row 13: the same in a cluster; a full leader may hand over or refuse, and loses nothing."""
+    """The same in a cluster; a full leader may hand over or refuse, and loses nothing."""
     cluster = start_cluster(settings=SMALL_SEGMENTS, serving=False)
     with small_disk(cluster, "n3") as disk:
         cluster.start()
@@ -206,7 +206,7 @@ def test_a_follower_with_a_full_disk_does_not_stop_the_others_and_catches_up(
 def test_a_leader_with_a_full_disk_hands_over_and_a_producer_sees_no_error(
     start_cluster: StartCluster,
 ) -> None:
-    """Row 13: the producer retries NO_SPACE, and each record is written once."""
+    """The producer retries NO_SPACE, and each record is written once."""
     cluster = start_cluster(settings=SMALL_SEGMENTS, serving=False)
     with small_disk(cluster, "n3") as disk:
         cluster.start()
@@ -226,7 +226,7 @@ def test_a_leader_with_a_full_disk_hands_over_and_a_producer_sees_no_error(
 def test_a_slow_disk_causes_an_election_only_on_the_leader(
     shims: tuple[NodeCluster, dict[str, Shim]], role: str
 ) -> None:
-    """Row 37: every fsync takes half a second longer on one node."""
+    """Every fsync takes half a second longer on one node."""
     cluster, shim = shims
     leader = cluster.wait_for_leader()
     victim = leader if role == "leader" else cluster.followers()[0]
@@ -246,7 +246,7 @@ def test_a_slow_disk_causes_an_election_only_on_the_leader(
 
 @pytest.mark.slow
 def test_a_leader_whose_sync_hangs_hands_over(shims: tuple[NodeCluster, dict[str, Shim]]) -> None:
-    """Row 37, at its worst: the sync returns only long after the limit of ten election timeouts."""
+    """The sync returns only long after the limit of ten election timeouts."""
     cluster, shim = shims
     old = cluster.wait_for_leader()
     others = [node.node_id for node in cluster if node.node_id != old]

@@ -31,7 +31,7 @@ def test_any_node_shows_all_records_that_were_just_acknowledged(cluster: NodeClu
 
 
 def test_a_leader_that_slept_through_an_election_does_not_answer_from_the_past(cluster: NodeCluster) -> None:
-    """Rows 21 and 43: the question waits in its socket while others elect, and write."""
+    """The question waits in its socket while others elect, and write."""
     cluster.wait_until_applied(cluster.replica("n1").create_topic(TOPIC))
     sleeper = cluster.wait_for_leader()
     others = cluster.followers()
@@ -51,7 +51,7 @@ def test_a_leader_that_slept_through_an_election_does_not_answer_from_the_past(c
 
 
 def test_a_node_without_a_majority_says_that_it_cannot_know(cluster: NodeCluster) -> None:
-    """Row 43: committed reads go on, linearizable ones are refused with a reason, by leader and follower."""
+    """Committed reads go on, linearizable ones are refused with a reason, by leader and follower."""
     created = cluster.replica("n1").create_topic(TOPIC)
     cluster.wait_until_applied(created)
     leader, (follower, other) = cluster.wait_for_leader(), cluster.followers()
@@ -78,7 +78,7 @@ def test_a_node_without_a_majority_says_that_it_cannot_know(cluster: NodeCluster
 
 
 def test_a_reader_that_changes_replicas_never_sees_the_log_go_back(cluster: NodeCluster) -> None:
-    """Row 44: with its token a session reads forward, on nodes that lag, and while leadership moves."""
+    """With its token a session reads forward, on nodes that lag, and while leadership moves."""
     cluster.replica("n1").create_topic(TOPIC)
     names = itertools.cycle(sorted(node.node_id for node in cluster))
     token = seen = 0

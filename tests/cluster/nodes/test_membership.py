@@ -1,6 +1,6 @@
 """Nodes join, leave, lose their disks and come back, under load, without loss or disturbance.
 
-Rows 51 to 54 of the catalogue, on real processes; tests/unit/raft/test_membership.py has each rule by itself.
+tests/unit/raft/test_membership.py has each rule by itself.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ LONG_MS = int(60_000 * UNIT_S)
 
 
 def test_a_node_that_joins_under_load_counts_also_after_a_restart(start_cluster: StartCluster) -> None:
-    """Rows 52 and 54: the log names the members; configuration files name the old ones."""
+    """The log names the members; configuration files name the old ones."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)
     cluster.replica("n1").create_topic(TOPIC)
     with Load("load", cluster.bootstrap_servers, TOPIC) as load, Client(cluster.bootstrap_servers) as client:
@@ -52,7 +52,6 @@ def test_a_node_that_joins_under_load_counts_also_after_a_restart(start_cluster:
 
 
 def test_the_leader_is_removed_under_load_and_does_no_harm(cluster: NodeCluster) -> None:
-    """Row 52."""
     cluster.replica("n1").create_topic(TOPIC)
     gone = cluster.wait_for_leader()
     left = cluster.followers()
@@ -75,7 +74,7 @@ def test_the_leader_is_removed_under_load_and_does_no_harm(cluster: NodeCluster)
 
 
 def test_a_dead_node_is_replaced_by_another(cluster: NodeCluster) -> None:
-    """Row 52: a node that does not answer is removed; one whose removal would leave no majority is not."""
+    """A node that does not answer is removed; one whose removal would leave no majority is not."""
     cluster.replica("n1").create_topic(TOPIC)
     leader = cluster.wait_for_leader()
     dead, alive = cluster.followers()
@@ -96,7 +95,7 @@ def test_a_dead_node_is_replaced_by_another(cluster: NodeCluster) -> None:
 
 
 def test_a_wiped_node_is_refused_until_it_is_removed_and_added(cluster: NodeCluster) -> None:
-    """Row 51: it has forgotten what it voted for and acknowledged, and must not count under its old name."""
+    """It has forgotten what it voted for and acknowledged, and must not count under its old name."""
     cluster.replica("n1").create_topic(TOPIC)
     wiped, other = cluster.followers()
     with Load("load", cluster.bootstrap_servers, TOPIC) as load, Client(cluster.bootstrap_servers) as client:

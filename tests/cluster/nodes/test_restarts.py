@@ -19,7 +19,7 @@ ROUNDS = int(os.environ.get("QUORUMLOG_TEST_ROUNDS", "20"))
 
 @pytest.mark.slow
 def test_all_nodes_restart_at_once_twenty_times(start_cluster: StartCluster) -> None:
-    """Row 25: SIGTERM and SIGKILL by turns; a leader each time, equal logs, every offset intact."""
+    """SIGTERM and SIGKILL by turns; a leader each time, equal logs, every offset intact."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)
     cluster.replica("n1").create_topic(TOPIC)
     terms = [0]
@@ -48,7 +48,7 @@ def is_safe_to_stop(cluster: NodeCluster, node_id: str) -> bool:
 
 
 def test_a_rolling_restart_under_load_fails_no_write(start_cluster: StartCluster) -> None:
-    """Row 26: every write is acknowledged, by retries of the client; each stop is asked for first."""
+    """Every write is acknowledged, by retries of the client; each stop is asked for first."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)
     cluster.replica("n1").create_topic(TOPIC)
     with (

@@ -1,4 +1,4 @@
-"""Retention among real processes: a node that lacks dropped entries comes back (rows 47, 48, 56)."""
+"""Retention among real processes: a node that lacks dropped entries comes back."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_a_node_that_was_stopped_while_retention_dropped_what_it_lacks(start_clu
 
 @pytest.mark.slow
 def test_retention_goes_on_while_nodes_die(start_cluster: StartCluster) -> None:
-    """Rows 3 and 4: SIGKILL at any moment of rolls, seals, drops and installs."""
+    """SIGKILL at any moment of rolls, seals, drops and installs."""
     cluster = start_cluster(settings=SETTINGS)
     cluster.replica("n1").create_topic(TOPIC)
     with Load("load", cluster.bootstrap_servers, TOPIC) as load:

@@ -1,6 +1,6 @@
 """Leadership moves under load, on request and by a stop; a transfer to an unfit node is refused in time.
 
-Row 55. The rules by themselves are in tests/unit/raft/test_leadership.py.
+The rules by themselves are in tests/unit/raft/test_leadership.py.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _LEADS = re.compile(r"became leader in term (\d+)")
 
 
 def test_leadership_goes_round_under_load_and_nothing_is_lost(cluster: NodeCluster) -> None:
-    """Row 55: one leader per term at most, whatever was acknowledged is there."""
+    """One leader per term at most, whatever was acknowledged is there."""
     cluster.replica("n1").create_topic(TOPIC)
     names = sorted(node.node_id for node in cluster)
     with Load("load", cluster.bootstrap_servers, TOPIC) as load, Client(cluster.bootstrap_servers) as client:
@@ -43,7 +43,7 @@ def test_leadership_goes_round_under_load_and_nothing_is_lost(cluster: NodeClust
 
 
 def test_a_target_that_cannot_lead_is_refused_in_time_and_writes_go_on(cluster: NodeCluster) -> None:
-    """Row 55: a dead node, one that sleeps, one that is no member; the leader stays."""
+    """A dead node, one that sleeps, one that is no member; the leader stays."""
     cluster.replica("n1").create_topic(TOPIC)
     leader = cluster.wait_for_leader()
     dead, alive = cluster.followers()
@@ -70,7 +70,7 @@ def test_a_target_that_cannot_lead_is_refused_in_time_and_writes_go_on(cluster: 
 
 
 def test_a_leader_that_is_stopped_hands_over_first(cluster: NodeCluster) -> None:
-    """Row 26: each in turn, when the check says that it is safe; no election by silence."""
+    """Each in turn, when the check says that it is safe; no election by silence."""
     cluster.replica("n1").create_topic(TOPIC)
     with Load("load", cluster.bootstrap_servers, TOPIC) as load, Client(cluster.bootstrap_servers) as client:
         load.wait_for_more()

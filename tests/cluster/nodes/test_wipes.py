@@ -19,7 +19,7 @@ TOPIC = "events"
 def test_nodes_that_are_wiped_one_after_the_other_come_back_under_any_leader(
     start_cluster: StartCluster,
 ) -> None:
-    """Row 51: each replays a log whose older lists of members know others by directories that are gone."""
+    """Each replays a log whose older lists of members know others by directories that are gone."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)
     cluster.replica("n1").create_topic(TOPIC)
     with Load("load", cluster.bootstrap_servers, TOPIC) as load:

@@ -1,4 +1,4 @@
-"""Row 57: the newest release and this checkout as processes: in one cluster, and on the same directories."""
+"""The newest release and this checkout as processes: in one cluster, and on the same directories."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checker catches what it is there for (rows 70 and 74: 'does the checker catch it')."""
+"""The checker catches what it is there for."""
 
 from __future__ import annotations
 

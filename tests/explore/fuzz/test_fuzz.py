@@ -1,4 +1,4 @@
-"""Rows 8 and 64: any bytes give a value or the documented error, within a bound of memory.
+"""Any bytes give a value or the documented error, within a bound of memory.
 
 `make fuzz SECONDS=600` goes on for longer; what it finds it leaves in corpus/, which every later run replays.
 """
@@ -55,7 +55,7 @@ def test_samples_that_were_changed(name: str, seed: int) -> None:
 
 @pytest.mark.parametrize("name", TARGETS)
 def test_every_flipped_bit_and_every_cut_of_a_sample(name: str) -> None:
-    """Row 8: bit by bit; and byte by byte where it ends."""
+    """Bit by bit; and byte by byte where it ends."""
     target = TARGETS[name]
     for sample in target.samples:
         positions = range(len(sample)) if len(sample) < 1000 else range(0, len(sample), 7)
@@ -107,7 +107,7 @@ except BadBatch:
 @pytest.mark.integration
 @pytest.mark.parametrize("codec", ["lz4", "zstd", "zstd-without-size"])
 def test_a_bomb_does_not_go_off(codec: str, tmp_path: Path) -> None:
-    """Row 63: 512 MiB of zeros in half a MiB; looked at from outside, since C code allocates, too."""
+    """512 MiB of zeros in half a MiB; looked at from outside, since C code allocates, too."""
     zeros = bytes(512 * MIB)
     if codec == "lz4":
         body = lz4.frame.compress(zeros)

@@ -321,7 +321,7 @@ class Nemesis:
         return node is not None
 
     def _do_sleepwalk(self) -> bool:
-        """Row 21: a leader sleeps, is replaced, wakes up cut off, and finds answers to its old questions."""
+        """A leader sleeps, is replaced, wakes up cut off, and finds answers to its old questions."""
         leader = self.cluster.leader
         if leader is None or self.cluster.blocked:
             return False
@@ -348,7 +348,7 @@ class Nemesis:
         return True
 
     def _do_lone_copy(self) -> bool:
-        """Row 19: the nodes with slow disks lose power, and are the next majority.
+        """The nodes with slow disks lose power, and are the next majority.
 
         Acknowledged records must be durable at one of them: the others, which have all, are cut off.
         """

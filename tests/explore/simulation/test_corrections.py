@@ -12,7 +12,7 @@ from tests.explore.simulation.run import run
 @pytest.mark.parametrize("correction", CORRECTIONS, ids=lambda each: each.name)
 @pytest.mark.slow
 def test_a_correction_that_is_taken_away_is_missed(correction: Correction) -> None:
-    """Hazards 1, 2, 3, 5, 10, 13 and 15; row 74."""
+    """Hazards 1, 2, 3, 5, 10, 13 and 15."""
     with without(correction):
         for seed in range(correction.first, correction.first + correction.seeds):
             if run(seed, correction.nodes, mix=correction.mix).violation is not None:

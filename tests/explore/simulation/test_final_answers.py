@@ -1,6 +1,6 @@
 """A majority confirms final errors: requests to a leader that was replaced and does not know it.
 
-Row 43 and more: it lacks a topic that was made since, and holds a change of members that was never committed.
+It lacks a topic that was made since, and holds a change of members that was never committed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Rows 70 and 74: random runs from seeds, split so that they share the cores."""
+"""Random runs from seeds, split so that they share the cores."""
 
 from __future__ import annotations
 
@@ -38,10 +38,7 @@ def test_whatever_goes_wrong_nothing_that_was_promised_breaks(nodes: int, first:
 @pytest.mark.parametrize("mix", sorted(MIXES))
 @pytest.mark.slow(sample=5)
 def test_every_mix_of_faults(mix: str) -> None:
-    """No mix is left out.
-
-    Rows 17, 18, 19, 21, 24, 25, 29, 30, 31, 32, 33, 37, 38, 39, 41, 44, 48, 51, 52 and 55.
-    """
+    """No mix is left out."""
     for seed in (1, 2):
         check(seed, 3, mix)
 

@@ -106,7 +106,7 @@ class Play:
 
 @pytest.mark.integration
 def test_a_leader_that_is_alone_for_minutes_while_the_others_drop_what_it_lacks() -> None:
-    """Hazards 5 and 22, row 30: its tail is never acknowledged nor seen; it starts over with a state."""
+    """Hazards 5 and 22: its tail is never acknowledged nor seen; it starts over with a state."""
     play = Play(retention=RetentionLimits(size_bytes=64 << 10))
     play.send(5)
     old = play.leader
@@ -126,7 +126,7 @@ def test_a_leader_that_is_alone_for_minutes_while_the_others_drop_what_it_lacks(
 @pytest.mark.integration
 @pytest.mark.parametrize("consistency", ["committed", "session", "linearizable"])
 def test_a_leader_that_wakes_up_after_it_was_replaced(consistency: str) -> None:
-    """Hazard 13, rows 21 and 43: cut off, it finds answers to its old heartbeats, and believes to lead."""
+    """Hazard 13: cut off, it finds answers to its old heartbeats, and believes to lead."""
     believed = sum(_wakes_up(consistency, 0.01 * number) for number in range(12))
     assert believed > 0
 
@@ -160,7 +160,7 @@ def _wakes_up(consistency: str, moment_s: float) -> bool:
 
 
 def test_the_next_majority_is_made_of_those_that_lost_power() -> None:
-    """Hazard 3, row 19: acknowledged records are durable at one of them, though the third has them, too."""
+    """Hazard 3: acknowledged records are durable at one of them, though the third has them, too."""
     play = Play(seed=3)
     play.send(3)
     ahead = play.leader
@@ -181,7 +181,7 @@ def test_the_next_majority_is_made_of_those_that_lost_power() -> None:
 
 
 def test_copies_that_were_found_in_the_page_cache_are_made_durable_before_they_count() -> None:
-    """Hazard 3 (seen), row 19: a tail that survived a kill does not survive the power loss after it."""
+    """Hazard 3 (seen): a tail that survived a kill does not survive the power loss after it."""
     play = Play(seed=4)
     play.send(3)
     leader = play.leader
@@ -205,7 +205,7 @@ def test_copies_that_were_found_in_the_page_cache_are_made_durable_before_they_c
 
 
 def test_a_node_whose_sync_failed_ends_and_finds_out_what_it_lost() -> None:
-    """Hazard 3, row 14, I9: its own exit code; the pages that the kernel called clean are not believed."""
+    """Hazard 3, I9: its own exit code; the pages that the kernel called clean are not believed."""
     play = Play(seed=5)
     play.send(3)
     victim = play.others(play.leader)[0]
@@ -244,7 +244,7 @@ def test_two_of_three_elect_with_the_third_at_a_higher_term() -> None:
 
 @pytest.mark.integration
 def test_a_node_that_hears_no_other_does_not_disturb_them_when_it_is_back() -> None:
-    """Hazard 12, row 33: it comes back with the term that it left with."""
+    """Hazard 12: it comes back with the term that it left with."""
     play = Play(seed=7)
     play.send()
     away = play.others(play.leader)[0]

@@ -44,7 +44,6 @@ def under_load(cluster: Cluster, seconds: float) -> int:
 @pytest.mark.parametrize("longest_s", [0.4, 0.8])
 @pytest.mark.slow(sample=4)
 def test_machines_that_stall_keep_their_leader(seed: int, longest_s: float) -> None:
-    """Row 23."""
     cluster = Cluster(3, seed)
     cluster.start()
     settled(cluster)

@@ -81,7 +81,7 @@ def raw_to(abused: Abused, *, window: int = 65535) -> RawHttp2:
 
 
 def test_who_has_no_valid_certificate_of_the_cluster_is_refused(guarded: Abused, tmp_path: Path) -> None:
-    """Row 59: none, foreign, expired, not yet valid; and plain text."""
+    """None, foreign, expired, not yet valid; and plain text."""
     authority = guarded.authority
     assert authority is not None
     foreign = TestAuthority(tmp_path / "foreign").client("anybody")
@@ -112,7 +112,7 @@ def read_one(connection: RawHttp2) -> None:
 
 
 async def test_roles_hold_from_end_to_end(guarded: Abused) -> None:
-    """Row 60: the shipped client names the denied call, through a follower too."""
+    """The shipped client names the denied call, through a follower too."""
     with guarded.unharmed():
         for node_id in (guarded.leader, guarded.follower):
             address = guarded.client_address(node_id)
@@ -132,7 +132,7 @@ async def test_roles_hold_from_end_to_end(guarded: Abused) -> None:
 def test_the_command_speaks_tls_and_says_when_it_is_not_believed(
     guarded: Abused, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Row 59: by options and by the environment; health too."""
+    """By options and by the environment; health too."""
     tls, address = guarded.client(), guarded.client_address()
     assert tls is not None
     files = ["--ca", str(tls.ca), "--cert", str(tls.cert), "--cert-key", str(tls.key)]
@@ -150,7 +150,7 @@ def test_the_command_speaks_tls_and_says_when_it_is_not_believed(
 
 
 def test_malformed_requests_of_every_method_are_answered(plain: Abused, dice: random.Random) -> None:
-    """Row 64: bytes that are no message, unknown fields, groups nested deeply, invalid UTF-8."""
+    """Bytes that are no message, unknown fields, groups nested deeply, invalid UTF-8."""
     noise = [
         b"\xff" * 50,
         b"\x0b" * 10_000,  # groups within groups
@@ -175,7 +175,7 @@ def test_malformed_requests_of_every_method_are_answered(plain: Abused, dice: ra
 
 @pytest.mark.parametrize("place", ["leader", "follower"])
 def test_names_of_every_kind_stay_names(plain: Abused, place: str) -> None:
-    """Row 64: ../, NUL, 10 KiB, nothing; no file outside the data directory, none inside."""
+    """../, NUL, 10 KiB, nothing; no file outside the data directory, none inside."""
     names = [
         "../../escaped",
         "..",
@@ -224,7 +224,7 @@ def files_in(directory: Path) -> set[Path]:
 
 
 def test_what_is_too_large_is_refused_before_it_is_taken(plain: Abused) -> None:
-    """Row 64: messages above 20 MiB, metadata above 32 KiB; the connection's other calls go on."""
+    """Messages above 20 MiB, metadata above 32 KiB; the connection's other calls go on."""
     with plain.unharmed(256 * MIB), channel_to(plain) as channel:
         for size in (21 * MIB, 60 * MIB):
             request = service_pb2.ProduceRequest(
@@ -239,7 +239,7 @@ def test_what_is_too_large_is_refused_before_it_is_taken(plain: Abused) -> None:
 
 
 def test_batches_at_their_limits(plain: Abused) -> None:
-    """Row 49: at the cap and one beyond, without records, with empty values, around 64 KiB."""
+    """At the cap and one beyond, without records, with empty values, around 64 KiB."""
     replica = plain.cluster.replica(plain.follower)
 
     def outcome(batch: service_pb2.TopicBatch) -> grpc.StatusCode:
@@ -275,7 +275,7 @@ def test_batches_at_their_limits(plain: Abused) -> None:
 
 
 async def test_a_storm_of_cancelled_and_expired_calls_leaves_nothing(guarded: Abused) -> None:
-    """Row 50: descriptors, calls under way and memory return to what they were."""
+    """Descriptors, calls under way and memory return to what they were."""
     tls = guarded.client()
     assert tls is not None
 
@@ -316,7 +316,7 @@ async def test_a_storm_of_cancelled_and_expired_calls_leaves_nothing(guarded: Ab
 
 
 def test_consumers_who_never_read_cost_a_bounded_amount(plain: Abused) -> None:
-    """Row 45: 600 streams and fetches that are never taken; others are served meanwhile."""
+    """600 streams and fetches that are never taken; others are served meanwhile."""
     replica = plain.cluster.replica(plain.leader)
     big = batch_of(TOPIC, [bytes(MIB - 100)] * 4)
     for _ in range(8):
@@ -340,7 +340,6 @@ def test_consumers_who_never_read_cost_a_bounded_amount(plain: Abused) -> None:
 
 
 def test_a_thousand_idle_and_a_hundred_flapping_connections(guarded: Abused, dice: random.Random) -> None:
-    """Row 65."""
     abused = guarded
     host, _, port = abused.client_address().rpartition(":")
     before = abused.descriptors()
@@ -358,7 +357,7 @@ def test_a_thousand_idle_and_a_hundred_flapping_connections(guarded: Abused, dic
 
 
 def test_http2_without_manners(plain: Abused) -> None:
-    """Row 66: rapid reset, a flood of pings, requests that never end, and a window that never opens."""
+    """Rapid reset, a flood of pings, requests that never end, and a window that never opens."""
 
     def rapid_reset(connection: RawHttp2) -> None:
         for _ in range(2000):
@@ -395,7 +394,7 @@ def ended_or_not(abused: Abused, attack: Callable[[RawHttp2], None]) -> None:
 
 
 def test_no_secret_is_said(guarded: Abused) -> None:
-    """Row 69: neither the logs, nor --print-config, nor a node's responses show it."""
+    """Neither the logs, nor --print-config, nor a node's responses show it."""
     assert guarded.authority is not None
     secrets = [
         line
@@ -412,7 +411,7 @@ def test_no_secret_is_said(guarded: Abused) -> None:
 
 
 async def test_certificates_are_replaced_under_load(guarded: Abused) -> None:
-    """Row 61: the nodes', one after the other, then the client's; nothing is dropped."""
+    """The nodes', one after the other, then the client's; nothing is dropped."""
     authority = guarded.authority
     assert authority is not None
     client = authority.client("rotating")

@@ -114,7 +114,7 @@ def hostile(dice: random.Random) -> dict[str, bytes]:
 
 
 def test_nothing_that_a_stranger_says_is_taken(plain: Abused, dice: random.Random) -> None:
-    """Rows 8 and 63: noise, huge and negative lengths, nonsense; each ends its connection."""
+    """Noise, huge and negative lengths, nonsense; each ends its connection."""
     with plain.unharmed():
         for _ in range(3):
             for what, raw in hostile(dice).items():
@@ -123,7 +123,7 @@ def test_nothing_that_a_stranger_says_is_taken(plain: Abused, dice: random.Rando
 
 
 def test_nor_from_one_with_a_good_certificate(guarded: Abused, dice: random.Random) -> None:
-    """Row 63: the same behind TLS, with the certificate of a node."""
+    """The same behind TLS, with the certificate of a node."""
     with guarded.unharmed():
         for raw in hostile(dice).values():
             with member(guarded) as connection:
@@ -134,7 +134,7 @@ def test_nor_from_one_with_a_good_certificate(guarded: Abused, dice: random.Rand
 
 
 def test_what_is_cut_off_anywhere_does_no_harm(plain: Abused, dice: random.Random) -> None:
-    """Row 63: truncated frames."""
+    """Truncated frames."""
     raw = hello("n1") + b"".join(
         map(bytes, encode(PeerMessage(term=9, append_entries=AppendEntries(count=1))))
     )
@@ -145,7 +145,7 @@ def test_what_is_cut_off_anywhere_does_no_harm(plain: Abused, dice: random.Rando
 
 
 def test_who_says_half_a_word_and_waits_is_dropped(plain: Abused) -> None:
-    """Row 66: slowloris."""
+    """Slowloris."""
     with plain.unharmed(), ExitStack() as open_ones:
         waiting = [open_ones.enter_context(connected(plain.peer_address())) for _ in range(20)]
         for connection in waiting:
@@ -165,7 +165,7 @@ class Canary:
 
 
 def test_a_pickle_is_never_opened(plain: Abused, guarded: Abused, tmp_path: Path) -> None:
-    """Row 63: at every port that takes bytes from others; the canary itself works."""
+    """At every port that takes bytes from others; the canary itself works."""
     file = tmp_path / "canary"
     canary = pickle.dumps(Canary(file), protocol=2)
     pickle.loads(canary).close()
@@ -192,7 +192,7 @@ def test_a_pickle_is_never_opened(plain: Abused, guarded: Abused, tmp_path: Path
 
 
 def test_only_a_nodes_certificate_gets_past_the_handshake(guarded: Abused, tmp_path: Path) -> None:
-    """Rows 59 and 62: none, foreign, self-made, expired, not yet valid, a client's, another cluster's."""
+    """None, foreign, self-made, expired, not yet valid, a client's, another cluster's."""
     authority = guarded.authority
     assert authority is not None
     foreign = TestAuthority(tmp_path / "foreign")
@@ -220,7 +220,7 @@ def test_only_a_nodes_certificate_gets_past_the_handshake(guarded: Abused, tmp_p
 
 
 def test_a_member_cannot_speak_under_another_name(guarded: Abused) -> None:
-    """Row 62: the sessions of the members stay."""
+    """The sessions of the members stay."""
     cluster_id = hashlib.blake2b(b"test", digest_size=CLUSTER_ID_BYTES).digest()
     with guarded.unharmed():
         for name in ("n1", "n2", "n3"):
@@ -233,7 +233,7 @@ def test_a_member_cannot_speak_under_another_name(guarded: Abused) -> None:
 
 
 def test_captured_traffic_cannot_be_replayed(guarded: Abused) -> None:
-    """Row 68: a node's own bytes, recorded from the first to the last, open nothing a second time."""
+    """A node's own bytes, recorded from the first to the last, open nothing a second time."""
     assert guarded.authority is not None
     context = dialling(guarded.authority.node("n9"))
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -273,7 +273,7 @@ def opened_session(abused: Abused, name: str) -> bool:
 def test_a_thousand_idle_and_a_hundred_flapping_connections(
     plain: Abused, guarded: Abused, tls: bool, dice: random.Random
 ) -> None:
-    """Row 65: descriptors stay bounded, members keep their sessions, the leader its term."""
+    """Descriptors stay bounded, members keep their sessions, the leader its term."""
     abused = guarded if tls else plain
     before = abused.descriptors()
     with abused.unharmed(), ExitStack() as open_ones:

@@ -44,7 +44,6 @@ def test_the_unit_may_do_little(analyze: str) -> None:
 
 
 def test_a_node_that_needs_a_person_is_not_started_again() -> None:
-    """Row 27."""
     (line,) = (line for line in UNIT.read_text().splitlines() if line.startswith("RestartPreventExitStatus="))
     codes = sorted(map(int, line.partition("=")[2].split()))
     assert codes == sorted([EXIT_USAGE, EXIT_DIRECTORY_GONE, EXIT_SYNC_FAILED, EXIT_DAMAGED])

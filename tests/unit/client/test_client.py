@@ -77,7 +77,7 @@ async def test_topics_come_and_go(cluster: FakeCluster) -> None:
 
 
 async def test_that_there_is_no_topic_is_confirmed_before_it_is_believed(cluster: FakeCluster) -> None:
-    """Row 25: after a restart of all, a node answers from a state that it has not replayed to its end."""
+    """After a restart of all, a node answers from a state that it has not replayed to its end."""
     node = cluster.nodes["n1"]
     node.replays = True
     async with AsyncClient(node.address) as client:

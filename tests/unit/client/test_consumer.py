@@ -276,7 +276,7 @@ async def test_closing_wakes_who_waits(cluster: FakeCluster) -> None:
 async def test_a_stream_without_a_reader_is_closed_and_opened_again(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Row 45: a user that is slow for a while holds no memory on the node, and loses no record."""
+    """A user that is slow for a while holds no memory on the node, and loses no record."""
     monkeypatch.setattr(fetch_loop, "HOLD_STREAM_S", 0.05)
     opened: list[int] = []
     follow = Reader._follow

@@ -334,7 +334,7 @@ def test_an_expired_batch_tells_why_attempts_failed() -> None:
 
 
 def test_a_denied_stream_fails_its_records_and_not_as_unknown() -> None:
-    """Row 60: nothing on it was done, and asking again would not help."""
+    """Nothing on it was done, and asking again would not help."""
     world = World(core=new_core(enable_idempotence=False))
     world.add(b"0")
     world.send()

@@ -168,7 +168,7 @@ async def test_the_delivery_timeout_says_unknown_with_the_endpoints_tried(cluste
 
 
 async def test_a_leader_that_sleeps_is_left_when_the_others_follow_another(cluster: FakeCluster) -> None:
-    """Row 21: its connection stands, and it will answer when it wakes up, minutes later perhaps."""
+    """Its connection stands, and it will answer when it wakes up, minutes later perhaps."""
     client = AsyncClient(addresses(cluster), attempt_timeout_ms=60_000)
     async with client, client.producer() as producer:
         await producer.send("one", b"1")

@@ -53,7 +53,6 @@ def test_from_nothing_to_a_node_and_a_client(tmp_path: Path, capsys: pytest.Capt
 
 
 def test_only_the_owner_can_read_the_files(tmp_path: Path) -> None:
-    """Row 69."""
     directory = tmp_path / "certs"
     authority.make_authority(directory, "c")
     own = authority.Authority(directory)

@@ -1,4 +1,4 @@
-"""The start of the log moves: what can be read from then on, the same on every node (row 47)."""
+"""The start of the log moves: what can be read from then on, the same on every node."""
 
 from __future__ import annotations
 

@@ -215,7 +215,7 @@ async def everything(authority: TestAuthority, table: Path) -> AsyncIterator[Eve
 
 
 def test_every_method_has_a_permission_and_a_line_in_the_matrix() -> None:
-    """Row 60: a method that is added needs both."""
+    """A method that is added needs both."""
     newer = {"/grpc.health.v1.Health/List"}  # some versions of the library have it
     paths = {name for name in PERMISSIONS if name.startswith("GET ")}  # see test_http_access.py
     assert set(METHODS) | newer == set(PERMISSIONS) - paths == set(MATRIX)
@@ -225,7 +225,7 @@ def test_every_method_has_a_permission_and_a_line_in_the_matrix() -> None:
 async def test_each_role_may_call_what_the_matrix_says(
     everything: EveryMethod, authority: TestAuthority, who: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Row 60: and nothing else runs; a denial is a line in the audit log, and so is a change."""
+    """And nothing else runs; a denial is a line in the audit log, and so is a change."""
     caplog.set_level("INFO", "quorumlog.audit")
     for method in METHODS:
         allowed = MATRIX[method]
@@ -245,7 +245,7 @@ async def test_each_role_may_call_what_the_matrix_says(
 async def test_a_method_without_a_permission_is_denied_and_one_that_is_not_there_unimplemented(
     everything: EveryMethod, authority: TestAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Row 60: forgetting the table closes a method, it does not open it."""
+    """Forgetting the table closes a method, it does not open it."""
     monkeypatch.delitem(PERMISSIONS, "/quorumlog.v1.Cluster/AddMember")
     admin = authority.client("admin")
     code = await everything.call(admin, "/quorumlog.v1.Cluster/AddMember")
@@ -255,7 +255,7 @@ async def test_a_method_without_a_permission_is_denied_and_one_that_is_not_there
 
 
 async def test_only_a_member_speaks_for_others(everything: EveryMethod, authority: TestAuthority) -> None:
-    """Row 60: the leader checks the permissions of the forwarded client."""
+    """The leader checks the permissions of the forwarded client."""
     produce = "/quorumlog.v1.Log/Produce"
     node, stranger = shown_by(authority, "node"), authority.client("stranger")
     assert await everything.call(node, produce, ((CALLER, b"producer"),)) is grpc.StatusCode.OK
@@ -278,7 +278,6 @@ async def test_only_a_member_speaks_for_others(everything: EveryMethod, authorit
 async def test_a_certificate_without_an_identity_is_unauthenticated(
     everything: EveryMethod, authority: TestAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Row 59."""
     monkeypatch.setattr(everything.interceptor._certificate_parser, "_cluster", "another")
     for method in ("/quorumlog.v1.Cluster/Status", "/grpc.health.v1.Health/Check"):
         code = await everything.call(authority.client("admin"), method)
@@ -289,7 +288,7 @@ async def test_a_certificate_without_an_identity_is_unauthenticated(
 async def test_a_certificate_that_expires_while_connected_ends_with_its_validity(
     everything: EveryMethod, authority: TestAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Row 59: TLS itself looks only once."""
+    """TLS itself looks only once."""
     admin, status = authority.client("admin"), "/quorumlog.v1.Cluster/Status"
     assert await everything.call(admin, status) is grpc.StatusCode.OK
     now_s = time.time()
@@ -298,7 +297,7 @@ async def test_a_certificate_that_expires_while_connected_ends_with_its_validity
 
 
 async def test_without_a_table_certificates_say_what_they_may(authority: TestAuthority) -> None:
-    """Row 60: and one that says nothing may do everything, as the documentation warns."""
+    """And one that says nothing may do everything, as the documentation warns."""
     server = EveryMethod(authority, Grants(None), {"n1"})
     await server.start()
     try:
@@ -461,7 +460,7 @@ class Shop:
 async def test_grants_end_at_their_topics_wherever_the_call_arrives(
     guarded: tuple[LocalNode, LocalNode], authority: TestAuthority, place: int
 ) -> None:
-    """Row 60: every method that names a topic, at the leader and forwarded by a follower."""
+    """Every method that names a topic, at the leader and forwarded by a follower."""
     shop = Shop(guarded[place], authority)
     before = guarded[0].engine.applied_index
     all_of_them = {
@@ -566,7 +565,6 @@ async def test_a_client_names_similar_topics_only_to_those_who_may_see_them(
 async def test_a_grant_for_some_topics_is_none_for_the_cluster(
     guarded: tuple[LocalNode, LocalNode], authority: TestAuthority
 ) -> None:
-    """Row 60."""
     request = service_pb2.SetSettingRequest(key="log.sync", value="os")
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await Shop(guarded[0], authority).cluster.SetSetting(request, timeout=TIMEOUT_S)
@@ -577,7 +575,6 @@ async def test_a_grant_for_some_topics_is_none_for_the_cluster(
 async def test_on_a_stream_each_batch_is_judged_for_itself(
     guarded: tuple[LocalNode, LocalNode], authority: TestAuthority, place: int
 ) -> None:
-    """Row 60."""
     stream = Shop(guarded[place], authority).log.ProduceStream(timeout=TIMEOUT_S)
     request = service_pb2.ProduceRequest(batches=[batch_of("orders"), batch_of("secret")])
     await stream.write(request)
@@ -594,7 +591,7 @@ async def test_a_role_that_is_taken_away_ends_the_streams_it_opened(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Row 59: revoked."""
+    """Revoked."""
     monkeypatch.setattr(grants_module, "_RECHECK_S", 0.0)
     leader, _ = guarded
     shop = Shop(leader, authority)
@@ -625,7 +622,7 @@ async def test_of_two_who_follow_a_topic_only_the_one_who_still_may_gets_what_co
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Row 59: a reader gets a response made for another one only after a check of its own grant."""
+    """A reader gets a response made for another one only after a check of its own grant."""
     monkeypatch.setattr(grants_module, "_RECHECK_S", 0.0)
     leader, _ = guarded
     table = TOPICS + '[[grant]]\nclients = ["warehouse"]\nroles = ["consume"]\n'
@@ -670,7 +667,7 @@ async def test_nodes_ask_each_other_for_their_status_over_tls(guarded: tuple[Loc
 async def test_channels_between_nodes_are_renewed_with_the_certificate(
     guarded: tuple[LocalNode, LocalNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Row 61: calls under way go on over the old one."""
+    """Calls under way go on over the old one."""
     channels = guarded[1].node._parts.channels
     address = guarded[0].address
     old = channels.to(address)

@@ -69,7 +69,7 @@ async def until_overdue(budget: ResponseBudget, count: int) -> None:
 
 
 async def test_a_stream_that_is_not_read_ends_and_says_why(node: LocalNode) -> None:
-    """Row 45: the status is there when the reader comes back; other readers notice nothing."""
+    """The status is there when the reader comes back; other readers notice nothing."""
     for _ in range(100):
         await node.produce(batch_of("orders", [bytes(200_000)]))
     stream = node.log.Consume(service_pb2.ConsumeRequest(topic="orders"), timeout=TIMEOUT_S)
@@ -86,7 +86,7 @@ async def test_a_stream_that_is_not_read_ends_and_says_why(node: LocalNode) -> N
 
 
 async def test_who_does_not_read_holds_up_no_other_who_follows(node: LocalNode) -> None:
-    """Row 45: what all are given is made once, and each gets it at its own pace."""
+    """What all are given is made once, and each gets it at its own pace."""
     with contextlib.closing(await stuck(node, CONSUME, 3)):
         await until_soon(lambda: len(budget_of(node)._slots) == 3)
         stream = node.log.Consume(service_pb2.ConsumeRequest(topic="orders", offset=1), timeout=TIMEOUT_S)
@@ -104,7 +104,7 @@ async def read_on(stream: Any) -> None:
 
 @pytest.mark.parametrize("method", [CONSUME, FETCH])
 async def test_what_is_not_taken_counts_until_the_connection_ends(node: LocalNode, method: str) -> None:
-    """Row 45: gRPC holds it, whatever was told."""
+    """gRPC holds it, whatever was told."""
     connection = await stuck(node, method, 5)
     budget = budget_of(node)
     await until_soon(lambda: budget.held_bytes >= 5 * 100_000)
@@ -118,7 +118,7 @@ async def test_what_is_not_taken_counts_until_the_connection_ends(node: LocalNod
 async def test_who_waits_for_room_gets_it_from_those_who_do_not_read(
     node: LocalNode, method: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Row 45: memory stays within its bound, and others are served."""
+    """Memory stays within its bound, and others are served."""
     monkeypatch.setattr(module, "BYTES", 550_000)
     monkeypatch.setattr(module, "_SHORT_S", 0.05)
     budget = budget_of(node)
@@ -134,7 +134,7 @@ async def test_who_waits_for_room_gets_it_from_those_who_do_not_read(
 async def test_too_many_overdue_answers_are_cut_and_a_few_are_left(
     node: LocalNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Row 45: calls without a reader do not use up the limit of concurrent calls."""
+    """Calls without a reader do not use up the limit of concurrent calls."""
     monkeypatch.setattr(module, "_OVERDUE_MAX", 2)
     budget = budget_of(node)
     connections = []
@@ -204,7 +204,6 @@ def test_exactly_one_connection_is_cut() -> None:
 
 
 async def test_an_answer_to_who_has_hung_up_counts_no_more(node: LocalNode) -> None:
-    """Row 50."""
     calls = [node.log.Consume(service_pb2.ConsumeRequest(topic="orders")) for _ in range(20)]
     for call in calls:
         await call.read()

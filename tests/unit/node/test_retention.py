@@ -1,4 +1,4 @@
-"""The start of the log moves: the responses that readers get (rows 47, 48)."""
+"""The start of the log moves: the responses that readers get."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def consume(node: LocalNode, offset: int) -> grpc.aio.UnaryStreamCall[object, se
 
 @pytest.mark.parametrize("drop", [False, True])
 async def test_below_the_start_every_reader_gets_the_range(start_node: StartNode, *, drop: bool) -> None:
-    """Row 47: whether the files are gone yet or not."""
+    """Whether the files are gone yet or not."""
     node = await started(start_node)
     start = await move_start(node, drop=drop)
     expected = {"earliest": str(start), "latest": "30"}
@@ -112,7 +112,7 @@ async def test_offsets_that_are_looked_up_can_be_read(start_node: StartNode, *, 
 async def test_an_overtaken_consumer_gets_an_error_and_one_that_is_ahead_goes_on(
     start_node: StartNode, overtaken: asyncio.Event
 ) -> None:
-    """Row 47: while running."""
+    """While running."""
     node = await started(start_node)
     behind, ahead = consume(node, 0), consume(node, 29)
     assert (await behind.read()).batches[0].base_offset == 0
@@ -136,7 +136,7 @@ async def _read_on(call: grpc.aio.UnaryStreamCall[object, service_pb2.FetchRespo
 async def test_files_that_go_while_they_are_read_are_looked_for_again(
     start_node: StartNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Row 47: between looking and reading, in another thread. The records may be in the archive now."""
+    """Between looking and reading, in another thread. The records may be in the archive now."""
     node = await started(start_node)
     log = node.engine.log
     read_body, dropped = log.read_body, []
@@ -153,7 +153,7 @@ async def test_files_that_go_while_they_are_read_are_looked_for_again(
 
 
 async def test_readers_under_way_while_segments_go(start_node: StartNode) -> None:
-    """Row 47: no crash, no wrong byte: records in order, then out of range."""
+    """No crash, no wrong byte: records in order, then out of range."""
     node = await started(start_node, 120)
     readers = [asyncio.ensure_future(_read_all(node, offset)) for offset in (0, 10, 40, 80, 119)]
     engine = node.engine
@@ -217,7 +217,7 @@ async def test_a_reader_at_the_tail_of_a_log_that_starts_over_goes_elsewhere(sta
 async def test_a_client_begins_where_the_log_does_unless_it_asked_for_an_offset(
     start_node: StartNode, monkeypatch: pytest.MonkeyPatch, start: int | str, *, begins: bool
 ) -> None:
-    """Row 47: the start moves between the lookup and the read; the client never skips requested records."""
+    """The start moves between the lookup and the read; the client never skips requested records."""
     node = await started(start_node)
     earliest = await move_start(node)
 
@@ -241,7 +241,7 @@ async def test_a_client_begins_where_the_log_does_unless_it_asked_for_an_offset(
 async def test_an_overtaken_client_gets_an_error_and_goes_on_after_a_seek(
     start_node: StartNode, overtaken: asyncio.Event
 ) -> None:
-    """Row 47: nothing is skipped silently."""
+    """Nothing is skipped silently."""
     node = await started(start_node)
     async with (
         AsyncClient([node.address]) as client,

@@ -1,4 +1,4 @@
-"""Quotas: who is beyond one waits, and no one else. Row 67."""
+"""Quotas: who is beyond one waits, and no one else."""
 
 from __future__ import annotations
 

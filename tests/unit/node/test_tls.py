@@ -56,7 +56,7 @@ def test_a_clients_certificate_is_refused(authority: TestAuthority) -> None:
 
 @pytest.mark.parametrize("now", [EXPIRED, NOT_YET])
 def test_a_certificate_that_is_not_valid_now_is_refused(authority: TestAuthority, now: dt.datetime) -> None:
-    """Row 59: no peer would accept it, so the node reports it at the start."""
+    """No peer would accept it, so the node reports it at the start."""
     authority.node("n1", now=now)
     with pytest.raises(ConfigError, match="expired or not yet valid"):
         authority.certificates("n1")
@@ -65,7 +65,7 @@ def test_a_certificate_that_is_not_valid_now_is_refused(authority: TestAuthority
 def test_replaced_files_count_once_they_fit(
     authority: TestAuthority, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Row 61: certificate and key, then the authority."""
+    """Certificate and key, then the authority."""
     monkeypatch.setattr(module, "_RECHECK_S", 0.0)
     certificates = authority.certificates("n1")
     old, new = authority.node("n1"), authority.node("n1", variant="-new")

@@ -82,7 +82,6 @@ async def test_a_deleted_topic_is_gone_and_may_be_made_again(node: LocalNode) ->
 async def test_what_cannot_be_a_topic_is_refused(
     node: LocalNode, name: str, partitions: int, code: grpc.StatusCode, reason: str
 ) -> None:
-    """Row 64."""
     await node.create("orders")
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await node.create(name, partitions)
@@ -100,7 +99,6 @@ async def test_a_description_waits_for_the_entry_that_is_asked_for(node: LocalNo
 
 
 async def test_bytes_that_are_no_request_are_refused(node: LocalNode) -> None:
-    """Row 64."""
     for method in ("CreateTopic", "DeleteTopic", "DescribeTopic", "ListTopics"):
         call = node.channel.unary_unary(f"/quorumlog.v1.Topics/{method}")(b"\xff", timeout=TIMEOUT_S)
         with pytest.raises(grpc.aio.AioRpcError) as caught:

@@ -117,7 +117,6 @@ def test_every_kind_of_damage_is_named(
 def test_a_damaged_manifest_or_term_is_named(
     directory: Path, name: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Row 9."""
     flip(directory / "group-0" / name, 20)
     code, report = verify(directory, capsys)
     assert code == 1
@@ -158,7 +157,6 @@ def test_a_snapshot_of_an_upgraded_peer_may_differ_only_in_its_scheduling_fields
 
 
 def test_a_missing_segment_is_named(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Row 12."""
     for base, expected in ((6, 6), (1, 1)):
         for suffix in ("log", "index", "view", "state"):
             log_file(directory, base, suffix).unlink(missing_ok=True)

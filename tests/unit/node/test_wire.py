@@ -206,7 +206,7 @@ async def test_who_sends_beyond_its_windows_is_cut(
 async def test_a_reader_that_takes_nothing_is_told_and_others_get_room(
     node: LocalNode, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, connect: Connect
 ) -> None:
-    """Row 45, as over gRPC: see test_response_budget."""
+    """As over gRPC: see test_response_budget."""
     await node.produce(batch_of("orders", [bytes(100_000)]))
     monkeypatch.setattr(response_budget, "BYTES", 550_000)
     monkeypatch.setattr(response_budget, "_SHORT_S", 0.05)
@@ -266,7 +266,6 @@ async def guarded(start_node: StartNode, authority: TestAuthority, tmp_path: Pat
 async def test_each_role_may_call_what_the_matrix_says(
     guarded: LocalNode, authority: TestAuthority, who: str, connect: Connect
 ) -> None:
-    """Row 60."""
     wire = await connect(guarded.wire.address, dialling(shown_by(authority, who)))
     for number, method in sorted(BY_NUMBER.items()):
         is_stream = SERVICES[method].server_streaming

@@ -99,7 +99,6 @@ async def ended(stranger: socket.socket) -> None:
 async def test_strangers_beyond_the_bound_push_out_the_oldest_and_no_member(
     door: Open, authority: TestAuthority
 ) -> None:
-    """Row 65."""
     unidentified = [await door.knock() for _ in range(3 * HANDSHAKES_MAX)]
     for pushed_out in unidentified[: 2 * HANDSHAKES_MAX]:
         await ended(pushed_out)
@@ -111,7 +110,7 @@ async def test_strangers_beyond_the_bound_push_out_the_oldest_and_no_member(
 async def test_who_does_not_finish_the_handshake_is_dropped(
     door: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Row 66: slowloris."""
+    """Slowloris."""
     monkeypatch.setattr(accepting, "HANDSHAKE_TIMEOUT_S", 0.05)
     stranger = await door.knock()
     await ended(stranger)
@@ -121,7 +120,7 @@ async def test_who_does_not_finish_the_handshake_is_dropped(
 async def test_no_descriptors_left_is_waited_out(
     door: Open, authority: TestAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Row 65: EMFILE ends neither the loop nor the members' way in."""
+    """EMFILE ends neither the loop nor the members' way in."""
     failures = iter((OSError(24, "Too many open files"), OSError(23, "Too many open files in system")))
     accepted = accepting._accepted
 

@@ -1,6 +1,6 @@
 """A full disk refuses; it ends no process, forgets no vote, and when there is room all goes on by itself.
 
-Whole replicas on virtual time, network and disks. Rows 13 and 72.
+Whole replicas on virtual time, network and disks.
 """
 
 from __future__ import annotations
@@ -147,7 +147,6 @@ class TestHandingOver:
 
 class TestWrites:
     def test_writes_are_refused_reads_go_on_and_service_resumes(self) -> None:
-        """Row 13."""
         cluster = grown(segments=3)
         leader = cluster.await_leader()
         for node in cluster.nodes.values():
@@ -249,7 +248,6 @@ class TestHardState:
 
 
 def test_an_fsync_error_ends_the_node_and_the_cluster_goes_on() -> None:
-    """Row 14."""
     cluster = grown(segments=2)
     leader = cluster.await_leader()
     leader.disk.fail("fdatasync", errno.EIO)

@@ -32,7 +32,7 @@ def stalled(cluster: Cluster, node: Node) -> None:
 @pytest.mark.integration
 @pytest.mark.parametrize("transfer_works", [True, False])
 def test_a_leader_whose_sync_hangs_gives_way(cluster: Cluster, *, transfer_works: bool) -> None:
-    """Row 37, at its worst: it hears and is heard, so that no election comes by itself."""
+    """It hears and is heard, so that no election comes by itself."""
     old = settled(cluster)
     stalled(cluster, old)
     if not transfer_works:

@@ -31,7 +31,6 @@ def test_one_owner_alone_is_served_in_order() -> None:
 
 
 def test_owners_take_turns_and_the_cluster_goes_first() -> None:
-    """Row 67."""
     queue = FairQueue[Item](100)
     for owner, count in (("flood", 6), ("modest", 2), ("", 2)):
         for number in range(count):

@@ -82,13 +82,13 @@ def test_a_file_of_version_1_is_a_voters(tmp_path: Path) -> None:
 
 
 def test_a_missing_file_beside_a_log_is_no_new_node(tmp_path: Path) -> None:
-    """Row 9: a forgotten vote is a second vote."""
+    """A forgotten vote is a second vote."""
     with pytest.raises(CorruptHardState, match="missing"):
         opened(tmp_path / "term")
 
 
 def test_every_flipped_bit_and_every_cut_refuses_to_start(tmp_path: Path) -> None:
-    """Rows 8 and 9: never term 0 instead."""
+    """Never term 0 instead."""
     path = tmp_path / "term"
     state = opened(path, is_new=True)
     state.become_voter()

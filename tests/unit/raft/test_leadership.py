@@ -47,7 +47,7 @@ def commit(cluster: Cluster, leader: Node, count: int = 1) -> int:
 
 class TestPreVote:
     def test_a_node_that_was_cut_off_comes_back_in_the_term_it_left(self, cluster: Cluster) -> None:
-        """Rows 31 and 33, hazard 12."""
+        """Hazard 12."""
         leader = settled(cluster)
         term = up(leader).engine.term
         away = others(cluster, leader)[0]
@@ -62,7 +62,7 @@ class TestPreVote:
         assert up(away).leadership.leader_id == leader.name
 
     def test_one_sided_links_do_not_change_the_leader(self, cluster: Cluster) -> None:
-        """Row 31: a follower that hears no other node asks for votes again and again, and gets none."""
+        """A follower that hears no other node asks for votes again and again, and gets none."""
         leader = settled(cluster)
         deaf = others(cluster, leader)[0]
         term = up(leader).engine.term
@@ -73,7 +73,7 @@ class TestPreVote:
         commit(cluster, leader)
 
     def test_a_leader_that_no_node_hears_is_replaced(self, cluster: Cluster) -> None:
-        """Row 31, the other direction: it hears all, and steps down since nothing is answered."""
+        """The other direction: it hears all, and steps down since nothing is answered."""
         leader = settled(cluster)
         for other in others(cluster, leader):
             cluster.blocked.add((leader.name, other.name))
@@ -133,7 +133,6 @@ class TestTransfer:
         return outcomes
 
     def test_the_target_leads_and_nothing_is_lost(self, cluster: Cluster) -> None:
-        """Row 55."""
         leader = settled(cluster)
         for number in range(10):
             target = others(cluster, leader)[number % 2]
@@ -188,7 +187,6 @@ class TestTransfer:
             self.ask(leader, follower.name)
 
     def test_a_target_that_lags_fails_in_time_and_the_leader_goes_on(self, cluster: Cluster) -> None:
-        """Row 55."""
         leader = settled(cluster)
         slow = others(cluster, leader)[0]
         slow.disk_delay = (20.0, 20.0)
@@ -254,7 +252,7 @@ class TestReadIndex:
 
     @pytest.mark.parametrize("who", ["leader", "follower"])
     def test_it_covers_all_earlier_acknowledgements(self, cluster: Cluster, who: str) -> None:
-        """Row 43, hazard 13."""
+        """Hazard 13."""
         leader = settled(cluster)
         node = leader if who == "leader" else others(cluster, leader)[0]
         for _ in range(5):
@@ -287,7 +285,7 @@ class TestReadIndex:
         assert len(sent) <= 8
 
     def test_a_leader_that_is_cut_off_confirms_nothing(self, cluster: Cluster) -> None:
-        """Rows 21 and 43: a new leader may have acknowledged something that it does not know."""
+        """A new leader may have acknowledged something that it does not know."""
         leader = settled(cluster)
         for other in others(cluster, leader):
             cluster.blocked |= {(leader.name, other.name), (other.name, leader.name)}

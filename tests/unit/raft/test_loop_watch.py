@@ -1,4 +1,4 @@
-"""The watch over the event loop, on a loop whose time a test sets. Row 23."""
+"""The watch over the event loop, on a loop whose time a test sets."""
 
 from __future__ import annotations
 

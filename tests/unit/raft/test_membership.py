@@ -180,7 +180,6 @@ class TestBeginning:
         cluster.run_until(lambda: cluster.leader is not None)
 
     def test_members_and_votes_survive_restarts_of_all(self, cluster: Cluster) -> None:
-        """Row 54."""
         leader = settled(cluster)
         join(cluster, "n4")
         add(cluster, leader, "n4")
@@ -212,7 +211,6 @@ def test_a_number_is_a_member_s_for_good_and_never_another_s(cluster: Cluster) -
 
 class TestAdding:
     def test_a_node_is_a_learner_until_it_has_caught_up(self, cluster: Cluster) -> None:
-        """Row 52."""
         leader = settled(cluster)
         for _ in range(20):
             assert isinstance(write(cluster, leader), Committed)
@@ -242,7 +240,6 @@ class TestAdding:
         assert isinstance(write(cluster, leader), Committed), "two of three voters are enough"
 
     def test_one_change_at_a_time(self, cluster: Cluster) -> None:
-        """Row 53."""
         leader = settled(cluster)
         first = add(cluster, leader, "n4")
         with pytest.raises(MembershipRefused, match="not committed"):
@@ -253,7 +250,7 @@ class TestAdding:
         cluster.run_until(lambda: bool(add(cluster, leader, "n5")))
 
     def test_no_change_before_the_leaders_first_entry_is_committed(self, cluster: Cluster) -> None:
-        """Row 53: the known defect of changing one server at a time."""
+        """The known defect of changing one server at a time."""
         leader = settled(cluster)
         leader.kill()
         cluster.intercept = lambda sender, receiver, message: message.HasField("append_reply")
@@ -305,7 +302,6 @@ class TestAdding:
 
 class TestRemoving:
     def test_a_removed_node_learns_it_and_does_no_harm(self, cluster: Cluster) -> None:
-        """Row 52."""
         leader = settled(cluster)
         victim = next(node for node in cluster.nodes.values() if node is not leader)
         outcomes = remove(cluster, leader, victim.name)
@@ -382,7 +378,7 @@ class TestRemoving:
 
 class TestWipedNodes:
     def test_a_wiped_node_gets_no_session_until_it_is_removed_and_added(self, cluster: Cluster) -> None:
-        """Row 51, hazard 10."""
+        """Hazard 10."""
         leader = settled(cluster)
         write(cluster, leader)
         victim = next(node for node in cluster.nodes.values() if node is not leader)
@@ -402,7 +398,7 @@ class TestWipedNodes:
         cluster.check()
 
     def test_a_node_that_was_wiped_before_it_was_bound_does_not_vote(self) -> None:
-        """Row 51: n1 and n2 hold an entry, n2 forgets it: n2 and n3 must not elect each other."""
+        """N1 and n2 hold an entry, n2 forgets it: n2 and n3 must not elect each other."""
         cluster = Cluster(3, seed=3)
         cluster.start()
         leader = cluster.await_leader()

@@ -26,7 +26,7 @@ def question(cluster: Cluster, index: int, term: int) -> PreVote:
 
 
 def test_a_node_that_hears_its_leader_would_vote_for_no_other_node(cluster: Cluster) -> None:
-    """Row 33: a node that alone has lost the leader must not take it from the others."""
+    """A node that alone has lost the leader must not take it from the others."""
     leader = settled(cluster)
     first, second = others(cluster, leader)
     asked = question(cluster, up(leader).raft_log.last_index + 9, up(leader).engine.term)

@@ -83,7 +83,7 @@ def is_whole(node: Node) -> bool:
 
 
 def assert_equal_files(cluster: Cluster, bases: tuple[int, ...]) -> None:
-    """Row 7 and I7: the sealed files of all nodes are the same, byte for byte."""
+    """I7: the sealed files of all nodes are the same, byte for byte."""
     for base in bases[:-1]:
         for suffix in SUFFIXES:
             file = SealedFile(base, suffix)
@@ -122,7 +122,7 @@ class TestRepair:
     @pytest.mark.parametrize("role", ["leader", "follower"])
     @pytest.mark.parametrize("suffix", SUFFIXES)
     def test_a_damaged_sealed_file_is_fetched_and_the_cluster_goes_on(self, suffix: str, role: str) -> None:
-        """Row 7: alarm, repair, equal files, on the leader as on a follower, while writes go on."""
+        """Alarm, repair, equal files, on the leader as on a follower, while writes go on."""
         cluster = grown()
         node = cluster.await_leader() if role == "leader" else follower(cluster)
         bases = up(node).log.bases
@@ -386,7 +386,7 @@ class TestCrashes:
     @pytest.mark.integration
     @pytest.mark.parametrize("power_loss", [False, True])
     def test_a_kill_at_any_file_operation_of_a_repair_loses_nothing(self, power_loss: bool) -> None:
-        """Row 2, for the swap: afterwards the file is the damaged one or the good one, and is mended."""
+        """For the swap: afterwards the file is the damaged one or the good one, and is mended."""
         killed = 0
         for step in range(1, 40):
             cluster = grown(seed=step, segments=3)
@@ -429,7 +429,6 @@ class TestCrashes:
         cluster.run_until(lambda: is_whole(node), 60)
 
     def test_an_fsync_error_of_a_repair_ends_the_node(self) -> None:
-        """Row 14."""
         cluster = grown()
         node = follower(cluster)
         file = SealedFile(up(node).log.bases[2], "log")

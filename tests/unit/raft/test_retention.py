@@ -1,4 +1,4 @@
-"""Retention: what goes, when, and that it goes everywhere alike (rows 3, 4, 24, 48)."""
+"""Retention: what goes, when, and that it goes everywhere alike."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def test_the_retention_clock_follows_the_wall_clock() -> None:
 
 
 def test_it_does_not_follow_a_jump_ahead_but_walks_towards_it() -> None:
-    """Row 24: an hour too early for a minute costs six seconds."""
+    """An hour too early for a minute costs six seconds."""
     clocks = Clocks()
     clocks.after(10)
     assert clocks.after(60, jump_s=HOUR_S) == pytest.approx(HOUR_S * 1000 - 6000, abs=10)
@@ -98,7 +98,6 @@ def test_it_follows_at_once_where_the_wall_clock_is_set_back() -> None:
 
 
 def test_strobing_by_less_than_a_second_does_not_hurry_it() -> None:
-    """Row 24."""
     clocks = Clocks()
     for _ in range(1000):
         assert 0 <= clocks.after(1, jump_s=0.2) <= 200
@@ -160,7 +159,7 @@ def test_old_segments_go_by_age_and_the_active_one_never_does() -> None:
 
 @pytest.mark.integration
 def test_a_leader_whose_clock_jumps_ahead_deletes_nothing_early() -> None:
-    """Row 24: within the minute that the jump lasts, at most six seconds early."""
+    """Within the minute that the jump lasts, at most six seconds early."""
     cluster = started(RetentionLimits(age_s=600.0))
     write(cluster, 60)
     leader = cluster.await_leader()
@@ -178,7 +177,7 @@ def test_a_leader_whose_clock_jumps_ahead_deletes_nothing_early() -> None:
 
 @pytest.mark.parametrize("wrong", [1, 2])
 def test_one_clock_that_is_a_year_ahead_deletes_nothing(wrong: int) -> None:
-    """Row 24, G11: not even the leader's, since its start. If most clocks are ahead, that is the time."""
+    """G11: not even the leader's, since its start. If most clocks are ahead, that is the time."""
     cluster = Cluster(3, seed=1)
     for node in cluster.nodes.values():
         node.retention = RetentionLimits(age_s=600.0)
@@ -208,7 +207,7 @@ def test_without_the_clocks_of_most_voters_nothing_is_old() -> None:
 
 
 def test_the_limits_of_the_leader_count_for_all() -> None:
-    """Row 48: replicas that are configured otherwise, and look at another time, still drop the same."""
+    """Replicas that are configured otherwise, and look at another time, still drop the same."""
     cluster = started(RetentionLimits(size_bytes=LIMIT_BYTES))
     leader = cluster.await_leader()
     for node in cluster.nodes.values():
@@ -308,7 +307,7 @@ def test_a_full_disk_puts_a_drop_off() -> None:
 @pytest.mark.parametrize("power_loss", [False, True])
 @pytest.mark.parametrize("seed", range(6))
 def test_restarts_amid_drops_end_with_the_same_start_everywhere(seed: int, *, power_loss: bool) -> None:
-    """Rows 3 and 4: in loops, at random moments; the node finishes an interrupted drop after the restart."""
+    """In loops, at random moments; the node finishes an interrupted drop after the restart."""
     cluster = started(RetentionLimits(size_bytes=LIMIT_BYTES), seed=seed)
     for _ in range(8):
         write(cluster, 15)

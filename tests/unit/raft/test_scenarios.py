@@ -57,7 +57,7 @@ class TestOrdinaryDays:
 
     @pytest.mark.parametrize("count", [1, 2, 5])
     def test_clusters_of_other_sizes(self, count: int) -> None:
-        """Hazard 11, row 58: one node is a cluster too."""
+        """Hazard 11: one node is a cluster too."""
         cluster = Cluster(count, seed=count)
         cluster.start()
         committed(cluster, cluster.await_leader(), 3)
@@ -154,7 +154,7 @@ class TestTruncation:
         assert follower.raft_log.last_index == last
 
     def test_a_deposed_leaders_tail_is_replaced_and_its_callers_are_told(self, cluster: Cluster) -> None:
-        """Row 30: a suffix that no majority has is never acknowledged."""
+        """A suffix that no majority has is never acknowledged."""
         old = cluster.await_leader()
         committed(cluster, old, 2)
         cluster.isolate(old.name)
@@ -202,7 +202,7 @@ class TestDurability:
     def test_a_slow_disk_of_the_leader_or_of_both_followers_holds_the_answer(
         self, *, slow_leader: bool
     ) -> None:
-        """Row 37: the leader counts itself only when its own copy is durable."""
+        """The leader counts itself only when its own copy is durable."""
         cluster = Cluster(3, seed=3)
         cluster.start()
         leader = cluster.await_leader()
@@ -337,7 +337,7 @@ class TestDurability:
         cluster.check()
 
     def test_an_fsync_error_stops_the_node_and_the_cluster_goes_on(self, cluster: Cluster) -> None:
-        """Row 14: no retry, its own exit code."""
+        """No retry, its own exit code."""
         leader = cluster.await_leader()
         committed(cluster, leader)
         victim = followers_of(cluster, leader)[0]
@@ -351,7 +351,6 @@ class TestDurability:
         cluster.check()
 
     def test_power_loss_of_all_nodes_keeps_acknowledged_entries(self, cluster: Cluster) -> None:
-        """Row 18."""
         leader = cluster.await_leader()
         for _ in range(20):
             cluster.propose(leader)
@@ -423,7 +422,7 @@ class TestCommit:
         assert up(leader).raft_log.commit_index == 0  # alone it knows nothing
 
     def test_a_minority_acknowledges_nothing(self, cluster: Cluster) -> None:
-        """Row 29; and check-quorum: it stops leading within about an election timeout."""
+        """Check-quorum: it stops leading within about an election timeout."""
         leader = cluster.await_leader()
         cluster.isolate(leader.name)
         outcome = cluster.propose(leader, timeout_s=10.0)
@@ -548,7 +547,7 @@ class TestLiveness:
         cluster.check()
 
     def test_no_space_refuses_writes_and_goes_on_when_there_is_room(self, cluster: Cluster) -> None:
-        """Hazard 26, row 13: asked before the engine hears of it."""
+        """Hazard 26: asked before the engine hears of it."""
         leader = cluster.await_leader()
         committed(cluster, leader)
         leader.disk.capacity = leader.disk.used()

@@ -1,4 +1,4 @@
-"""Scripts of the simulation: followers that lack dropped entries (rows 3, 30, 56; hazard 5)."""
+"""Scripts of the simulation: followers that lack dropped entries (hazard 5)."""
 
 from __future__ import annotations
 
@@ -180,7 +180,7 @@ def _is_over(node: Node, pieces: Pieces) -> bool:
 @pytest.mark.parametrize("victim", ["sender", "receiver"])
 @pytest.mark.parametrize("power_loss", [False, True])
 def test_an_install_survives_the_death_of_either_node_at_any_piece(victim: str, *, power_loss: bool) -> None:
-    """Row 56: kill sender or receiver at every piece."""
+    """Kill sender or receiver at every piece."""
     number, count = 0, 1
     while number < count:
         number += 1
@@ -215,7 +215,6 @@ def test_a_piece_that_is_lost_comes_again(cluster: Cluster, pieces: Pieces) -> N
 
 
 def test_a_corrupt_piece_is_found_out_and_the_state_fetched_again(cluster: Cluster, pieces: Pieces) -> None:
-    """Row 56."""
     _, _, away = left_behind(cluster)
     first = up(away).raft_log.last_index
     pieces.events = {2: corrupt}
@@ -243,7 +242,7 @@ def test_a_state_that_is_damaged_at_the_leader_is_never_handed_over(cluster: Clu
 
 
 def test_a_full_disk_refuses_the_state_until_there_is_room(cluster: Cluster) -> None:
-    """Row 56: ENOSPC at the install; nothing is lost, nothing ends."""
+    """ENOSPC at the install; nothing is lost, nothing ends."""
     _, _, away = left_behind(cluster)
     last, capacity = up(away).raft_log.last_index, away.disk.capacity
     away.disk.capacity = away.disk.used() + 1000
@@ -278,7 +277,7 @@ def test_a_disk_that_fails_in_the_install_ends_the_node(cluster: Cluster) -> Non
 @pytest.mark.integration
 @pytest.mark.parametrize("power_loss", [False, True])
 def test_a_kill_at_every_step_of_the_install_on_disk(*, power_loss: bool) -> None:
-    """Rows 3 and 56: the old log or the new one, never half; the node comes back and catches up."""
+    """The old log or the new one, never half; the node comes back and catches up."""
     step, killed = 0, True
     while killed:
         step += 1
@@ -303,7 +302,7 @@ def test_a_kill_at_every_step_of_the_install_on_disk(*, power_loss: bool) -> Non
 
 
 def test_two_in_a_row(cluster: Cluster, pieces: Pieces) -> None:
-    """Row 56: the start moves on while the state is on its way, and once more after the install."""
+    """The start moves on while the state is on its way, and once more after the install."""
     leader, other, away = left_behind(cluster)
 
     def move_on(piece: bytes) -> bytes:
@@ -329,7 +328,7 @@ def test_two_in_a_row(cluster: Cluster, pieces: Pieces) -> None:
 
 
 def test_while_others_write(cluster: Cluster, pieces: Pieces) -> None:
-    """Row 56: far behind, and writing goes on."""
+    """Far behind, and writing goes on."""
     left_behind(cluster)
     cluster.heal()
     outcomes = []
@@ -409,7 +408,7 @@ def test_a_state_of_entries_that_are_held_but_not_known_as_committed_replaces_no
 
 @pytest.mark.integration
 def test_an_isolated_leader_with_a_tail_of_its_own_gives_it_up_for_the_state(cluster: Cluster) -> None:
-    """Row 30: minutes alone with uncommitted entries, while the others move on and drop; then it is back.
+    """Minutes alone with uncommitted entries, while the others move on and drop; then it is back.
 
     Its tail reaches beyond what the others dropped, so that only terms tell that it is not theirs.
     """

@@ -310,7 +310,6 @@ class _Canary:
     ],
 )
 async def test_strangers_are_cut_off_and_the_members_stay(pair: Pair, data: bytes) -> None:
-    """Row 63."""
     first, _ = await both_up(pair)
     await closed_by(first.address, data)
     first.send("n2", PeerMessage(term=3))
@@ -332,7 +331,7 @@ async def test_connections_that_say_nothing_are_bounded(pair: Pair, monkeypatch:
 
 
 async def test_a_silent_connection_is_taken_as_dead(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Row 39: half-open connections are found without the kernel's help."""
+    """Half-open connections are found without the kernel's help."""
     monkeypatch.setattr(module, "KEEPALIVE_S", 0.05)
     monkeypatch.setattr(module, "HELLO_TIMEOUT_S", 0.2)
     second = await pair.start(1)
@@ -348,7 +347,7 @@ async def test_a_silent_connection_is_taken_as_dead(pair: Pair, monkeypatch: pyt
     reason="writelines of asyncio's own loop never pauses a protocol there; nodes run on uvloop, which does",
 )
 async def test_a_queue_without_a_reader_has_no_room(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Row 36: the leader's memory is bounded by what it asks before it sends."""
+    """The leader's memory is bounded by what it asks before it sends."""
     monkeypatch.setattr(module, "OUTBOUND_BYTES_MAX", 1 << 20)
     first, _ = await both_up(pair)
     sent = 0

@@ -87,7 +87,6 @@ async def refused(pair: Pair, caplog: pytest.LogCaptureFixture, *reasons: str) -
 async def test_a_server_of_another_authority_is_not_believed(
     pair: Pair, authority: TestAuthority, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Row 59."""
     foreign = TestAuthority(tmp_path / "foreign")
     pair.configs[1] = replace(pair.configs[1], tls=AnyTls(foreign.node("n2"), authority.file))
     await refused(pair, caplog)
@@ -98,7 +97,7 @@ async def test_a_server_of_another_authority_is_not_believed(
 async def test_a_peer_whose_certificate_is_not_valid_now_is_not_believed(
     pair: Pair, authority: TestAuthority, caplog: pytest.LogCaptureFixture, number: int, now: dt.datetime
 ) -> None:
-    """Row 59: whichever side it is on."""
+    """Whichever side it is on."""
     files = authority.node(pair.configs[number].node_id, now=now, variant=str(now.year))
     pair.configs[number] = replace(pair.configs[number], tls=AnyTls(files))
     await refused(pair, caplog)
@@ -117,7 +116,7 @@ async def test_a_server_whose_name_does_not_fit_is_not_believed(
 async def test_a_member_under_another_members_name_is_refused(
     pair: Pair, authority: TestAuthority, caplog: pytest.LogCaptureFixture, number: int
 ) -> None:
-    """Row 62: n3's certificate is good, but not for n1 or n2."""
+    """N3's certificate is good, but not for n1 or n2."""
     pair.configs[number] = replace(pair.configs[number], tls=AnyTls(authority.node("n3")))
     await refused(pair, caplog, "certificate names node")
 
@@ -125,7 +124,6 @@ async def test_a_member_under_another_members_name_is_refused(
 async def test_a_clients_certificate_opens_no_session(
     pair: Pair, authority: TestAuthority, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Row 62."""
     client = authority.client("billing", ["admin"])
     files = TlsConfig(Path(client.cert), Path(client.key), authority.file)
     pair.configs[0] = replace(pair.configs[0], tls=AnyTls(files))
@@ -135,7 +133,7 @@ async def test_a_clients_certificate_opens_no_session(
 async def test_a_node_of_another_cluster_is_refused_by_its_certificate(
     pair: Pair, authority: TestAuthority, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Row 62: the Hello says the right cluster, the certificate another one."""
+    """The Hello says the right cluster, the certificate another one."""
     tls = authority.certificates("n2")
     tls._cluster = "another"
     pair.configs[1] = replace(pair.configs[1], tls=tls)
@@ -143,7 +141,7 @@ async def test_a_node_of_another_cluster_is_refused_by_its_certificate(
 
 
 async def test_a_hello_under_another_name_ends_the_connection(pair: Pair, authority: TestAuthority) -> None:
-    """Row 62: the certificate is a member's, the Hello names another member."""
+    """The certificate is a member's, the Hello names another member."""
     first = await pair.start(0)
     reader, writer = await connected(first.address, dialling(authority.node("n3")))
     hello = Hello(
@@ -184,7 +182,7 @@ async def ask(address: str, tls: ssl.SSLContext) -> None:
 async def test_a_dialler_without_certificate_or_without_tls_is_cut_off(
     pair: Pair, authority: TestAuthority
 ) -> None:
-    """Rows 59 and 62: the members stay."""
+    """The members stay."""
     first, _ = await both_up(pair)
     await closed_by(first.address, b"\x00" * 100)
     anonymous = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -201,7 +199,6 @@ async def test_a_dialler_without_certificate_or_without_tls_is_cut_off(
 async def test_a_replaced_certificate_serves_the_next_connection_and_cuts_none(
     pair: Pair, authority: TestAuthority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Row 61."""
     monkeypatch.setattr("quorumlog.node.security.tls._RECHECK_S", 0.0)
     first, _ = await both_up(pair)
     before = await serial_of(first.address, authority)

@@ -84,7 +84,7 @@ def test_sizes_are_bounded_before_anything_is_allocated(header_size: int, attach
 
 
 def test_a_stranger_may_announce_no_attachment() -> None:
-    """Row 63: 18 MiB for twelve bytes, sixty times over, would be a gigabyte."""
+    """18 MiB for twelve bytes, sixty times over, would be a gigabyte."""
     with pytest.raises(WireError, match="too large"):
         feed(Decoder(0), wire.PREFIX.pack(1, 1, 0) + b"x", [])
 
@@ -117,7 +117,7 @@ class _Touch:
 
 
 def test_a_pickle_is_never_run() -> None:
-    """Hazard 18 (row 63): the engine's own transport would have run it."""
+    """Hazard 18: the engine's own transport would have run it."""
     payload = pickle.dumps(Canary())
     for data in (
         payload,

@@ -40,7 +40,7 @@ def propose(consensus: Consensus, others: list[str]) -> Awaitable[object]:
 def test_a_leader_whose_append_fails_ends(
     cluster: Cluster, ask: Callable[[Consensus, list[str]], Awaitable[object]], operation: str
 ) -> None:
-    """Rows 15 and 52: the others go on without it, and with one configuration."""
+    """The others go on without it, and with one configuration."""
     leader = settled(cluster)
     cluster.run_until(cluster.converged)
     cluster.run(1.0)  # the sync's own writes are done
@@ -97,7 +97,7 @@ async def _outcome(work: Awaitable[object]) -> object:
 
 
 def test_a_follower_that_finds_no_room_after_all_takes_nothing_and_says_so(cluster: Cluster) -> None:
-    """Row 13: the room that was made sure of is gone when the entry is written."""
+    """The room that was made sure of is gone when the entry is written."""
     leader = settled(cluster)
     cluster.run_until(cluster.converged)
     cluster.run(1.0)

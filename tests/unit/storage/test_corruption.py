@@ -107,7 +107,6 @@ def used_bits(disk: SimulatedDisk, file: Path) -> list[int]:
     ids=lambda file: file.name.lstrip("0"),
 )
 def test_every_flipped_bit_is_noticed_and_nothing_wrong_is_served(file: Path) -> None:
-    """Rows 7 and 8."""
     disk, frames = three_segments()
     assert not try_all(disk.copy(), frames)
     silent = []
@@ -127,7 +126,6 @@ def test_every_flipped_bit_is_noticed_and_nothing_wrong_is_served(file: Path) ->
 
 
 def test_a_bad_index_is_made_again_and_kept() -> None:
-    """Row 10."""
     disk, frames = three_segments()
     before = bytes(disk.names[path(1, "index")].cached)
     disk.flip(path(1, "index"), 60, 3)
@@ -151,7 +149,6 @@ def test_a_missing_index_does_no_harm_even_on_a_full_disk(fault: str) -> None:
 
 @pytest.mark.parametrize("filler", ["cut", "zeros", "garbage"])
 def test_a_log_cut_at_every_byte_of_its_unsynced_frames_opens_with_the_whole_ones(filler: str) -> None:
-    """Row 5."""
     disk = SimulatedDisk()
     log = open_log(disk)
     synced = fill(log, 2, 30)
@@ -262,7 +259,6 @@ def test_both_synced_slots_bad_leaves_the_end_unknown() -> None:
 
 
 def test_a_missing_segment_is_noticed_at_opening_and_named() -> None:
-    """Row 12."""
     disk, frames = three_segments()
     for suffix in ("log", "index", "view", "state"):
         disk.unlink(path(3, suffix))
@@ -277,7 +273,6 @@ def test_a_missing_segment_is_noticed_at_opening_and_named() -> None:
 
 
 def test_swapped_segments_are_noticed() -> None:
-    """Row 12."""
     disk, frames = three_segments()
     one, three = disk.names[path(1, "log")], disk.names[path(3, "log")]
     disk.names[path(1, "log")], disk.names[path(3, "log")] = three, one
@@ -287,7 +282,6 @@ def test_swapped_segments_are_noticed() -> None:
 
 
 def test_a_stale_copy_of_a_segment_does_not_continue_the_chain() -> None:
-    """Row 11."""
     disk, frames = three_segments()
     other = SimulatedDisk()
     model = Model(other)
@@ -342,7 +336,6 @@ def test_an_active_segment_that_was_cut_below_its_watermark_is_quarantined() -> 
 
 
 def test_an_unsynced_frame_with_a_whole_header_and_half_a_payload_is_torn() -> None:
-    """Row 6."""
     disk = SimulatedDisk()
     log = open_log(disk)
     fill(log, 1, 3000)
@@ -362,7 +355,7 @@ def test_a_second_segment_start_within_a_segment_is_no_entry_of_it() -> None:
 
 
 def test_what_only_the_page_cache_has_after_a_failed_fsync_does_not_count() -> None:
-    """Row 14: the pages are clean and on no disk; a scan of the cache would find them whole."""
+    """The pages are clean and on no disk; a scan of the cache would find them whole."""
     disk = SimulatedDisk()
     log = open_log(disk)
     kept = fill(log, 3)

@@ -180,7 +180,7 @@ def test_a_script_that_is_not_killed_leaves_what_its_model_says(script: Script) 
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
 @pytest.mark.slow(sample=4)
 def test_a_kill_at_every_step_recovers(script: Script, seed: int | None) -> None:
-    """Rows 2, 3, 4 and 17, at every call of the file system.
+    """At every call of the file system.
 
     Seed None: only the process is killed. Otherwise the power goes, and the seed decides which bytes go.
     """
@@ -231,7 +231,6 @@ def _unborn() -> Model:
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", range(40))
 def test_random_work_with_crashes_never_loses_synced_entries(seed: int) -> None:
-    """Rows 2 and 17."""
     rng = random.Random(seed)
     print("seed", seed)
     disk = SimulatedDisk()
@@ -288,7 +287,7 @@ def work(model: Model, disk: SimulatedDisk, rng: random.Random) -> None:
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", range(200))
 def test_any_combination_of_lost_pages_leaves_synced_entries(seed: int) -> None:
-    """Rows 6 and 17: bad frames with good ones behind them included: that is what a power loss looks like."""
+    """Bad frames with good ones behind them included: that is what a power loss looks like."""
     rng = random.Random(seed)
     print("seed", seed)
     disk = SimulatedDisk()

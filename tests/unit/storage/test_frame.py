@@ -72,13 +72,11 @@ def test_a_payload_above_the_limit_is_a_bug() -> None:
 
 
 def test_zeros_are_no_frame() -> None:
-    """Row 6."""
     with pytest.raises(BadFrame, match="header crc"):
         parse_frame(bytes(4096))
 
 
 def test_every_flipped_bit_is_noticed() -> None:
-    """Row 8."""
     (frame,) = chained([[b"payload"]])
     good = raw([frame])
     for position in range(len(good)):
@@ -91,7 +89,6 @@ def test_every_flipped_bit_is_noticed() -> None:
 
 
 def test_every_cut_is_noticed() -> None:
-    """Row 5."""
     good = raw(chained([[b"first"], [b"second"]]))
     for size in range(1, len(good)):
         if size == FRAME_HEADER_BYTES + 5:
@@ -115,7 +112,6 @@ def test_entries_of_a_kind_are_not_overlooked_for_a_bad_header() -> None:
 
 
 def test_a_length_is_bounded_before_it_is_used() -> None:
-    """Row 8."""
     fields = FRAME.pack(MAX_PAYLOAD_BYTES + 1, 1, 0, 1, 1, 0, 0, 0, 0)
     header = fields + FRAME_SUM.pack(masked(crc32c(fields)))
     with pytest.raises(BadFrame, match="length: expected at most"):

@@ -1,4 +1,4 @@
-"""A new beginning in the place of a log: the old one whole or the new one, whatever happens (row 56)."""
+"""A new beginning in the place of a log: the old one whole or the new one, whatever happens."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def test_the_new_segment_is_that_of_the_other_replicas_byte_for_byte() -> None:
 def test_a_crash_at_any_step_and_another_while_it_is_opened_leave_the_old_or_the_new(
     seed: int, *, power: bool
 ) -> None:
-    """Rows 3 and 56: every step of the install, and for each of them every step of the recovery."""
+    """Every step of the install, and for each of them every step of the recovery."""
     seen: set[bool] = set()
     killed, step = True, 0
     while killed:
@@ -144,7 +144,7 @@ def _runs_into_a_kill(work: object) -> bool:
 
 @pytest.mark.parametrize("operation", ["pwritev", "allocate", "rename", "create"])
 def test_a_full_disk_leaves_the_old_log_and_the_install_can_be_tried_again(operation: str) -> None:
-    """Row 56: before the decision nothing is changed; after it the install is finished later."""
+    """Before the decision nothing is changed; after it the install is finished later."""
     refused = 0
     for after in range(12):
         disk = SimulatedDisk()
@@ -298,7 +298,6 @@ def test_a_spare_that_was_prepared_before_serves_afterwards() -> None:
 
 
 def test_a_reader_keeps_its_old_segment_and_a_new_lookup_fails() -> None:
-    """Row 47."""
     model = old_log(SimulatedDisk())
     held = model.log._segment(3)
     model.log.install(header_of(BASE, 7), snapshot_of(BASE))
@@ -350,7 +349,7 @@ def test_a_snapshot_that_is_not_what_its_name_says_is_corrupt(how: str) -> None:
 
 @pytest.mark.parametrize(("operation", "error"), [("create", errno.EIO), ("unlink", errno.EIO)])
 def test_a_drop_that_fails_ends_the_log_and_is_finished_when_it_is_opened(operation: str, error: int) -> None:
-    """Row 4: what retention left half-done resumes."""
+    """What retention left half-done resumes."""
     disk = SimulatedDisk()
     log = old_log(disk).log
     disk.fail(operation, error, after=1 if operation == "unlink" else 0)

@@ -96,7 +96,7 @@ def compared_positions(disk: SimulatedDisk, file: Path) -> list[int]:
     ids=lambda file: file.name.lstrip("0"),
 )
 def test_every_flipped_bit_of_a_sealed_file_is_found_and_quarantines_that_file_alone(file: Path) -> None:
-    """Rows 7, 8 and 10: header page, every field of frames, payloads, index, views, states."""
+    """Header page, every field of frames, payloads, index, views, states."""
     disk, frames = three_segments()
     rng = random.Random(7)
     silent = []
@@ -129,7 +129,7 @@ def test_a_file_of_another_size_is_found(suffix: str, change: str) -> None:
 
 
 def test_a_stale_file_whose_sums_are_right_is_found_by_the_chain() -> None:
-    """Row 11: a lost write leaves what stood there before, as it was."""
+    """A lost write leaves what stood there before, as it was."""
     other = SimulatedDisk()
     model = Model(other)
     for _ in range(3):
@@ -144,7 +144,6 @@ def test_a_stale_file_whose_sums_are_right_is_found_by_the_chain() -> None:
 
 
 def test_swapped_segments_and_files_of_another_cluster_are_found() -> None:
-    """Row 12."""
     disk, _ = three_segments()
     names = disk.names
     names[path(1, "log")], names[path(3, "log")] = names[path(3, "log")], names[path(1, "log")]
@@ -181,7 +180,7 @@ def test_the_first_segment_continues_what_the_manifest_says() -> None:
 
 
 def test_a_read_error_is_found_and_does_not_end_the_walk() -> None:
-    """Row 15: EIO on read stops this file, not the log."""
+    """EIO on read stops this file, not the log."""
     disk, frames = three_segments()
     log = open_log(disk)
     disk.fail("pread", errno.EIO, name=path(1, "log").name, times=100)
@@ -283,7 +282,6 @@ def test_a_quarantine_goes_with_a_truncation() -> None:
 
 
 def test_a_quarantined_segment_is_refused_and_all_else_goes_on() -> None:
-    """Row 7."""
     disk, frames = three_segments()
     disk.flip(path(1, "log"), SEGMENT_HEADER_BYTES + frames[0].size + FRAME_HEADER_BYTES, 0)
     before = bytes(disk.names[path(1, "log")].cached)
@@ -461,7 +459,7 @@ def test_a_full_disk_leaves_the_quarantine_and_the_log_goes_on(operation: str) -
 
 @pytest.mark.parametrize("operation", ["create", "pwritev", "fsync", "rename", "sync_directory"])
 def test_any_other_error_of_a_repair_is_fatal(operation: str) -> None:
-    """Row 14: an fsync that failed once has failed, whatever the next one says."""
+    """An fsync that failed once has failed, whatever the next one says."""
     disk, good, _ = spoiled(path(3, "log"))
     log = open_log(disk)
     scrub(log)
@@ -570,7 +568,7 @@ def test_a_seal_that_is_done_again_lifts_the_quarantines_of_what_it_writes() -> 
 
 
 def test_a_log_that_lacks_a_segment_quarantines_nothing_and_refuses_to_change() -> None:
-    """Row 12: a missing segment is no damage of its neighbours."""
+    """A missing segment is no damage of its neighbours."""
     disk, _ = three_segments()
     for suffix in ("log", "index", "view", "state"):
         disk.unlink(path(3, suffix))
