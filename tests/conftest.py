@@ -20,7 +20,7 @@ from tests.support.compose import build_image, compose_command
 from tests.support.nodes import NodeCluster
 from tests.support.object_store import WEED, Seaweed
 
-pytest_plugins = ["tests.support.skips", "tests.support.tiers"]
+pytest_plugins = ["tests.support.seeds", "tests.support.skips", "tests.support.tiers"]
 
 # Speed is not asserted: a busy machine is slow at times, and bench/ measures. A failure shall be repeatable.
 settings.register_profile("quorumlog", deadline=None, print_blob=True)

@@ -1,71 +1,55 @@
-"""The test tiers, as a pytest plugin. Without `--tier`, pytest runs both.
+"""The option `--tier`, as a pytest plugin. Without it, pytest runs every test that it is pointed at.
 
-    quick         `make test`: needs only Python, make and git, and takes at most five minutes
-    integration   `make test-integration`: the rest of what CI runs
-
-Neither tier has the tests marked `slow`, except for every Nth case of those marked `slow(sample=N)`.
-Tests marked `opt_in` have make targets of their own, and are deselected without `--opt-in`.
+quick    `make test`: the tests without a marker of cost; in tests/cluster, only those marked `quick`
+slow     what CI adds: all others, but only one case in N of a `sample(N)`, and nothing `long`
+rest     what `.ci/run all` adds to both
 """
 
-from __future__ import annotations
-
 from collections import Counter
-from collections.abc import Iterator
 
 import pytest
 
-_CLUSTER_FOLDERS = {"abuse", "cluster"}
-# The tests in these folders, or with these fixtures, need programs that a contributor may not have.
-_INTEGRATION_FOLDERS = {"deploy", "operate"}
-_INTEGRATION_FIXTURES = {"browser", "seaweed", "docker_engine", "postgres"}
+from tests.support.seeds import seed_for
+
+TIERS = ("quick", "slow", "rest")
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tier", choices=("quick", "integration"), help="run the tests of one tier")
-    parser.addoption("--clusters", choices=("only", "none"), help="select by the marker `cluster`, beside -m")
-    parser.addoption("--opt-in", action="store_true", help="also run the tests marked `opt_in`")
+def pytest_addoption(parser):
+    parser.addoption("--tier", action="append", choices=TIERS, help="run this tier; may be repeated")
 
 
-@pytest.hookimpl(tryfirst=True)  # -m must see the markers, and -k must not shift the samples
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Select the tier, and run units first: a broken unit explains a broken cluster, never the reverse."""
+def pytest_ignore_collect(collection_path, config):
+    """Importing the files of tests/cluster would take longer than their few quick tests."""
+    if config.getoption("tier") != ["quick"] or not collection_path.match("cluster/*/test_*.py"):
+        return None
+    return "mark.quick" not in collection_path.read_text() or None
+
+
+@pytest.hookimpl(tryfirst=True)  # -k and --deselect must not shift the samples
+def pytest_collection_modifyitems(config, items):
+    if wanted := config.getoption("tier"):
+        tiers = dict(_tiers_of(items))
+        config.hook.pytest_deselected(items=[item for item in items if tiers[item] not in wanted])
+        items[:] = [item for item in items if tiers[item] in wanted]
+
+
+def _tiers_of(items):
+    cases = Counter()
     for item in items:
-        if item.path.parent.name in _CLUSTER_FOLDERS:
-            item.add_marker(pytest.mark.cluster)
-        if _has(item, "cluster"):  # one worker builds the image, or starts a file's shared cluster
-            item.add_marker(pytest.mark.xdist_group("docker" if _has(item, "docker") else item.path.stem))
-    items.sort(key=lambda item: (_has(item, "cluster"), not _has(item, "docker"), _tier_of(item) != "quick"))
-    left_out: set[pytest.Item] = set()
-    if not config.getoption("opt_in"):
-        left_out.update(item for item in items if _has(item, "opt_in"))
-    if tier := config.getoption("tier"):
-        left_out.update(_beyond_samples(items))
-        left_out.update(item for item in items if _tier_of(item) != tier)
-    if clusters := config.getoption("clusters"):
-        left_out.update(item for item in items if _has(item, "cluster") != (clusters == "only"))
-    config.hook.pytest_deselected(items=list(left_out))
-    items[:] = [item for item in items if item not in left_out]
-
-
-def _tier_of(item: pytest.Item) -> str:
-    is_integration = (
-        _has(item, "integration")
-        or (_has(item, "cluster") and not _has(item, "quick"))
-        or item.path.parent.name in _INTEGRATION_FOLDERS
-        or not _INTEGRATION_FIXTURES.isdisjoint(getattr(item, "fixturenames", ()))
-    )
-    return "integration" if is_integration else "quick"
-
-
-def _beyond_samples(items: list[pytest.Item]) -> Iterator[pytest.Item]:
-    cases = Counter[str]()
-    for item in items:
-        if (slow := item.get_closest_marker("slow")) is not None:
-            test, sample = item.nodeid.partition("[")[0], slow.kwargs.get("sample")
-            if sample is None or cases[test] % sample:
-                yield item
+        marker = item.get_closest_marker
+        if marker("long"):
+            yield item, "rest"
+        elif sample := marker("sample"):
+            test = item.nodeid.partition("[")[0]
             cases[test] += 1
+            yield item, "slow" if is_sampled(test, cases[test] - 1, *sample.args) else "rest"
+        elif item.nodeid.startswith(("tests/cluster/", "tests/system/")):
+            yield item, "quick" if marker("quick") else "slow"
+        else:
+            yield item, "slow" if marker("slow") else "quick"
 
 
-def _has(item: pytest.Item, marker: str) -> bool:
-    return item.get_closest_marker(marker) is not None
+def is_sampled(test, case, every):
+    """Choose one of each `every` consecutive cases. A fixed stride would keep an inner parameter constant."""
+    block, position = divmod(case, every)
+    return seed_for(f"{test} {block}") % every == position

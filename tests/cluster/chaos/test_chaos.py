@@ -42,7 +42,6 @@ ON_CONTAINERS = (
 )
 
 
-@pytest.mark.cluster
 @pytest.mark.timeout(300)
 def test_a_short_round_on_processes_breaks_no_promise(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     """Each fault once, under load."""
@@ -52,10 +51,8 @@ def test_a_short_round_on_processes_breaks_no_promise(tmp_path: Path, request: p
         judge(Run(target, each_once(target), tmp_path)(), target)
 
 
-@pytest.mark.cluster
-@pytest.mark.docker
 @pytest.mark.timeout(1200)  # it includes building the image
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_short_round_on_containers_breaks_no_promise(
     tmp_path: Path, request: pytest.FixtureRequest, docker_engine: docker.DockerClient, image: str
 ) -> None:

@@ -71,7 +71,6 @@ def dev(tmp_path: Path) -> Iterator[Dev]:
     dev("dev", "stop")
 
 
-@pytest.mark.cluster
 def test_a_background_cluster_serves_until_stopped_and_keeps_its_data(dev: Dev) -> None:
     dev.start()
     assert "[profile.dev]" in dev.profiles.read_text()
@@ -89,7 +88,6 @@ def test_a_background_cluster_serves_until_stopped_and_keeps_its_data(dev: Dev) 
     assert dev("consume", "orders", "-e").stdout == "one\n"
 
 
-@pytest.mark.cluster
 def test_a_second_cluster_in_the_same_directory_is_refused(dev: Dev) -> None:
     dev.start()
     second = dev("dev", "start")
@@ -98,7 +96,6 @@ def test_a_second_cluster_in_the_same_directory_is_refused(dev: Dev) -> None:
     assert dev.status()["running"]
 
 
-@pytest.mark.cluster
 def test_a_node_that_ends_is_restarted_unless_told_otherwise(dev: Dev) -> None:
     dev.start()
     (node,) = dev.status()["nodes"]
@@ -111,7 +108,6 @@ def test_a_node_that_ends_is_restarted_unless_told_otherwise(dev: Dev) -> None:
     eventually(lambda: dev.status()["nodes"][0]["state"] == "ended", "its end is noticed")
 
 
-@pytest.mark.cluster
 def test_the_nodes_of_a_supervisor_that_is_killed_end_with_it(dev: Dev) -> None:
     dev.start()
     (node,) = dev.status()["nodes"]
@@ -130,7 +126,6 @@ def _exists(pid: int) -> bool:
         return False
 
 
-@pytest.mark.cluster
 def test_purge_asks_and_deletes_only_its_own_files(dev: Dev) -> None:
     dev.start()
     (dev.directory / "mine.txt").write_text("not a node's")
@@ -142,7 +137,6 @@ def test_purge_asks_and_deletes_only_its_own_files(dev: Dev) -> None:
     assert not dev.status()["nodes"]
 
 
-@pytest.mark.integration
 def test_every_command_reports_a_missing_cluster(tmp_path: Path) -> None:
     dev = Dev(tmp_path)
     assert "quorumlog dev start" in dev("dev", "status").stdout
@@ -164,7 +158,6 @@ def test_an_invalid_number_of_nodes_is_refused(
     assert "Traceback" not in done.stderr
 
 
-@pytest.mark.integration
 def test_data_of_another_number_of_nodes_is_left_alone(tmp_path: Path) -> None:
     dev = Dev(tmp_path)
     dev.directory.mkdir(parents=True)
@@ -177,7 +170,6 @@ def test_data_of_another_number_of_nodes_is_left_alone(tmp_path: Path) -> None:
     assert "not a state file of quorumlog dev" in dev("dev", "status").stderr
 
 
-@pytest.mark.cluster
 def test_a_port_that_is_in_use_is_named(dev: Dev) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
@@ -195,7 +187,6 @@ def produce_by_kafka(address: str, value: bytes) -> None:
     assert producer.flush(30 * UNIT_S) == 0
 
 
-@pytest.mark.cluster
 def test_the_kafka_listener_stays_until_it_is_turned_off(dev: Dev) -> None:
     dev.start("--kafka-port", str(free_ports(1)[0]))
     address = dev.status()["nodes"][0]["kafka"]
@@ -211,7 +202,6 @@ def test_the_kafka_listener_stays_until_it_is_turned_off(dev: Dev) -> None:
     assert dev("consume", "made-on-demand", "-e").stdout == "one\ntwo\n"
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("command", [("dev", "start"), ("local",)])
 def test_a_kafka_port_that_is_in_use_is_named(dev: Dev, command: tuple[str, ...]) -> None:
     (port,) = free_ports(1)
@@ -223,7 +213,6 @@ def test_a_kafka_port_that_is_in_use_is_named(dev: Dev, command: tuple[str, ...]
     assert not dev.directory.exists()
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("command", [("dev", "start"), ("local",)])
 def test_kafka_without_its_extra_says_what_to_install(tmp_path: Path, command: tuple[str, ...]) -> None:
     program = "import runpy, sys; sys.modules['kio'] = None\n"

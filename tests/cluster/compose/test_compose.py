@@ -22,7 +22,7 @@ from tests.support.tokens import raft_index_of
 from tests.support.waiting import eventually
 from tests.support.web import fetch
 
-pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
+pytestmark = pytest.mark.timeout(1200)
 
 TOPIC = "events"
 

@@ -18,7 +18,7 @@ import yaml
 
 from tests.support.compose import DEPLOY, NODES, ComposeCluster, ensure_base
 
-pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
+pytestmark = pytest.mark.timeout(1200)
 
 TOP = DEPLOY.parent
 
@@ -91,7 +91,7 @@ def test_the_readme_fails_over(
         check_readme(project, compose_v2, clone)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_readme_builds_a_missing_image(
     docker_engine: docker.DockerClient, compose_v2: list[str], base_with_pip: str, clone: Path
 ) -> None:

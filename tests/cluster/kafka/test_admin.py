@@ -22,8 +22,6 @@ from tests.cluster.kafka.wire import (
 )
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
-
 SET_FOR_TOPIC = 1
 
 

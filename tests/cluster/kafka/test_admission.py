@@ -13,8 +13,6 @@ from quorumlog.proto.kafka import compression
 from quorumlog.testing.kafka import KafkaCluster
 from tests.cluster.kafka.wire import Record, Wire, batch, fetching, production
 
-pytestmark = pytest.mark.cluster
-
 MIB = 1 << 20
 
 

@@ -17,8 +17,6 @@ from tests.cluster.kafka.clients import GROUP, TIMEOUT_S, Aiokafka, Confluent, F
 from tests.support.waiting import NeverHappened, eventually
 from tests.support.web import fetch
 
-pytestmark = pytest.mark.cluster
-
 KEYS = 4
 # kafka-python does not close a socket whose connect fails.
 LEAKS = pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")

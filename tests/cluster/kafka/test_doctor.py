@@ -2,14 +2,10 @@
 
 import json
 
-import pytest
-
 from quorumlog.command.main import main
 from tests.cluster.kafka.wire import Wire
 from tests.compat.previous.build import released_build
 from tests.support.nodes import NodeCluster, free_ports
-
-pytestmark = pytest.mark.cluster
 
 
 def kafka_checks(cluster, capfd):

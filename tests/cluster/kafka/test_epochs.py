@@ -38,7 +38,6 @@ def fetch_error(wire, current):
     return wire.call("Fetch", 12, **request).responses[0].partitions[0].error_code
 
 
-@pytest.mark.cluster
 def test_every_node_knows_where_each_epoch_ends(quorumlog_kafka_cluster):
     cluster, client, epochs = quorumlog_kafka_cluster, quorumlog_kafka_cluster.client(), []
     client.create_topic("t")
@@ -89,7 +88,6 @@ async def test_an_epoch_can_end_inside_a_merged_batch(start_node):  # noqa: F811
     assert found == list(zip(epochs, (4, 8, 12), strict=True))
 
 
-@pytest.mark.cluster
 def test_after_each_restore_the_epoch_is_higher_and_a_consumer_returns_to_the_end_of_the_backup(tmp_path):
     data, read = tmp_path / "cluster" / "n1", []
     with KafkaCluster(tmp_path / "cluster", 1) as cluster:

@@ -20,8 +20,6 @@ from tests.cluster.kafka.transactional import read
 from tests.cluster.kafka.wire import Wire, batch
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
-
 PARTITIONS, EACH = range(3), 200
 LAST = b"last"  # follows the results in each partition, so that a reader knows that no duplicate is to come
 

@@ -22,8 +22,6 @@ from tests.cluster.kafka.wire import (
     values_of,
 )
 
-pytestmark = pytest.mark.cluster
-
 # Longer than Wire waits: a test fails if such a request is not answered early.
 WAITING = {"max_wait": 600_000, "min_bytes": 1}
 LARGEST = -3

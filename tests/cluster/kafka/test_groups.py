@@ -25,8 +25,6 @@ from tests.cluster.kafka.wire import Wire
 from tests.support.waiting import eventually
 from tests.support.web import fetch
 
-pytestmark = pytest.mark.cluster
-
 ALL = {0, 1, 2, 3}
 COMMAND = sys.executable, "-m", "quorumlog.command.entry"
 

@@ -4,11 +4,7 @@ import select
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
-
 from tests.cluster.kafka.wire import Record, Wire, batch, eventually, production, records_of, roles
-
-pytestmark = pytest.mark.cluster
 
 
 def send_until(wire, is_done):

@@ -92,7 +92,6 @@ MALFORMED = {
 }
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("case", MALFORMED)
 def test_a_malformed_frame_closes_only_its_connection(quorumlog_kafka, bystander, growth, case):
     """The client sends nothing more, so a node that waited for the announced bytes would fail this."""
@@ -105,21 +104,18 @@ def test_a_malformed_frame_closes_only_its_connection(quorumlog_kafka, bystander
     assert b"unexpected error" not in log.read_bytes()[start:]
 
 
-@pytest.mark.cluster
 def test_a_request_may_arrive_byte_by_byte(bystander):
     for byte in framed(header("ApiVersions", 0, correlation=7)):
         bystander.socket.sendall(bytes([byte]))
     assert bystander.receive_frame().startswith(size(7) + b"\0\0")
 
 
-@pytest.mark.cluster
 def test_a_frame_of_the_largest_size_is_answered(bystander):
     overhead = len(header("Produce", 7) + body("Produce", 7, **production("t", b"")))
     result = bystander.produce("t", bytes(FRAME_BYTES_MAX - overhead), version=7)
     assert result.error_code == ErrorCode.message_too_large
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("api", ["Fetch", "Produce"])
 def test_more_partitions_than_a_cluster_has_are_refused(quorumlog_kafka, bystander, api):
     topics = [dict.fromkeys(("partitions", "partition_data"), [{}] * (MAX_PARTITIONS + 1))]
@@ -128,13 +124,11 @@ def test_more_partitions_than_a_cluster_has_are_refused(quorumlog_kafka, bystand
         assert wire.is_closed()
 
 
-@pytest.mark.cluster
 def test_a_request_to_create_too_many_topics_creates_none(bystander):
     response = bystander.call("CreateTopics", 4, topics=[creation(f"t{each}") for each in range(10_001)])
     assert errors_of(response) == {"policy_violation"}
 
 
-@pytest.mark.cluster
 def test_announced_bytes_take_no_memory(quorumlog_kafka, bystander, growth):
     with ExitStack() as stack:
         for _ in range(100):
@@ -145,7 +139,6 @@ def test_announced_bytes_take_no_memory(quorumlog_kafka, bystander, growth):
         assert growth() < 32 * MIB
 
 
-@pytest.mark.cluster
 def test_unfinished_frames_are_dropped_at_the_cap_oldest_first(quorumlog_kafka, bystander, growth):
     unfinished = size(FRAME_BYTES_MAX) + header("Metadata", 12) + bytes(16 * MIB)
     with ExitStack() as stack:
@@ -158,7 +151,6 @@ def test_unfinished_frames_are_dropped_at_the_cap_oldest_first(quorumlog_kafka, 
         assert bystander.produce("t", batch(bytes(500_000))).base_offset == 0
 
 
-@pytest.mark.cluster
 def test_a_client_that_reads_no_responses_is_not_served_further(quorumlog_kafka, bystander, growth):
     records = batch(bytes(1_000_000))
     bystander.produce("t", records)
@@ -171,7 +163,6 @@ def test_a_client_that_reads_no_responses_is_not_served_further(quorumlog_kafka,
         assert wire.receive().responses[0].partitions[0].records[16:] == records[16:]
 
 
-@pytest.mark.cluster
 def test_a_client_that_leaves_frees_its_connection(quorumlog_kafka, bystander):
     """Its Fetch would wait for a minute."""
     with Wire(quorumlog_kafka.bootstrap_servers) as wire:
@@ -205,7 +196,6 @@ def test_every_reason_has_an_error_code(area):
         assert table[reason].retriable
 
 
-@pytest.mark.cluster
 def test_nothing_is_imported_when_the_listener_is_off(start_cluster):
     cluster = start_cluster(1, serving=False)
     node = cluster["n1"]

@@ -27,7 +27,7 @@ from tests.cluster.kafka.wire import (
     struct_of,
 )
 
-pytestmark = [pytest.mark.cluster, pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")]
+pytestmark = [pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")]
 
 MIB = 1 << 20
 CAP = 384 * MIB

@@ -16,8 +16,6 @@ from tests.compat.previous.build import CHECKOUT, released_build
 from tests.support.waiting import UNIT_S
 from tests.unit.backup.test_backup import back_up, silent
 
-pytestmark = pytest.mark.cluster
-
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 WAIT_S = 20 * UNIT_S
 COMMAND = "-c", "import sys; from quorumlog.command.main import main; sys.exit(main(sys.argv[1:]))"

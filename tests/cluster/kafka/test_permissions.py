@@ -29,8 +29,6 @@ from tests.cluster.kafka.wire import (
 from tests.support.certificates import TestAuthority
 from tests.support.nodes import NodeCluster, free_ports
 
-pytestmark = pytest.mark.cluster
-
 BEFORE_SIGN_IN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
 WITHOUT_GRANT = BEFORE_SIGN_IN | {"DescribeCluster"}  # as in Kafka, every client may list the brokers
 UNTHROTTLED = BEFORE_SIGN_IN | {"JoinGroup", "SyncGroup", "Heartbeat"}

@@ -36,8 +36,6 @@ from tests.cluster.kafka.wire import (
 )
 from tests.unit.node.test_config import MINIMAL, load
 
-pytestmark = pytest.mark.cluster
-
 NOT_REQUESTED = -(2**31)
 
 

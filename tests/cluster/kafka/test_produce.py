@@ -23,8 +23,6 @@ from tests.cluster.kafka.wire import (
     values_of,
 )
 
-pytestmark = pytest.mark.cluster
-
 GOOD = batch(b"a", b"b")
 COMPACT = {"cleanup.policy": "compact"}
 

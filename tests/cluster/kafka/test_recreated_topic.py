@@ -14,8 +14,6 @@ from tests.cluster.kafka.test_restore import send
 from tests.cluster.kafka.wire import Wire, values_of
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
-
 SUBSCRIPTION = struct.pack(">hih1s", 0, 1, 1, b"t")
 ASSIGNMENT = SUBSCRIPTION + struct.pack(">ii", 1, 0)
 

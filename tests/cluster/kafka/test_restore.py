@@ -13,8 +13,6 @@ from tests.cluster.kafka.test_clients import committed
 from tests.support.waiting import eventually
 from tests.unit.command.test_main import run
 
-pytestmark = pytest.mark.cluster
-
 
 def cli(*words):
     done = asyncio.run(run(None, *map(str, words)))

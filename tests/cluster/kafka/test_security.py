@@ -30,8 +30,6 @@ from tests.support.kafka_batches import kafka_batch
 from tests.support.nodes import NodeCluster, free_ports
 from tests.support.waiting import UNIT_S, eventually
 
-pytestmark = pytest.mark.cluster
-
 PASSWORD, WAIT_S = "correct-horse-battery", 20 * UNIT_S
 MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
 

@@ -5,7 +5,6 @@ import ssl
 import time
 
 import aiokafka
-import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.kafka import connection
@@ -15,8 +14,6 @@ from tests.support.local_node import LocalNode, config_for
 from tests.support.nodes import free_ports
 from tests.support.waiting import UNIT_S
 from tests.unit.node.test_access import tls_settings
-
-pytestmark = pytest.mark.integration
 
 PASSWORD, DEADLINE_S = "correct-horse-battery", 2 * UNIT_S
 

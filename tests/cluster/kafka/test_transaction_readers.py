@@ -14,8 +14,6 @@ from tests.cluster.kafka.transactional import Transactional
 from tests.cluster.kafka.wire import EARLIEST, Record, Wire, batch, eventually
 from tests.compat.previous.build import CHECKOUT, released_build
 
-pytestmark = pytest.mark.cluster
-
 COMPACT = {"cleanup.policy": "compact"}
 
 

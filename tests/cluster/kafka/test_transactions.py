@@ -23,8 +23,6 @@ from tests.cluster.kafka.wire import (
 )
 from tests.cluster.nodes.test_disk_faults import SMALL_SEGMENTS, small_disk
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture
 def wire(quorumlog_kafka):

@@ -27,8 +27,6 @@ from tests.cluster.kafka.wire import (
     values_of,
 )
 
-pytestmark = pytest.mark.cluster
-
 NAMED = {api.name: api for api in APIS.values()}
 
 TRANSACTIONAL = "AddPartitionsToTxn", "AddOffsetsToTxn", "TxnOffsetCommit", "EndTxn"

@@ -9,13 +9,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from quorumlog.client import Client
 from tests.support.nodes import NodeCluster
 from tests.support.waiting import eventually
-
-pytestmark = pytest.mark.cluster
 
 COMMAND = [sys.executable, "-m", "quorumlog.command.entry"]
 

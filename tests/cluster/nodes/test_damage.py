@@ -59,7 +59,7 @@ def alarms(cluster: NodeCluster, node_id: str) -> list[str] | None:
 
 
 @pytest.mark.parametrize("suffix", ["log", "view", "state"])
-@pytest.mark.slow(sample=3)
+@pytest.mark.sample(3)
 def test_a_flipped_byte_is_found_by_verify_and_repaired_under_load(
     start_cluster: StartCluster, suffix: str
 ) -> None:

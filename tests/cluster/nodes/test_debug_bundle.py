@@ -6,12 +6,8 @@ import json
 import zipfile
 from pathlib import Path
 
-import pytest
-
 from quorumlog.command.main import main
 from tests.support.nodes import NodeCluster
-
-pytestmark = pytest.mark.cluster
 
 
 def test_a_bundle_tells_of_each_node(cluster: NodeCluster, tmp_path: Path) -> None:

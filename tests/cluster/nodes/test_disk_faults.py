@@ -222,7 +222,7 @@ def test_a_leader_with_a_full_disk_hands_over_and_a_producer_sees_no_error(
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_slow_disk_causes_an_election_only_on_the_leader(
     shims: tuple[NodeCluster, dict[str, Shim]], role: str
 ) -> None:
@@ -244,7 +244,7 @@ def test_a_slow_disk_causes_an_election_only_on_the_leader(
         check_replica(cluster.replica(node.node_id), TOPIC, promised)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_leader_whose_sync_hangs_hands_over(shims: tuple[NodeCluster, dict[str, Shim]]) -> None:
     """The sync returns only long after the limit of ten election timeouts."""
     cluster, shim = shims
@@ -263,7 +263,7 @@ def test_a_leader_whose_sync_hangs_hands_over(shims: tuple[NodeCluster, dict[str
     check_logs_are_equal(cluster)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_node_whose_sync_hangs_says_so_and_can_be_stopped(
     shims: tuple[NodeCluster, dict[str, Shim]],
 ) -> None:

@@ -10,7 +10,6 @@ from quorumlog.proto.delays import PREFIX
 from tests.conftest import StartCluster
 
 
-@pytest.mark.integration
 def test_a_queue_beyond_the_applied_index_is_not_called_deleted(start_cluster: StartCluster) -> None:
     """A worker counts a permanent error as a failed attempt of the job."""
     with Client(start_cluster(1).bootstrap_servers, request_timeout_ms=1_000) as client:

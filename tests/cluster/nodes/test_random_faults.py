@@ -24,7 +24,7 @@ ROUNDS = int(os.environ.get("QUORUMLOG_TEST_ROUNDS", "8"))
 Fault = Callable[[NodeCluster, random.Random], None]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_random_faults_lose_nothing(start_cluster: StartCluster) -> None:
     seed = int(os.environ.get("QUORUMLOG_TEST_SEED", random.randrange(2**32)))
     print(f"seed {seed}")  # pytest shows it with a failure

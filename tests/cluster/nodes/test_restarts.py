@@ -17,7 +17,7 @@ TOPIC = "events"
 ROUNDS = int(os.environ.get("QUORUMLOG_TEST_ROUNDS", "20"))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_all_nodes_restart_at_once_twenty_times(start_cluster: StartCluster) -> None:
     """SIGTERM and SIGKILL by turns; a leader each time, equal logs, every offset intact."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)

@@ -46,7 +46,7 @@ def test_a_node_that_was_stopped_while_retention_dropped_what_it_lacks(start_clu
     check_files_are_equal(cluster)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_retention_goes_on_while_nodes_die(start_cluster: StartCluster) -> None:
     """SIGKILL at any moment of rolls, seals, drops and installs."""
     cluster = start_cluster(settings=SETTINGS)

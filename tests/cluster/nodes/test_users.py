@@ -16,8 +16,6 @@ from tests.support.certificates import TestAuthority
 from tests.support.nodes import NodeCluster, free_ports
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
-
 PASSWORD, WRONG, RECORD = "correct-horse-battery", "wrong-horse-battery", "a-confidential-record"
 SETTINGS = {"logging.level": "debug", "logging.format": "json", "logging.audit_topic_bytes": "1MiB"}
 

@@ -13,8 +13,6 @@ from quorumlog.client import QuorumlogError, UnknownTopic
 from quorumlog.testing.cluster import LocalCluster
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module")
 def processes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:

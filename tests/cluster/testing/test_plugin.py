@@ -37,13 +37,11 @@ def test_the_next_one_finds_it_well(quorumlog_cluster):
 """
 
 
-@pytest.mark.integration
 def test_an_embedded_log_of_its_own_for_each_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(_EMBEDDED)
     pytester.runpytest_subprocess(*PLAIN).assert_outcomes(passed=2)
 
 
-@pytest.mark.cluster
 def test_one_cluster_for_all_and_topics_for_each(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(_CLUSTER)
     pytester.runpytest_subprocess(*PLAIN).assert_outcomes(passed=3)

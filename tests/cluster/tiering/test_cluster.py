@@ -18,8 +18,6 @@ from tests.support.smalldisk import SmallDisk
 from tests.support.waiting import UNIT_S, eventually
 from tests.system.docs.test_pages import TIERED_STORAGE, run_page
 
-pytestmark = pytest.mark.cluster
-
 SETTINGS = {"log.segment_bytes": "256KiB", "log.replay_bytes": "1B"}
 COUNT = 400
 EARLIEST_LOCAL, LATEST_TIERED = -4, -5

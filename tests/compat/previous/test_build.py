@@ -34,7 +34,7 @@ def modules_of_the_checkout() -> list[str]:
     return sorted({*packages, *(module.name for modules in inside for module in modules)})
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", COMMITS)
 def test_no_module_of_the_checkout_leaks_into_a_release(commit: str) -> None:
     release, names = released_build(commit), modules_of_the_checkout()
@@ -50,7 +50,7 @@ def test_a_missing_commit_skips_the_test(monkeypatch: pytest.MonkeyPatch) -> Non
         released_build("fffffff")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_concurrent_callers_share_one_build(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(build, "CACHE", tmp_path)
     with ThreadPoolExecutor() as pool:  # a second build would fail to rename its directory

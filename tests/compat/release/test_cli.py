@@ -13,7 +13,7 @@ from tests.compat.previous.build import CHECKOUT, released_build
 from tests.compat.release.surfaces import cli
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_cli_of_a_release_is_intact(commit: str) -> None:
     old, new = (json.loads(build.python(cli.__file__)) for build in (released_build(commit), CHECKOUT))

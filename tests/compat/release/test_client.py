@@ -14,7 +14,7 @@ from tests.compat.previous import COMMITS, records
 from tests.compat.previous.build import released_build
 from tests.support.waiting import UNIT_S, eventually
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 ROUND_TRIP = """
 import runpy, sys

@@ -17,7 +17,7 @@ from tests.conftest import StartCluster
 from tests.support.nodes import NodeCluster
 from tests.support.waiting import UNIT_S, eventually
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 
 def id_at(cluster: NodeCluster, name: str) -> bytes:

@@ -95,7 +95,7 @@ def check_copy(client: Client, address: str) -> None:
     assert copy == original
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @each_ending
 @each_release
 def test_the_directory_of_a_node_opens(
@@ -119,7 +119,7 @@ def test_the_directory_of_a_node_opens(
     CHECKOUT.python(*CLI, "verify", str(cluster["n1"].data))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @each_ending
 @each_release
 def test_an_embedded_log_opens(commit: str, crash: bool, tmp_path: Path) -> None:
@@ -131,7 +131,7 @@ def test_an_embedded_log_opens(commit: str, crash: bool, tmp_path: Path) -> None
         check(log, release)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", [each[:7] for each, level in RELEASES.items() if level >= ARCHIVE_LEVEL])
 def test_a_backup_opens_and_restores(commit: str, start_cluster: StartCluster, tmp_path: Path) -> None:
     release, backups, restored = released_build(commit), str(tmp_path / "backups"), str(tmp_path / "restored")
@@ -163,7 +163,7 @@ with quorumlog.open(sys.argv[1]) as log, log.producer() as producer:
 """
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_directory_whose_gap_35a39b7_has_lost_is_backed_up(tmp_path: Path) -> None:
     """That release dropped the archive file of a topic whose only record was redacted."""
     data, backups = str(tmp_path / "log"), str(tmp_path / "backups")

@@ -49,7 +49,7 @@ def breaks_of_edit(old: str, new: str, folder: Path) -> list[str]:
     return breaks(edited(old, old, folder), edited(old, new, folder))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_checkout_is_compatible_with_a_release(commit: str, tmp_path: Path) -> None:
     *earlier, released = (

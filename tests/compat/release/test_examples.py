@@ -11,7 +11,7 @@ import pytest
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, Build, patched_build, released_build
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 
 def run_examples(release: Build, package: Build, directory: Path, *options: str) -> str:

@@ -16,7 +16,7 @@ from tests.conftest import StartCluster
 from tests.support.nodes import NodeCluster
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 STEP = "quorumlog cluster upgrade"
 

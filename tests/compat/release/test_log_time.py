@@ -37,7 +37,7 @@ def check_events(client: Client, events: list[tuple[bytes, int]]) -> None:
         assert read(client, "events", dt.datetime.fromtimestamp((time_ms - 0.4) / 1000, dt.UTC)) == later
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_log_that_is_a_year_ahead_is_rewound(
     start_cluster: StartCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -15,7 +15,7 @@ from tests.compat.previous.build import CHECKOUT, Build, patched_build, released
 from tests.compat.release.surfaces import routes
 from tests.support.nodes import free_ports
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 Extract = Callable[[Build, Path], set[str]]
 

@@ -48,7 +48,7 @@ def api_of(commit: str) -> dict[str, Any]:
     return json.loads(release.python(python_api.__file__, str(release.source)))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_python_api_of_a_release_is_intact(commit: str) -> None:
     names = api_of(commit)["names"]
@@ -60,7 +60,7 @@ def test_the_python_api_of_a_release_is_intact(commit: str) -> None:
     assert unused == [], "remove these from the accepted differences"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_pytest_fixtures_of_a_release_exist(commit: str) -> None:
     assert {"quorumlog_cluster"} <= set(api_of(commit)["fixtures"]) <= set(python_api.fixtures())

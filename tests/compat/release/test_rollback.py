@@ -13,7 +13,7 @@ from tests.compat.release.test_data import CLI
 from tests.compat.release.test_upgrade import switch
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 
 def test_scrub_checkpoints_verify_and_backups(start_cluster, tmp_path):

@@ -15,7 +15,7 @@ from tests.support.load import Load, check_replica
 from tests.support.nodes import NodeCluster, NodeProcess
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 TOPIC = "events"
 

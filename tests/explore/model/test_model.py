@@ -12,7 +12,7 @@ from tests.explore.model.runs import Runs
 from tests.explore.model.store import OUTAGES
 
 
-@pytest.mark.parametrize("count", [8, pytest.param(50, marks=pytest.mark.integration)])
+@pytest.mark.parametrize("count", [8, pytest.param(50, marks=pytest.mark.slow)])
 def test_only_what_may_go_is_missing_and_what_must_go_is_gone(count):
     runs = Runs()
     runs.run(count, from_seed=count, shrinks=False)

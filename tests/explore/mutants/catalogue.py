@@ -63,7 +63,7 @@ REVIEWED: Final[Sequence[Mutant]] = (
         function="FetchService.list_offsets",
         before="await self._freshness.wait_until_fresh(request.consistency, self._asked(request), deadline)",
         after="await self._freshness.wait_until_fresh(request.consistency, 0, deadline)",
-        tests=("tests/unit/node", "-m", "not cluster"),
+        tests=("tests/unit/node",),
         runs=Runs("partitions"),
     ),
     Mutant(

@@ -184,7 +184,7 @@ async def checked(what: str, make: Callable[[], Any], expected: tuple[type[Excep
     return outcome
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_any_argument_of_the_producers_methods(both: Both) -> None:
     connect, cluster = both
     for seed, dice in rounds(10):
@@ -215,7 +215,7 @@ async def waited(delivery: Any) -> Any:
     return await delivery
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_any_argument_of_the_clients_methods(both: Both) -> None:
     connect, cluster = both
     for seed, dice in rounds(10):
@@ -233,7 +233,7 @@ async def check_client(client: Any, dice: random.Random) -> None:
     await client.describe_topic("one")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_any_argument_of_an_embedded_logs_methods(tmp_path: Path) -> None:
     for seed, dice in rounds(3):
         with reported(seed):
@@ -254,7 +254,7 @@ def odd_options(maker: str, dice: random.Random) -> dict[str, Any]:
     return {name: odd(dice) for name in dice.sample(names, dice.choice((1, 1, 2)))}
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_any_option_of_a_producer(both: Both) -> None:
     connect, cluster = both
     for seed, dice in rounds(10):
@@ -270,7 +270,7 @@ async def test_any_option_of_a_producer(both: Both) -> None:
                     await checked(f"{what}.close", producer.close)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_any_option_of_a_consumer(both: Both) -> None:
     connect, cluster = both
     async with connect(addresses(cluster), **QUICK) as client, client.producer() as producer:
@@ -303,7 +303,7 @@ async def read_all(consumer: Any) -> list[Any]:
     return [record async for record in consumer]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_any_option_of_a_client(both: Both) -> None:
     connect, cluster = both
     for seed, dice in rounds(10):
@@ -317,7 +317,7 @@ async def test_any_option_of_a_client(both: Both) -> None:
             await checked(f"{what}.close", client.close)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "servers", [9650, None, b"localhost", [], [9650], "", ",", "a b", "\ud800:1", {"a": 1}]
 )

@@ -43,7 +43,7 @@ async def cut_off(work: Any, dice: random.Random) -> Any:
     return asyncio.CancelledError() if waiting.cancelled() else waiting.exception() or waiting.result()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_senders_that_are_cut_off(cluster: FakeCluster) -> None:
     """What a cancelled call has not said to be accepted was not, unless it had to wait in the middle."""
     for seed, dice in rounds(5):
@@ -90,9 +90,8 @@ READERS: dict[str, Callable[[Any, random.Random], Any]] = {
 }
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("reader", READERS)
-@pytest.mark.slow(sample=3)
+@pytest.mark.sample(3)
 async def test_readers_that_are_cut_off(cluster: FakeCluster, reader: str) -> None:
     """Fetched records that were not returned are still there: none is skipped, none returned twice."""
     async with AsyncClient(addresses(cluster)) as client, client.producer(max_batch_size=300) as producer:
@@ -115,7 +114,7 @@ async def check_reader(client: AsyncClient, reader: str, dice: random.Random, ex
                 raise PromiseBroken(f"{len(given)} records were given, the position is {position}")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_readers_side_by_side(both: tuple[Connect, FakeCluster]) -> None:
     """Several tasks, or threads, read one consumer by whatever call: each record is given to one of them."""
     connect, cluster = both
@@ -225,7 +224,7 @@ def alarms() -> Iterator[Alarms]:
     made.close()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("reader", ["next", "getmany", "getone"])
 def test_readers_that_a_signal_interrupts(distant: FakeCluster, reader: str, alarms: Alarms) -> None:
     expected = [b"%d" % number for number in range(300)]
@@ -255,7 +254,7 @@ def check_interrupted_reader(
                 raise PromiseBroken(f"{len(given)} records were given, the position is {position}")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_senders_that_a_signal_interrupts(distant: FakeCluster, alarms: Alarms) -> None:
     """Each record is in the log at most once, and at the offset of its delivery, if that is known."""
     for seed, dice in rounds(3):
@@ -291,7 +290,7 @@ def check_interrupted_sender(cluster: FakeCluster, dice: random.Random, alarms: 
         assert log == sorted(log, key=int), "out of order"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["closed", "second", "fork"])
 async def test_what_cannot_work_any_more_says_so(cluster: FakeCluster, end: str) -> None:
     """Programs of their own: a loop that is closed, a second one, a forked child. They end, and say ok."""

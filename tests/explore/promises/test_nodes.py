@@ -20,7 +20,7 @@ from tests.unit.client.conftest import addresses
 HASTY = {"connect_timeout_ms": 2000, "request_timeout_ms": 2000, "attempt_timeout_ms": 200}
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_senders_in_any_weather(cluster: FakeCluster) -> None:
     for seed, dice in rounds(3):
         with reported(seed):
@@ -71,7 +71,7 @@ async def send_some(producer: Any, ledger: Ledger, number: int, dice: random.Ran
         await ended("flush", producer.flush(timeout_ms=dice.randrange(100)))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_readers_in_any_weather(cluster: FakeCluster) -> None:
     """A reader gives everything in order, whatever it raises on the way."""
     expected = [b"%d" % number for number in range(300)]
@@ -83,7 +83,7 @@ async def test_readers_in_any_weather(cluster: FakeCluster) -> None:
                 await read_in_bad_weather(client, cluster, dice, expected)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_readers_of_a_topic_that_is_replaced(cluster: FakeCluster) -> None:
     """Of each topic of the name a reader gets the first records, in order; of the last one all."""
     for seed, dice in rounds(3):
@@ -150,7 +150,7 @@ async def read_in_bad_weather(
     await ended("closing", consumer.close())
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("asleep", [2, 3])
 async def test_every_call_ends_while_nodes_sleep(cluster: FakeCluster, asleep: int) -> None:
     """All that a program may call while a majority, or everyone, takes connections and says nothing."""
@@ -206,7 +206,7 @@ async def connected(servers: list[str]) -> None:
         pass
 
 
-@pytest.mark.cluster
+@pytest.mark.slow
 async def test_senders_while_real_nodes_sleep_and_die(start_cluster: StartCluster) -> None:
     """The same with processes: a leader that is stopped (SIGSTOP), woken up, and one that is killed."""
     cluster = start_cluster()
@@ -236,7 +236,7 @@ async def test_senders_while_real_nodes_sleep_and_die(start_cluster: StartCluste
                 assert log[outcome.offset] == value
 
 
-@pytest.mark.cluster
+@pytest.mark.slow
 async def test_readers_while_real_nodes_sleep(start_cluster: StartCluster) -> None:
     """A stream at its end is silent anyway: that its node sleeps (SIGSTOP) is found out all the same."""
     cluster = start_cluster()

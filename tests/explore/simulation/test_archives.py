@@ -143,10 +143,9 @@ def crash_at(number: int, policy: str, victim: str, *, power_loss: bool) -> str 
     return steps[number - 1] if node.life > 1 else None
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("victim", ["leader", "follower"])
 @pytest.mark.parametrize(("policy", "power_loss"), [("always", False), *((each, True) for each in POLICIES)])
-@pytest.mark.slow(sample=3)
+@pytest.mark.sample(3)
 def test_a_crash_in_each_operation_on_archive_files(victim: str, policy: str, power_loss: bool) -> None:
     """The leader writes them, the follower copies them, and both remove those that were replaced."""
     crashes = (crash_at(number, policy, victim, power_loss=power_loss) for number in itertools.count(1))
@@ -154,7 +153,7 @@ def test_a_crash_in_each_operation_on_archive_files(victim: str, policy: str, po
     assert operations == {"create", "write", "fsync", "rename", "sync_directory", "unlink"}
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["leader", "follower"])
 @pytest.mark.parametrize("position", [0, 40, -30, -1], ids=["header", "body", "view", "footer"])
 def test_the_scrub_finds_a_damaged_file_and_a_peer_replaces_it(victim: str, position: int) -> None:
@@ -173,7 +172,7 @@ def test_the_scrub_finds_a_damaged_file_and_a_peer_replaces_it(victim: str, posi
     play.end()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", ["flipped", "deleted"])
 def test_damage_that_only_the_cleaner_meets_is_repaired(harm: str) -> None:
     """Else compaction would wait for the scrub."""
@@ -229,7 +228,7 @@ def test_two_leaders_condense_at_once() -> None:
     play.end()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", POLICIES)
 def test_redacted_bytes_leave_the_disks_of_an_idle_cluster(policy: str) -> None:
     play = Compacted(policy)
@@ -241,7 +240,7 @@ def test_redacted_bytes_leave_the_disks_of_an_idle_cluster(policy: str) -> None:
     play.end()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("absence", ["stopped", "cut off"])
 def test_a_node_that_was_away_for_longer_than_tombstones_stay(absence: str) -> None:
     """It has a value whose tombstone is gone everywhere else, and a record that was redacted meanwhile."""

@@ -87,7 +87,7 @@ def is_ahead(cluster: Cluster) -> bool:
     return "LOG_TIME_AHEAD" in cluster.await_leader().consensus.alarms
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "before_s", "after_s", "then"),
     [
@@ -182,7 +182,7 @@ def test_a_step_after_a_rewind_deletes_nothing() -> None:
     assert scene.start_offset == 0
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_the_checker_notices_waits_by_the_wall_clock() -> None:
     def by_wall_clock(self: Stopwatch, raft_index: int, time_ms: int) -> int:
         return self._consensus.cluster_time_ms - time_ms
@@ -191,7 +191,7 @@ def test_the_checker_notices_waits_by_the_wall_clock() -> None:
         assert any("before its time" in (run(seed, 1, 10.0, "clocks").violation or "") for seed in range(20))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_the_checker_notices_retention_by_the_wall_clock() -> None:
     with patch.object(retention, "CATCH_UP", YEAR_S):
         assert any("is deleted" in (run(seed, 1, 10.0, "clocks").violation or "") for seed in range(20))

@@ -10,7 +10,7 @@ from tests.explore.simulation.run import run
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # a run ends amid its work
 @pytest.mark.parametrize("correction", CORRECTIONS, ids=lambda each: each.name)
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_correction_that_is_taken_away_is_missed(correction: Correction) -> None:
     """Hazards 1, 2, 3, 5, 10, 13 and 15."""
     with without(correction):

@@ -49,7 +49,7 @@ QUESTIONS: dict[str, tuple[str, Message]] = {
 }
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("question", QUESTIONS)
 def test_a_topic_that_was_made_since_is_not_said_to_be_unknown(question: str) -> None:
     play = Deposed()
@@ -67,7 +67,7 @@ def test_a_topic_that_was_made_since_is_not_said_to_be_unknown(question: str) ->
     play.end()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("question", QUESTIONS)
 def test_another_leader_s_confirmation_is_not_its_own(question: str) -> None:
     """The partition heals while the question waits: it is put to the new leader, which confirms itself."""
@@ -99,7 +99,7 @@ def test_a_leader_that_learns_of_another_while_it_waits_does_not_say_that_it_lea
     play.end()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("question", QUESTIONS)
 def test_a_topic_that_does_not_exist_is_said_to_be_unknown_by_a_confirmed_leader(question: str) -> None:
     play = Play()

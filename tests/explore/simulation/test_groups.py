@@ -101,7 +101,7 @@ def test_a_new_leader_changes_no_owner_and_repeats_nothing() -> None:
     play.end()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_an_idle_group_writes_nothing() -> None:
     """G6: heartbeats are no entries."""
     play = Play()
@@ -115,7 +115,7 @@ def test_an_idle_group_writes_nothing() -> None:
     assert len(group_on(play.leader).members) == 3
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_process_that_slept_gives_nothing_out_after_its_lease() -> None:
     """G9: by its own clock, before it hears of anything."""
     play = Play()

@@ -171,7 +171,7 @@ def an_isolated_leader(cluster: Cluster, leader: Node) -> None:
     cluster.heal()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_flush_that_is_left_out_is_noticed(monkeypatch):
     monkeypatch.setattr(Replica, "flush", lambda self: None)
     with pytest.raises(Violation, match="misses a deadline"):
@@ -185,7 +185,7 @@ def test_nothing_is_slept_over() -> None:
     assert {*schedule.parts, *schedule.replication} == {*PARTS, "snapshots", "leaderless"}
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("part", PARTS)
 def test_a_deadline_that_is_left_out_is_noticed(part: str) -> None:
     with pytest.raises(Violation, match=rf"misses a deadline: {part}"):

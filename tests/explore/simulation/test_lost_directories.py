@@ -36,7 +36,7 @@ class Witness(Play):
         self.cluster.run_until(lambda: not operator.is_busy, 60.0)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", sorted(LOSSES.keys() - SPARED))
 def test_a_witness_that_lost_files_does_not_take_part(lost: str) -> None:
     """Cases (a), (b) and (c): it says so, until it was removed and added; nothing is lost with it."""

@@ -32,14 +32,13 @@ def in_a_process_of_its_own(hash_seed: str, nodes: int) -> object:
     return json.loads(ran.stdout)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("nodes", [3, 5])
-@pytest.mark.slow(sample=2)
+@pytest.mark.sample(2)
 def test_a_seed_repeats_its_run_whatever_pythons_hashes_are(nodes: int) -> None:
     assert in_a_process_of_its_own("1", nodes) == in_a_process_of_its_own("2", nodes)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_run_does_not_depend_on_those_before_it_nor_on_being_traced() -> None:
     first = run(SEED, seconds=10.0)
     run(SEED + 1, seconds=5.0)
@@ -49,7 +48,7 @@ def test_a_run_does_not_depend_on_those_before_it_nor_on_being_traced() -> None:
     assert len(again.lines) > 100
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_trace_can_be_read(capsys: pytest.CaptureFixture[str]) -> None:
     trace(SEED, nodes=3, seconds=10.0, mix="power")
     lines = capsys.readouterr().out.splitlines()

@@ -22,30 +22,28 @@ def check(seed: int, nodes: int, mix: str | None = None) -> int:
     return outcome.acknowledged
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("nodes", "first"),
     [(3, first) for first in range(0, THREE_NODES, CHUNK)]
     + [(5, first) for first in range(0, FIVE_NODES, CHUNK)],
 )
-@pytest.mark.slow(sample=6)
+@pytest.mark.sample(6)
 def test_whatever_goes_wrong_nothing_that_was_promised_breaks(nodes: int, first: int) -> None:
     acknowledged = sum(check(seed, nodes) for seed in range(first, first + CHUNK))
     assert acknowledged > 0
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("mix", sorted(MIXES))
-@pytest.mark.slow(sample=5)
+@pytest.mark.sample(5)
 def test_every_mix_of_faults(mix: str) -> None:
     """No mix is left out."""
     for seed in (1, 2):
         check(seed, 3, mix)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("mix", ["compact", "power"])
-@pytest.mark.slow(sample=2)
+@pytest.mark.sample(2)
 def test_keys_change_during_faults(mix: str) -> None:
     for seed in (12_000_000, 12_000_003):
         assert is_encrypted(seed)
@@ -59,14 +57,14 @@ def test_bits_flip_in_archive_files_during_faults() -> None:
     assert any(each.faults["bit-rot"] for each in outcomes)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_bits_flip_in_indexes_and_segments_during_faults() -> None:
     outcomes = [run(seed, 3, SECONDS, "corruption") for seed in (3, 4, 5)]
     assert [each.violation for each in outcomes] == [None] * 3
     assert all(each.faults["bit-rot"] for each in outcomes)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_the_first_command_of_a_mixed_cluster_stops_no_older_node() -> None:
     """In this run a change of the key comes before any entry has decided the log's feature level."""
     check(25_001_127, 3, "compact")

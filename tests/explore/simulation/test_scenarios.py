@@ -104,7 +104,7 @@ class Play:
         Audit(self.cluster, TOPIC).check()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_leader_that_is_alone_for_minutes_while_the_others_drop_what_it_lacks() -> None:
     """Hazards 5 and 22: its tail is never acknowledged nor seen; it starts over with a state."""
     play = Play(retention=RetentionLimits(size_bytes=64 << 10))
@@ -123,7 +123,7 @@ def test_a_leader_that_is_alone_for_minutes_while_the_others_drop_what_it_lacks(
     play.end()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("consistency", ["committed", "session", "linearizable"])
 def test_a_leader_that_wakes_up_after_it_was_replaced(consistency: str) -> None:
     """Hazard 13: cut off, it finds answers to its old heartbeats, and believes to lead."""
@@ -242,7 +242,7 @@ def test_two_of_three_elect_with_the_third_at_a_higher_term() -> None:
     play.end()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_node_that_hears_no_other_does_not_disturb_them_when_it_is_back() -> None:
     """Hazard 12: it comes back with the term that it left with."""
     play = Play(seed=7)
@@ -260,7 +260,7 @@ def test_a_node_that_hears_no_other_does_not_disturb_them_when_it_is_back() -> N
     play.end()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_node_that_is_back_is_elected_with_when_the_leader_dies_next() -> None:
     """Kills in quick succession: those that are left must have found each other again."""
     assert max(_elects_after_s(seed) for seed in range(8)) < 0.5
@@ -284,7 +284,7 @@ def _elects_after_s(seed: int) -> float:
     return elected - began
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_leader_that_was_killed_and_leads_again_is_written_to_without_delay() -> None:
     """What it was a moment ago does not count against what the others say of it now."""
     assert max(_writes_after_s(seed) for seed in range(8)) < 0.5

@@ -39,10 +39,9 @@ def under_load(cluster: Cluster, seconds: float) -> int:
     return max(up(node).engine.term for node in cluster.nodes.values()) - before
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("longest_s", [0.4, 0.8])
-@pytest.mark.slow(sample=4)
+@pytest.mark.sample(4)
 def test_machines_that_stall_keep_their_leader(seed: int, longest_s: float) -> None:
     cluster = Cluster(3, seed)
     cluster.start()

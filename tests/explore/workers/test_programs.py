@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import itertools
 
-import pytest
-
 from tests.explore.workers.program import draw
 from tests.explore.workers.run import stage
 
@@ -47,8 +45,6 @@ def rare_programs():
         yield from itertools.islice(filter(has_shape, map(draw, itertools.count())), count)
 
 
-@pytest.mark.cluster
-@pytest.mark.quick
 def test_generated_workers_never_lose_repeat_or_stall(tmp_path):
     programs = dict.fromkeys([*rare_programs(), *map(draw, range(FIRST_SEEDS))])
     with stage(tmp_path) as started:

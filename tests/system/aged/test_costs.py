@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 FEW, MANY = 100, 1_000
 # Growth within the slack is noise, and far less than one visit of each additional file.

@@ -19,8 +19,6 @@ from tests.support.docs.pages import DOCS, blocks
 from tests.support.nodes import NodeCluster, free_ports
 from tests.support.waiting import UNIT_S, eventually
 
-pytestmark = pytest.mark.cluster
-
 UNITS = 90
 ORDERS = [b"order %02d" % number for number in range(12)]
 RECEIPTS = [b"paid: " + order for order in ORDERS]

@@ -116,14 +116,12 @@ def servers(shared: NodeCluster, request: pytest.FixtureRequest) -> str:
     return addresses
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("page", pages_with("python", *SHELL))
-@pytest.mark.slow(sample=3)
+@pytest.mark.sample(3)
 def test_a_page_does_what_it_says(page: Path, servers: str, tmp_path: Path) -> None:
     run_page(page, servers, tmp_path)
 
 
-@pytest.mark.cluster
 def test_the_client_page_is_right_without_async_and_await(servers: str, tmp_path: Path) -> None:
     run_page(CLIENT_PAGE, servers, tmp_path, plain=True)
 
@@ -154,7 +152,6 @@ def shell_environment(servers: str, home: Path) -> dict[str, str]:
 # Blocks that are only parsed.
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("page", pages_with("toml", "yaml", "json"))
 def test_a_page_shows_files_that_can_be_read(page: Path, tmp_path: Path) -> None:
     for block in blocks(page):
@@ -203,7 +200,6 @@ READERS = {"toml": read_toml, "yaml": read_yaml, "json": read_json}
 # What the pages say in words.
 
 
-@pytest.mark.cluster
 async def test_what_the_client_page_says_of_health_holds(servers: str) -> None:
     async with AsyncClient(servers) as client:
         leader = (await client.status()).leader_id

@@ -20,7 +20,6 @@ from tests.support.nodes import usual_ports
 from tests.support.wheel import copy_checkout
 
 pytestmark = [
-    pytest.mark.cluster,
     pytest.mark.timeout(600),
     pytest.mark.skipif(importlib.util.find_spec("ensurepip") is None, reason="needs python3-venv"),
 ]
@@ -46,7 +45,7 @@ def test_the_quickstart_does_what_it_says(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("way", ["a wheel", "a Git repository"])
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_other_ways_to_install_work_as_printed(directory: Path, way: str) -> None:
     (row,) = [
         each for each in (DOCS / "dependencies.md").read_text().splitlines() if each.startswith(f"| {way}")

@@ -9,8 +9,6 @@ from quorumlog.client import Client, OutcomeUnknown
 from tests.support.docs.pages import DOCS, blocks
 from tests.support.waiting import UNIT_S, eventually
 
-pytestmark = pytest.mark.cluster
-
 
 def functions_of_the_page():
     (block,) = [each for each in blocks(DOCS / "how-to" / "produce.md") if "def send_once" in each.text]

@@ -17,7 +17,7 @@ from tests.conftest import StartCluster
 from tests.support.wheel import build_wheel
 from tests.unit.project.test_dependencies import MEGABYTES_MAX, PACKAGES_MAX
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 MEASURE = """
 import json

@@ -17,7 +17,6 @@ from tools.release.protos import build_protos
 from tools.release.source import TOP, Source
 
 pytestmark = [
-    pytest.mark.integration,
     pytest.mark.skipif(not (TOP / ".git").exists(), reason="a release is built from a checkout"),
 ]
 

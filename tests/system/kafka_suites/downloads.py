@@ -16,8 +16,7 @@ SARAMA = "golang-github-ibm-sarama-dev"
 DEBIAN_SUITE = "forky"  # the first with a recent sarama
 
 on_request = [
-    pytest.mark.opt_in,
-    pytest.mark.cluster,
+    pytest.mark.long,
     pytest.mark.timeout(1800),
 ]
 

@@ -15,9 +15,8 @@ from tests.support.pods import page_section
 from tests.support.programs import found
 
 pytestmark = [
-    pytest.mark.docker,
     pytest.mark.timeout(1200),
-    pytest.mark.opt_in,
+    pytest.mark.long,
 ]
 
 READY = "kubectl rollout status statefulset/quorumlog --timeout 180s"

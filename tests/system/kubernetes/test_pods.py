@@ -18,7 +18,7 @@ from tests.support.load import Load, check_replica
 from tests.support.pods import MANIFEST, Pods, page_section
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
+pytestmark = pytest.mark.timeout(1200)
 
 FIRST = ["quorumlog-0", "quorumlog-1", "quorumlog-2"]
 
@@ -69,7 +69,7 @@ def test_the_first_pod_waits_for_the_names_of_the_others(pods: Pods, shell: Shel
     assert pods.names == FIRST
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.usefixtures("three_pods")
 def test_a_leader_that_moves_hands_over_and_is_found_at_its_new_address(pods: Pods) -> None:
     leader = pods.wait_for_leader()
@@ -104,7 +104,7 @@ def test_the_certificates_that_volumes_ask_for_let_nodes_and_people_in(
         assert "is the leader" in pods.run(status["leader_id"], "quorumlog", "cluster", "transfer")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.usefixtures("three_pods")
 def test_three_become_five_become_three_and_a_lost_volume_is_replaced(pods: Pods, shell: Shell) -> None:
     """As the page says, command by command, while records are written."""

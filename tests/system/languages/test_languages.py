@@ -16,7 +16,7 @@ from tests.support.nodes import NodeCluster
 from tests.system.docs.test_pages import shell_environment
 
 pytestmark = [
-    pytest.mark.opt_in,
+    pytest.mark.long,
     pytest.mark.timeout(1800),
 ]
 

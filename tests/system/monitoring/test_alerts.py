@@ -24,7 +24,7 @@ from tests.support.smalldisk import SmallDisk
 from tests.support.waiting import eventually
 from tests.system.monitoring.conftest import Watch
 
-pytestmark = [pytest.mark.operate, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 SETTINGS = {"log.segment_bytes": "1MiB", "log.scrub_mb_per_s": 0}
 DISK_BYTES = 256 << 20

@@ -18,8 +18,6 @@ from tests.support.nodes import NodeCluster
 from tests.support.waiting import NeverHappened, eventually
 from tests.system.monitoring.conftest import Watch
 
-pytestmark = pytest.mark.cluster
-
 # Panels that may be empty, and why.
 EMPTY = {"Alarms": "no alarm is raised", "Certificate expires in": "these nodes speak plain text"}
 # Series that alerts need and that may be missing, and why.
@@ -34,7 +32,7 @@ BUSY = {
 _SELECTOR = re.compile(r"\b((?:\w+:)?quorumlog_\w+(?::\w+)?|process_\w+|up)(\{[^}]*\})?")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_all_expressions_have_data_and_a_dead_node_is_told(
     make_cluster: Any, watch: Watch, request: pytest.FixtureRequest
 ) -> None:

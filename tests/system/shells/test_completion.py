@@ -137,7 +137,6 @@ printf '%s\\n' "${COMPREPLY[@]}"
 """
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("line", "parts", "replies"),
     [
@@ -154,7 +153,6 @@ def test_bash_completes(command: Path, line: str, parts: list[str], replies: lis
     assert found == replies if replies is not None else {"lines.one", "lines.two"} <= set(found)
 
 
-@pytest.mark.integration
 def test_bash_completes_topics_and_nodes(command: Path, distant: FakeCluster) -> None:
     servers = distant.nodes["n1"].address
     topics = shell(
@@ -169,7 +167,6 @@ def test_bash_completes_topics_and_nodes(command: Path, distant: FakeCluster) ->
     ]
 
 
-@pytest.mark.integration
 def test_zsh_reads_the_script(command: Path) -> None:
     shell(command, "zsh", "-fc", "quorumlog completion zsh > _quorumlog && zsh -n _quorumlog")
     loaded = "autoload -U compinit && compinit -u -d dump && source <(quorumlog completion zsh)"

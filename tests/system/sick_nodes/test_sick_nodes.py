@@ -14,8 +14,7 @@ from tests.system.sick_nodes.scenario import SCENARIOS, failures, run
 SEED = int(os.environ.get("QUORUMLOG_SICK_NODES_SEED", "1"))
 
 
-@pytest.mark.cluster
-@pytest.mark.slow(sample=5)
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("scenario", random.Random(SEED).sample(SCENARIOS, len(SCENARIOS)))
 def test_a_sick_node_neither_stalls_nor_misleads_a_client(scenario: str, tmp_path: Path) -> None:
     if failed := failures(run(scenario, tmp_path, SEED, pause_s_max=30 * UNIT_S)):

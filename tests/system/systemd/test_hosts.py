@@ -19,9 +19,8 @@ from tests.support.waiting import eventually
 from tests.support.wheel import build_wheel
 
 pytestmark = [
-    pytest.mark.docker,
     pytest.mark.timeout(1200),
-    pytest.mark.opt_in,
+    pytest.mark.long,
     pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the wheels are for the hosts' Python, 3.11"),
 ]
 

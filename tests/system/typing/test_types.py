@@ -15,7 +15,6 @@ ROOT = Path(__file__).parents[3]
 PROGRAM = Path(__file__).with_name("typed_program.py")
 
 
-@pytest.mark.integration
 def test_mypy_sees_what_serializers_make_of_consumers_and_producers(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", str(PROGRAM)]
     command += ["--config-file", str(ROOT / "pyproject.toml"), "--cache-dir", str(tmp_path / "cache")]
@@ -23,7 +22,6 @@ def test_mypy_sees_what_serializers_make_of_consumers_and_producers(tmp_path: Pa
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.integration
 def test_pyright_sees_the_same(tmp_path: Path) -> None:
     pyright = shutil.which("pyright", path=Path(sys.executable).parent)
     if pyright is None:

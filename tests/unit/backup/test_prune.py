@@ -182,7 +182,7 @@ async def test_a_power_cut_during_a_prune_leaves_only_whole_backups(log, target)
     assert step > 10
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_the_command_prunes(log, target):
     def run(*options):
         command = [

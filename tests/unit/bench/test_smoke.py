@@ -17,8 +17,7 @@ def bench(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.cluster
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_case_gives_a_row_and_an_object(tmp_path: Path) -> None:
     path = tmp_path / "latest.json"
     places = ["--directory", str(tmp_path / "var"), "--results", str(path)]
@@ -42,7 +41,7 @@ def test_a_case_gives_a_row_and_an_object(tmp_path: Path) -> None:
     assert list((tmp_path / "var").iterdir()) == []
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_an_unknown_case_is_refused_with_those_that_there_are() -> None:
     run = bench("--only", "produce-awaitd")
     assert run.returncode == 2

@@ -60,7 +60,7 @@ async def test_a_read_is_bounded_by_the_size_without_compression(log, reverse):
     assert max(counts) <= 8
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("reverse", [False, True])
 async def test_very_many_empty_values_are_split_and_read_in_order(log, reverse):
     async with log.producer() as producer:
@@ -91,7 +91,7 @@ def test_a_huge_file_is_not_read(tmp_path):
         read_path(tmp_path / "huge")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_slow_expression_leaves_out_only_its_slow_names(monkeypatch, caplog):
     monkeypatch.setattr(expressions, "MATCH_S", 1.0)
     matcher = Expressions([re.compile("(a+)+b", re.IGNORECASE)])
@@ -103,7 +103,7 @@ async def test_a_slow_expression_leaves_out_only_its_slow_names(monkeypatch, cap
     assert caplog.text.count("skipping topic") == 1
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_an_expression_with_too_many_matches_names_the_remedy(log):
     await asyncio.gather(*(log.create_topic(f"{number:03}" + "x" * 246) for number in range(270)))
     with pytest.raises(InvalidRequest, match="270 topics match"):
@@ -115,7 +115,7 @@ async def test_a_session_timeout_past_the_limit_is_refused_by_its_name(log):
         log.consumer("one", group="slow", session_timeout_ms=600_001)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_consumer_of_many_partitions_commits_all_of_them_when_it_leaves(log, monkeypatch):
     monkeypatch.setattr(session, "_LEAVE_OFFSETS", 3)
     await log.create_topic("many", 10)

@@ -160,7 +160,7 @@ def test_closing_the_client_after_a_failure_redelivers_the_only_record(log, tmp_
         assert committed(again) == 0
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(("last_line", "expected"), [("1 / 0", 0), ("pass", 1)])
 def test_atexit_knows_of_a_crash(log, tmp_path, last_line, expected):
     log.close()

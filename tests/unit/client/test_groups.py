@@ -579,7 +579,7 @@ def test_a_record_that_failed_is_not_done_however_the_consumer_ends(tmp_path: Pa
             assert log.describe_group(ending.__name__).offsets == {ONE: 3}
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_slow_program_keeps_its_partitions(tmp_path: Path) -> None:
     """Heartbeats do not wait for the program's thread."""
     with quorumlog.open(tmp_path / "log") as log:

@@ -12,7 +12,7 @@ from quorumlog.client.table.file_store import FileStore
 from quorumlog.copying.copier import Copier, CopyPlan
 from quorumlog.copying.ledger import CopyRefused
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 
 def write(log, *keys):

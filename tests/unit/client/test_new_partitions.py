@@ -81,7 +81,7 @@ def test_a_tombstone_hides_an_older_value_that_arrives_later(new_store):
     store.close()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_table_forgets_tombstones_beside_an_idle_partition(log, monkeypatch):
     monkeypatch.setattr(follower, "_LOOK_S", 0.01)
     monkeypatch.setattr(follower, "_WAIT_MS", 10)

@@ -70,7 +70,7 @@ def postgres() -> Iterator[str]:
     shutil.rmtree(directory)
 
 
-@pytest.fixture(params=["sqlite3", pytest.param("psycopg", marks=pytest.mark.integration)])
+@pytest.fixture(params=["sqlite3", pytest.param("psycopg", marks=pytest.mark.slow)])
 def connect(request: pytest.FixtureRequest, tmp_path: Path) -> Connect:
     """How to connect to an empty database."""
     if request.param == "sqlite3":
@@ -83,7 +83,7 @@ def connect(request: pytest.FixtureRequest, tmp_path: Path) -> Connect:
     return lambda: psycopg.connect(address)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_later_fence_stops_the_owner_before(connect: Connect) -> None:
     old, new = SqlOffsets(connect), SqlOffsets(connect)
     old.create_table()
@@ -231,7 +231,7 @@ def empty_postgres(postgres):
     return postgres
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_rows_may_be_dictionaries_and_connections_a_subclass(empty_postgres):
     psycopg = pytest.importorskip("psycopg")
 
@@ -242,7 +242,7 @@ def test_rows_may_be_dictionaries_and_connections_a_subclass(empty_postgres):
     check_two_starts(connect, connect)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("database", ["sqlite", "postgresql"])
 @pytest.mark.parametrize("way", ["connection", "session", "raw_connection"])
 def test_connections_of_sqlalchemy(empty_postgres, tmp_path, database, way):
@@ -281,14 +281,14 @@ for name, database in ("default", django.db.connection), ("file", django.db.conn
 """
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_connections_of_django(empty_postgres, tmp_path):
     pytest.importorskip("django")  # its settings are global, so it gets a process of its own
     port = str(urlsplit(empty_postgres).port)
     subprocess.run([sys.executable, "-c", DJANGO, port], cwd=tmp_path, check=True)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_workers_may_create_the_table_together(empty_postgres):
     psycopg, gate = pytest.importorskip("psycopg"), threading.Barrier(4)
 

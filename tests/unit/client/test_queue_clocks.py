@@ -17,7 +17,7 @@ from quorumlog.client.queue import jobs, sender
 from quorumlog.embedded.log import AsyncEmbeddedLog
 from tests.support.waiting import UNIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

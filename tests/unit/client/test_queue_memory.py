@@ -16,7 +16,7 @@ from quorumlog.embedded.log import AsyncEmbeddedLog
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import BatchColumns, ParsedBatch, encode_values
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

@@ -338,7 +338,7 @@ async def test_a_coroutine_is_cancelled_at_the_handler_timeout(
     assert "offset 0, attempt 1> failed: the handler timed out" in caplog.text
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_handler_that_extends_or_settles_its_job_is_not_cancelled(log: AsyncEmbeddedLog) -> None:
     async def handler(job: AsyncJob[Any, Any]) -> None:
         await queue.close()
@@ -357,7 +357,7 @@ async def test_a_handler_that_extends_or_settles_its_job_is_not_cancelled(log: A
     assert finished == [b"0"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_thread_that_returns_late_has_done_its_job(
     sync_log: EmbeddedLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -401,14 +401,14 @@ with quorumlog.open(sys.argv[1]) as log:
 """
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_hung_thread_holds_up_neither_close_nor_the_exit(tmp_path: Path) -> None:
     command = [sys.executable, "-c", _HANGS, str(tmp_path / "log")]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=20 * UNIT_S, check=True)
     assert "handler's thread is left running" in ended.stderr
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_queue_that_no_one_holds_gives_its_jobs_back(tmp_path: Path) -> None:
     with quorumlog.open(tmp_path / "log") as log:
         log.create_topic("jobs")

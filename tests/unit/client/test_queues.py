@@ -74,7 +74,7 @@ async def test_consumers_share_a_partition(log: AsyncEmbeddedLog) -> None:
     assert [(each.kind, each.lag) for each in await log.list_groups()] == [("queue", 0)]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_job_that_fails_comes_again_and_ends_as_a_dead_letter(log: AsyncEmbeddedLog) -> None:
     attempts = Counter[int]()
 
@@ -146,7 +146,7 @@ async def test_what_is_not_settled_goes_to_others_at_once(log: AsyncEmbeddedLog)
     assert len(attempts) == 38
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("announces", [True, False], ids=["current", "released"])
 async def test_only_the_job_that_kills_its_workers_becomes_a_dead_letter(
     log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch, announces: bool
@@ -203,7 +203,7 @@ async def test_a_seek_ends_what_is_in_flight(log: AsyncEmbeddedLog) -> None:
         assert len(await done_by(queue)) == 40
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_delayed_jobs(log: AsyncEmbeddedLog) -> None:
     await log.create_topic("later")
     queue = log.queue("later", **IDLE)
@@ -239,7 +239,7 @@ async def test_delayed_jobs(log: AsyncEmbeddedLog) -> None:
         await log.create_topic("_later.1")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_queue_is_paused_and_resumed(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", **IDLE) as queue:
         await (await anext(queue)).ack()
@@ -258,7 +258,7 @@ async def test_a_queue_is_paused_and_resumed(log: AsyncEmbeddedLog) -> None:
     assert len(await done_by(log.queue("jobs", group="mail", idle_ms=int(2_000 * UNIT_S)))) == 40
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_limits(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", **IDLE) as queue:
         await (await anext(queue)).ack()
@@ -386,7 +386,7 @@ def test_without_asyncio(tmp_path: Path) -> None:
         assert threads.isdisjoint({threading.get_ident()})
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_worker_rejoins_after_its_dead_letter_topic_was_deleted(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", dead_letters="dead", **IDLE) as queue:
         await log.delete_topic("dead")

@@ -125,7 +125,7 @@ async def test_results_for_too_many_partitions_are_split(log, monkeypatch):
     assert list((await log.end_offsets("wide")).values()) == [2] * COUNT
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_processor_copies_more_bytes_than_a_transaction_holds(log):
     await log.create_topic("large")
     async with log.producer() as producer:
@@ -150,7 +150,7 @@ async def test_a_processor_copies_more_bytes_than_a_transaction_holds(log):
     [
         ("coroutine", "cancel"),
         ("function", "cancel"),
-        pytest.param("function", "close", marks=pytest.mark.integration),
+        pytest.param("function", "close", marks=pytest.mark.slow),
     ],
 )
 async def test_a_shutdown_commits_the_records_before_a_hanging_one(log, tmp_path, kind, ending):
@@ -205,7 +205,7 @@ async def test_a_commit_that_is_cancelled_is_not_written_again_at_the_shutdown(l
     assert (await committed(log), await results(log)) == (COUNT, ALL)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_sigterm_commits_and_ends_the_process_although_a_handler_hangs(tmp_path):
     program = """
 import os, signal, sys, threading, quorumlog
@@ -230,7 +230,7 @@ finally:
     assert (ended.returncode, ended.stdout) == (7, "3 7\n"), ended.stderr
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_steps")
 async def test_a_partition_is_handed_over_in_the_middle_of_a_batch(log):
     """The first worker reads two topics and the second only one of them, so that one has to move."""
@@ -368,7 +368,7 @@ async def test_records_that_cannot_be_fetched_now_are_waited_for(log):
     assert await results(log) == ALL
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_after_a_failover_the_partitions_of_a_dead_member_are_waited_for(log):
     async with log.consumer("in", instance_id="dead", commit="manual", **IMPATIENT) as dead:
         await dead.getone()
@@ -385,7 +385,7 @@ def block(seconds: float) -> None:
     time.sleep(seconds)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["process", "getmany"])
 async def test_a_program_that_blocks_the_event_loop_keeps_its_partitions(log, caplog, way):
     await fill(log, "many", 30)
@@ -406,7 +406,7 @@ async def test_a_program_that_blocks_the_event_loop_keeps_its_partitions(log, ca
     assert "the assignment was lost" not in caplog.text
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_processor_whose_step_outlasts_the_session_takes_smaller_ones(log, caplog):
     await fill(log, "many", 30)
     async with asyncio.timeout(20 * UNIT_S), log.processor("many", idle_ms=20, **IMPATIENT) as processor:
@@ -420,7 +420,7 @@ async def test_a_processor_whose_step_outlasts_the_session_takes_smaller_ones(lo
     assert "the leader is not responding" not in caplog.text
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["records", "processor", "process"])
 def test_a_member_that_finishes_records_is_not_stalled(sync_log, way):
     def handle(*_):

@@ -95,7 +95,7 @@ async def test_a_serializers_own_lines_are_shown_and_ours_are_not(both: tuple[Co
             ]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_pythons_development_mode_shows_our_lines() -> None:
     program = "from quorumlog import Client; Client(9650)"
     for mode, shown in (("-X", True), ("-W", False)):

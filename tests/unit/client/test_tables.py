@@ -256,7 +256,7 @@ async def test_if_unchanged_takes_an_entry(log: AsyncEmbeddedLog) -> None:
 KEYS = [b"key%d" % number for number in range(40)]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_an_open_table_follows_new_partitions(log):
     async with asyncio.timeout(30), log.table("users") as table, aclosing(table.changes()) as changes:
         await table.put(b"first", b"1")

@@ -107,7 +107,7 @@ late = Late()
     assert (ended.returncode, ended.stderr.endswith("CLIENT_CLOSED")) == (0, True), ended.stderr
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("is_closed", [True, False])
 def test_programs_that_run_one_loop_after_the_other_print_nothing(
     distant: FakeCluster, is_closed: bool

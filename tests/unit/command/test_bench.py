@@ -31,7 +31,7 @@ async def test_producing_is_measured_and_its_topic_deleted(cluster: FakeCluster)
     assert sorted(cluster.topics) == ["one", "t"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_an_open_loop_takes_the_planned_time(cluster: FakeCluster) -> None:
     found = result(
         await run(cluster, "bench", "produce", "--records", "100", "--rate", "200", "-z", "lz4", *JSON)
@@ -47,7 +47,7 @@ async def test_consuming_fills_a_new_topic_first(cluster: FakeCluster) -> None:
     assert sorted(cluster.topics) == ["one", "t"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_end_to_end(cluster: FakeCluster) -> None:
     found = result(await run(cluster, "bench", "both", "t", "-y", "--records", "300", "--rate", "600", *JSON))
     assert found["produce"]["records"] == found["end_to_end"]["records"] == 300
@@ -73,7 +73,7 @@ async def test_writing_to_an_existing_topic_needs_confirmation(cluster: FakeClus
     assert cluster.topics["one"][0].next_offset == 0
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_ctrl_c_prints_the_results_so_far(cluster: FakeCluster) -> None:
     process = await start(cluster, "bench", "produce", "--duration", "10m", "--rate", "500", *JSON)
     async with asyncio.timeout(30 * UNIT_S):
@@ -100,7 +100,7 @@ async def test_a_failure_is_reported_with_the_results_so_far(cluster: FakeCluste
     assert "error: " in done.err
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [

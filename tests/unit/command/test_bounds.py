@@ -51,7 +51,7 @@ async def test_the_library_refuses_a_time_that_no_batch_can_hold(cluster: FakeCl
             await delivery
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_produce_ends_when_the_reader_of_its_acknowledgements_does(cluster: FakeCluster) -> None:
     process = await start(cluster, "produce", "one", "-k", "x", "-o", "wide")
     assert process.stdin is not None
@@ -97,7 +97,7 @@ async def shell(line: str) -> tuple[int, str]:
     return process.returncode, err.decode()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "code", "message"),
     [

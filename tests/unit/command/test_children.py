@@ -40,7 +40,7 @@ def output_of(*command, cwd):
     return done.stdout
 
 
-@pytest.mark.cluster
+@pytest.mark.slow
 def test_every_command_with_a_child_works_beside_a_projects_modules(project):
     def run(*arguments):
         return output_of(QUORUMLOG, *arguments, cwd=project)

@@ -12,7 +12,7 @@ from tests.unit.node.conftest import node, start_node
 
 __all__ = ["node", "start_node"]
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

@@ -46,7 +46,7 @@ values: st.SearchStrategy[Any] = st.recursive(
 )
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @given(st.dictionaries(texts, values, max_size=4))
 def test_a_yaml_reader_gets_what_was_written(value: dict[str, Any]) -> None:
     assert yaml.safe_load(to_yaml(value)) == value
@@ -63,7 +63,7 @@ def test_all_durations_become_shorter() -> None:
     assert "14 * 86400" in rules["QuorumlogCertificateExpires"]["expr"], "that is no duration of the rule"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_prometheus_scrapes_the_nodes_that_serve_metrics(start_node: StartNode, tmp_path: Path) -> None:
     node = await start_node(http__listen="127.0.0.1:0")
     arguments = (
@@ -91,7 +91,7 @@ async def test_prometheus_scrapes_the_nodes_that_serve_metrics(start_node: Start
     assert alertmanager["static_configs"] == [{"targets": ["alerts:9093"]}]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_cluster_without_http_has_nothing_to_scrape(cluster: FakeCluster) -> None:
     done = await run(cluster, "generate", "prometheus")
     assert (done.code, done.out) == (1, "")

@@ -8,7 +8,7 @@ from tests.unit.command.test_main import run
 
 __all__ = ["client", "node", "start_node"]
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 
 async def test_each_run_resumes_after_the_previous_one(node, client):

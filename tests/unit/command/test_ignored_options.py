@@ -7,7 +7,7 @@ from tests.unit.command.test_main import run
 
 __all__ = ["client", "node", "start_node"]
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,7 @@ from tests.support.fake_node import PINGS, FakeCluster
 from tests.unit.command.test_main import COMMAND, read_terminal, run
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -109,7 +109,7 @@ def test_ctrl_c_before_the_first_step_leaves_no_unawaited_coroutine(
 # Files and directories ------------------------------------------------------------------------------
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["missing", "."])
 async def test_an_unreadable_file_is_reported_before_the_first_request(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
@@ -123,7 +123,7 @@ async def test_verify_reports_a_missing_directory(tmp_path: Path) -> None:
     assert (done.code, done.err) == (1, f"error: {tmp_path / 'none'}: no such directory\n")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_topics_created_before_a_failure_are_printed(cluster: FakeCluster) -> None:
     done = await run(cluster, "topic", "create", "first", "one", "third")
     assert (done.code, done.out) == (1, "created topic first (partitions=1)\n")
@@ -135,7 +135,7 @@ async def test_topics_created_before_a_failure_are_printed(cluster: FakeCluster)
 # Missing nodes --------------------------------------------------------------------------------------
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_health_prints_json_even_without_a_node() -> None:
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
@@ -149,7 +149,7 @@ async def test_health_prints_json_even_without_a_node() -> None:
     assert "hint: nothing listens on the port" in as_text.err
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_health_reports_an_unknown_service() -> None:
     server = grpc.aio.server(options=PINGS)
     servicer = health.aio.HealthServicer()
@@ -193,7 +193,7 @@ def test_errors_name_options_instead_of_python_arguments() -> None:
 # Terminals ------------------------------------------------------------------------------------------
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["text", "json"])
 def test_a_terminal_gets_no_control_bytes_from_nodes(form: str) -> None:
     said = "evil\x1b]0;title\x07\x9b2J"

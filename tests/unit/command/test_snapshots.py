@@ -93,7 +93,7 @@ def test_every_snapshot_belongs_to_a_command() -> None:
     assert kept_snapshots() == {"session", *map(name_of, COMMANDS)}
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_session(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", COLUMNS)
     monkeypatch.setenv("TZ", "UTC")

@@ -34,7 +34,7 @@ def cli(node):
     return output_of
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_queue_shows_its_pause_and_settings_but_not_its_delay_topic(node, cli):
     async with AsyncClient(node.address) as client:
         await client.create_topic("mails")
@@ -55,7 +55,7 @@ async def test_a_queue_shows_its_pause_and_settings_but_not_its_delay_topic(node
     assert "_later" not in described + await cli("group lag mailer") + await cli("group explain mailer")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_queue_without_a_worker_shows_its_delayed_jobs_and_no_count_of_ready_ones(node, cli):
     async with AsyncClient(node.address) as client:
         await client.create_topic("mails")
@@ -73,7 +73,7 @@ async def test_a_queue_without_a_worker_shows_its_delayed_jobs_and_no_count_of_r
     assert delayed.split()[:3] == ["mails", "-", "-"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_errors_name_the_option_of_the_running_command(node, cli):
     async with AsyncClient(node.address) as client:
         await client.create_topic("mails")
@@ -82,7 +82,7 @@ async def test_errors_name_the_option_of_the_running_command(node, cli):
     assert "error: --requests: " in await cli("quota set app --requests -1")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_topic_settings_are_shown_without_rounding(cli):
     await cli("topic create clicks")
     altered = await cli("topic alter clicks -c retention=60h -c retention_bytes=10GB")

@@ -42,7 +42,7 @@ def test_every_setting_and_port_has_a_row():
     assert [key for key in SETTINGS if key.endswith(".listen") and f"| `{key}` |" not in ports] == []
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_the_kafka_page_has_the_keys_and_configs_that_are_served():
     command = [sys.executable, TOP / "tools" / "generate_kafka.py", "--check"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -24,7 +24,7 @@ from tests.explore.model.kafka import send_as_kafka
 from tests.unit.embedded.test_redactions import cleaner_of, group_of, passes, redact, send, values
 from tests.unit.node.test_compaction import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 SETTINGS = {"log.segment_entries": 20, "log.segment_bytes": "64KiB"}
 
 

@@ -16,7 +16,7 @@ from quorumlog.client.base import errors
 from quorumlog.storage import descriptor_reserve
 from tests.support.waiting import UNIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 VALUE = bytes(40_000)  # each record starts a segment
 SETTINGS = {"log.segment_bytes": "64KiB", "log.scrub_period": "1s"}

@@ -49,7 +49,7 @@ def sync(monkeypatch: pytest.MonkeyPatch) -> FailingSync:
     return FailingSync(monkeypatch)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_failed_sync_ends_everything_until_it_is_opened_again(
     open_log: Open, path: Path, sync: FailingSync, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -167,7 +167,7 @@ async def test_a_failed_last_sync_raises_if_acknowledgements_depend_on_it(
         await session()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("is_moved", [False, True])
 async def test_a_log_whose_directory_is_deleted_says_so(open_log: Open, path: Path, is_moved: bool) -> None:
     log = open_log(path)

@@ -11,7 +11,7 @@ import quorumlog
 from tests.support.interruptions import Interruption, interrupted
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited:RuntimeWarning")
 def test_opening_that_is_interrupted_anywhere_leaves_nothing_open(path: Path) -> None:
     points = 0
@@ -28,7 +28,7 @@ def test_opening_that_is_interrupted_anywhere_leaves_nothing_open(path: Path) ->
     assert points > 10
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_log_that_is_closed_while_it_opens_is_free_when_close_returns(path: Path) -> None:
     """As an interrupted open() does: it cancels the opening, and closes without waiting for its end."""
     for turns in range(1000):

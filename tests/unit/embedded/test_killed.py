@@ -11,7 +11,7 @@ import pytest
 import quorumlog
 from tests.support.waiting import UNIT_S
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 # The child lives until the test closes its standard input.
 PROGRAM = """

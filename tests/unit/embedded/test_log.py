@@ -92,7 +92,7 @@ async def test_administration(open_log: Open, path: Path) -> None:
         assert not (await log.check_stop("n1")).safe
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_one_at_a_time_opens_a_directory(open_log: Open, path: Path) -> None:
     async with open_log(path):
         with pytest.raises(DirectoryLocked, match=str(path)) as locked:
@@ -180,7 +180,7 @@ async def test_a_node_of_a_larger_cluster_is_refused(
         pass
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_damage_is_reported_and_nothing_is_cut_off(open_log: Open, path: Path) -> None:
     async with open_log(path) as log:
         await log.ensure_topic("orders")
@@ -211,7 +211,7 @@ async def test_nothing_works_before_it_is_opened_or_after_it_is_closed(path: Pat
         await log.list_topics()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_what_was_acknowledged_survives_the_process(path: Path) -> None:
     writer = subprocess.Popen([sys.executable, "-c", _WRITER, str(path)], stdout=subprocess.PIPE, text=True)
     assert writer.stdout is not None
@@ -227,7 +227,7 @@ def test_what_was_acknowledged_survives_the_process(path: Path) -> None:
     assert len(read) - len(offsets) in (0, 1)  # one may have been written and not acknowledged
 
 
-@pytest.mark.cluster
+@pytest.mark.slow
 async def test_a_node_serves_the_same_directory_later(open_log: Open, path: Path) -> None:
     async with open_log(path) as log:
         await log.ensure_topic("orders")

@@ -121,7 +121,7 @@ def test_a_closed_log_has_no_descriptors_though_it_is_still_referred_to(path: Pa
     assert "closed" in repr(log)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
 def test_a_dropped_log_lets_its_directory_go(path: Path) -> None:
     producer = quorumlog.open(path).producer()

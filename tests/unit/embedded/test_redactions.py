@@ -11,7 +11,7 @@ from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.proto import entry_pb2
 from tests.unit.node.test_compaction import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(params=[2, 3], ids=["level 2", "level 3"])

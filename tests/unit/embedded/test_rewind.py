@@ -13,7 +13,7 @@ from tests.unit.embedded.test_cleaning import SETTINGS, purge
 from tests.unit.embedded.test_redactions import cleaner_of, group_of, passes, values
 from tests.unit.node.test_compaction import until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 YEAR_MS = 365 * 86_400_000
 
 

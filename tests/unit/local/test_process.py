@@ -31,7 +31,7 @@ def test_killing_a_node_is_not_an_error(node: NodeProcess) -> None:
     node.check()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_node_is_ready_once_the_current_start_serves(node: NodeProcess) -> None:
     assert NodeProcess("n2", node.data, node.addresses).is_running is False
     node.log.write_text('{"node_id": "n1", "client_address": "of an earlier start"}\n')

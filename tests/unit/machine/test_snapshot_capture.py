@@ -55,7 +55,7 @@ def test_a_cut_is_of_its_entry_whatever_is_applied_before_its_bytes_are_made(nod
     assert capture.to_bytes() == expected
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_threads_that_ask_together_get_the_same_bytes(node: MachineOnLog) -> None:
     node.one(create("orders", 300))
     node.one(open_producer())

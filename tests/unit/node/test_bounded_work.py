@@ -15,7 +15,7 @@ from quorumlog.proto.batch import Record, encode_batch
 from tests.support.local_node import LocalNode, error_info
 from tests.support.work import counting
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 SERVICES = ("node/service/",)
 
 

@@ -105,7 +105,7 @@ logging.warning("last line")
 """
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("reader", ["resumes", "closes"])
 def test_a_stuck_log_collector_does_not_block_the_process(reader: str) -> None:
     pipe = subprocess.PIPE
@@ -129,7 +129,7 @@ def test_a_stuck_log_collector_does_not_block_the_process(reader: str) -> None:
         assert last.endswith("last line")
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_node_starts_and_stops_while_its_output_is_full(tmp_path: Path) -> None:
     node = NodeProcess("n1", tmp_path, free_addresses(1)[0])
     node.configure({"cluster": "c", "peers": [f"n1={node.peer_address}"]})

@@ -119,7 +119,7 @@ async def test_redacting_one_offset_hides_the_whole_batch(log, kind, caplog):
         assert {(await queue.next_job()).record.offset for _ in range(2)} == {0, 3}
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("start", [0, 2], ids=["whole", "partly trimmed"])
 @pytest.mark.parametrize("cleanup", ["delete", "compact"])
 async def test_a_redacted_batch_is_erased_from_disk(log, tmp_path, cleanup, start, caplog):
@@ -131,7 +131,7 @@ async def test_a_redacted_batch_is_erased_from_disk(log, tmp_path, cleanup, star
     assert b"last" in await values(log)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_partial_redaction_by_an_earlier_release_finishes(log, tmp_path):
     topic = await fill(log, group_of(log))
     await log.trim_topic("orders", 2)
@@ -172,7 +172,7 @@ async def test_level_2_refuses_because_its_release_would_fail_to_read_the_partit
             await log.redact("orders", 0, 1)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_compaction_and_key_rotation_carry_the_batch_unchanged(tmp_path):
     settings = {"encryption.key_file": write_keys(tmp_path / "keys", OLD, NEW)}
     async with quorumlog.open_async(tmp_path / "log", settings=settings) as log:
@@ -193,7 +193,7 @@ async def test_a_queue_fails_only_the_jobs_of_the_batch(log):
         assert [(await dead.getone()).headers[-1][0] for _ in range(2)] == [UNREAD_HEADER] * 2
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_restoring_a_topic_skips_the_batch_and_reports_it(node, tmp_path):
     async with AsyncClient(node.address) as client:
         await fill(client, node.raft_group)
@@ -206,7 +206,7 @@ async def test_restoring_a_topic_skips_the_batch_and_reports_it(node, tmp_path):
             assert await values(client) == [b"first", b"last"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_copy_and_kafka_consumers_continue_after_the_suggested_command(start_node):
     def fetch():
         with Wire(address) as wire:

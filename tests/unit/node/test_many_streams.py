@@ -37,7 +37,7 @@ def test_streams_share_connections_up_to_a_bound_and_reuse_free_ones() -> None:
     assert [places.take("a") for _ in range(2)] == [2, 3]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_more_partitions_than_a_connection_has_streams_are_all_read(node: LocalNode) -> None:
     partitions = {"a": 1000, "b": MORE_THAN_FIT - 1000}
     for topic, count in partitions.items():

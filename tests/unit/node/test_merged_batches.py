@@ -295,7 +295,7 @@ with Client(sys.argv[1]) as client:
 """
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_released_clients_read_merged_batches(node: LocalNode, client: AsyncClient) -> None:
     def read_with_each() -> list[str]:
         return [released_build(commit).python("-c", _READER, node.address) for commit in RELEASES]

@@ -10,7 +10,7 @@ from quorumlog.proto.delays import TOPIC_HEADER
 from tests.support.certificates import TestAuthority
 from tests.unit.node.test_access import tls_settings
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 ROLES = ["admin", "produce", "consume"]
 
 

@@ -70,7 +70,7 @@ async def test_redacted_jobs_block_no_others(client: AsyncClient) -> None:
     assert sorted(await drain(client)) == [b"3", b"5", b"6"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.usefixtures("no_gap_is_given")
 async def test_compacted_jobs_block_no_others(client: AsyncClient) -> None:
     await client.create_topic("jobs", cleanup="compact")
@@ -97,7 +97,7 @@ async def test_trimmed_jobs_free_their_worker(client: AsyncClient) -> None:
         assert (await asyncio.wait_for(anext(queue), 4 * UNIT_S)).value == b"2"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_redacted_delayed_job_blocks_no_others(client: AsyncClient) -> None:
     await client.create_topic("jobs")
     queue = client.queue("jobs", group="q")

@@ -132,7 +132,7 @@ def process(directory: Path, *flags: str) -> Iterator[subprocess.Popen[str]]:
             node.kill()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_process_says_where_it_serves_and_ends_with_zero(tmp_path: Path, number: signal.Signals) -> None:
     with process(tmp_path / "data") as node:
@@ -151,7 +151,7 @@ def test_a_process_says_where_it_serves_and_ends_with_zero(tmp_path: Path, numbe
         assert node.stdout.read() == "", "one line, and nothing else"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_peer_port_in_use_ends_the_process_with_one(tmp_path: Path) -> None:
     with process(tmp_path / "first") as first:
         assert first.stdout is not None
@@ -162,7 +162,7 @@ def test_a_peer_port_in_use_ends_the_process_with_one(tmp_path: Path) -> None:
             assert "cannot start" in second.stderr.read()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_process_that_cannot_start_says_why_and_ends_with_one(tmp_path: Path) -> None:
     with process(tmp_path / "data", "--cluster", "first") as node:
         assert node.stdout is not None

@@ -63,7 +63,7 @@ def is_up():
     return event
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("wire", ["grpc", "fast"])
 async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, is_up, wire):
     port, wire_port, far_wire_port = free_ports(3)
@@ -90,7 +90,7 @@ async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, 
     assert values == [value]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 async def test_a_stream_ends_when_its_node_falls_silent(start_node, is_up, monkeypatch):
     monkeypatch.setattr("quorumlog.client.grpc.channels._STREAM_OPTIONS", ())  # no pings of its own
     node, (port,) = await start_node(), free_ports(1)

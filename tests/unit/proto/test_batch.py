@@ -43,7 +43,7 @@ records = st.builds(
 )
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @given(st.lists(records, min_size=1, max_size=20), st.sampled_from(CODECS))
 def test_records_come_back(sent: list[Record], codec: batch_pb2.Codec) -> None:
     header, body = encode_batch(sent, codec)
@@ -227,7 +227,7 @@ def test_a_frame_that_goes_on_or_does_not_tell_its_size_is_refused() -> None:
             decode_batch(header, padded)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @given(st.lists(records, min_size=2, max_size=12), st.integers(-2, 14), st.integers(0, 14), st.booleans())
 def test_a_range_of_a_batch_has_the_records_at_those_offsets(
     sent: list[Record], first: int, count: int, has_gaps: bool

@@ -391,10 +391,9 @@ class PowerCuts(Cluster):
         self.run_until(is_settled, 30.0)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("policy", [entry_pb2.SYNC_ALWAYS, entry_pb2.SYNC_INTERVAL, entry_pb2.SYNC_OS])
-@pytest.mark.slow(sample=4)
+@pytest.mark.sample(4)
 def test_after_a_power_cut_of_all_no_node_counts_as_forgetful(policy: int, seed: int) -> None:
     """Under a weak policy a majority may lose what a minority had synced, and goes on without it."""
     cluster = PowerCuts(policy, seed)

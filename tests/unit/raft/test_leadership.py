@@ -92,7 +92,7 @@ class TestPreVote:
         cluster.run_until(lambda: cluster.leader is ahead, seconds=10.0)
         commit(cluster, ahead)
 
-    @pytest.mark.integration
+    @pytest.mark.slow
     def test_of_two_that_ask_at_once_one_makes_room(self) -> None:
         """A split vote costs an election timeout; nodes whose deadlines pass together must not split."""
         elections = 0

@@ -117,7 +117,7 @@ logs = st.lists(st.integers(0, 2), max_size=8).map(
 )
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(logs, logs, st.data())
 def test_the_check_follows_the_raft_paper(own: list[int], leaders: list[int], data: st.DataObject) -> None:

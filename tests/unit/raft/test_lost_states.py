@@ -98,7 +98,7 @@ class TestLostStates:
         cluster.run_until(lambda: bool(outcomes) and cluster.converged())
         cluster.check()
 
-    @pytest.mark.integration
+    @pytest.mark.slow
     def test_retention_goes_on_at_a_leader_that_has_only_some_states(self) -> None:
         """It fetches the states that are still missing when it needs them."""
         cluster = shortened()
@@ -113,7 +113,7 @@ class TestLostStates:
         write(cluster, lambda: min(starts(cluster)) > last)
         assert cluster.leader is node
 
-    @pytest.mark.integration
+    @pytest.mark.slow
     def test_damaged_states_are_as_good_as_lost_ones(self) -> None:
         cluster = shortened()
         node = follower(cluster)
@@ -177,7 +177,7 @@ class TestLostStates:
         cluster.run_until(cluster.converged)
         cluster.check()
 
-    @pytest.mark.integration
+    @pytest.mark.slow
     @pytest.mark.parametrize("lost", [(".state",), (".state", ".view")])
     def test_if_the_peers_have_dropped_that_state_the_leader_sends_its_own(
         self, lost: tuple[str, ...]
@@ -200,7 +200,7 @@ class TestLostStates:
         cluster.run_until(cluster.converged)
         cluster.check()
 
-    @pytest.mark.integration
+    @pytest.mark.slow
     def test_if_the_peers_have_dropped_all_its_entries_its_log_starts_over(self) -> None:
         cluster = shortened()
         node = follower(cluster)
@@ -213,7 +213,7 @@ class TestLostStates:
         cluster.run_until(cluster.converged)
         cluster.check()
 
-    @pytest.mark.integration
+    @pytest.mark.slow
     @pytest.mark.parametrize("power_loss", [False, True])
     def test_a_crash_at_each_step_of_the_search(self, power_loss: bool) -> None:
         cluster = shortened()
@@ -258,7 +258,7 @@ class TestLostStates:
         assert up(node).lacks_snapshot
         assert not files(node, ".state")
 
-    @pytest.mark.integration
+    @pytest.mark.slow
     def test_one_that_was_removed_is_refused_and_says_so_once(self, caplog: pytest.LogCaptureFixture) -> None:
         """Its configuration file names it still; only the others know."""
         cluster = shortened()

@@ -118,7 +118,7 @@ class TestRepair:
         cluster.run_until(lambda: seen.add(len(pieces)) or is_whole(node), 60.0)
         assert max(seen) in expected
 
-    @pytest.mark.integration
+    @pytest.mark.slow
     @pytest.mark.parametrize("role", ["leader", "follower"])
     @pytest.mark.parametrize("suffix", SUFFIXES)
     def test_a_damaged_sealed_file_is_fetched_and_the_cluster_goes_on(self, suffix: str, role: str) -> None:
@@ -231,7 +231,7 @@ class TestRepair:
         cluster.run_until(lambda: is_whole(node) and content(node, file) == before)
         assert up(node).maintenance.scrubber.status.walks >= 1
 
-    @pytest.mark.integration
+    @pytest.mark.slow
     def test_the_scrub_keeps_to_its_rate_and_period(self) -> None:
         cluster = grown(segments=8)
         node = follower(cluster)
@@ -316,7 +316,7 @@ class TestPeers:
         cluster.run_until(lambda: is_whole(node))
         assert cluster.events.now - began >= REPLY_S
 
-    @pytest.mark.integration
+    @pytest.mark.slow
     def test_if_no_peer_can_help_all_are_asked_again(self) -> None:
         cluster, node, file, others = self.damaged()
         for other in others:
@@ -334,7 +334,7 @@ class TestPeers:
         cluster.run_until(lambda: all(is_whole(each) for each in (node, *others)), 60)
         assert_equal_files(cluster, up(node).log.bases)
 
-    @pytest.mark.integration
+    @pytest.mark.slow
     def test_unrequested_and_invalid_replies_change_nothing(self) -> None:
         cluster, node, file, _ = self.damaged()
         replica = up(node)
@@ -383,7 +383,7 @@ class TestPeers:
 
 
 class TestCrashes:
-    @pytest.mark.integration
+    @pytest.mark.slow
     @pytest.mark.parametrize("power_loss", [False, True])
     def test_a_kill_at_any_file_operation_of_a_repair_loses_nothing(self, power_loss: bool) -> None:
         """For the swap: afterwards the file is the damaged one or the good one, and is mended."""

@@ -143,7 +143,7 @@ def test_nothing_goes_without_limits() -> None:
     assert starts(cluster) == {1}
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_old_segments_go_by_age_and_the_active_one_never_does() -> None:
     cluster = started(RetentionLimits(age_s=600.0))
     write(cluster, 60)
@@ -157,7 +157,7 @@ def test_old_segments_go_by_age_and_the_active_one_never_does() -> None:
     cluster.check()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_leader_whose_clock_jumps_ahead_deletes_nothing_early() -> None:
     """Within the minute that the jump lasts, at most six seconds early."""
     cluster = started(RetentionLimits(age_s=600.0))
@@ -303,7 +303,7 @@ def test_a_full_disk_puts_a_drop_off() -> None:
     assert up(node).log.first_index > 1
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("power_loss", [False, True])
 @pytest.mark.parametrize("seed", range(6))
 def test_restarts_amid_drops_end_with_the_same_start_everywhere(seed: int, *, power_loss: bool) -> None:
@@ -346,9 +346,8 @@ def test_damage_of_a_view_stops_retention_and_nothing_else() -> None:
     write(cluster, 1)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(24))
-@pytest.mark.slow(sample=4)
+@pytest.mark.sample(4)
 def test_with_random_faults_nothing_acknowledged_is_lost(seed: int) -> None:
     """Retention, snapshots, kills, power losses, partitions and long absences together."""
     cluster = Cluster(3, seed, Faults(network_delay=(0.0005, 0.02), disk_delay=(0.0003, 0.03)))

@@ -58,7 +58,7 @@ class TestElections:
 
 
 class TestTransfer:
-    @pytest.mark.integration
+    @pytest.mark.slow
     @pytest.mark.parametrize("seed", range(10))
     def test_heartbeats_behind_the_word_to_stand_do_not_prevent_it(self, seed: int) -> None:
         """Reads make the leader send all the time: the message after TimeoutNow showed a live leader."""
@@ -120,7 +120,7 @@ class TestReads:
 
 
 class TestWeakSyncPolicies:
-    @pytest.mark.integration
+    @pytest.mark.slow
     @pytest.mark.parametrize("more", [0, 60])
     @pytest.mark.parametrize("seed", [1, 3, 5, 9])  # if the power loss takes enough of both
     def test_who_remembers_what_a_majority_lost_stops_and_the_majority_goes_on(
@@ -157,7 +157,7 @@ class TestWeakSyncPolicies:
 
 
 class TestMembers:
-    @pytest.mark.integration
+    @pytest.mark.slow
     def test_a_new_leader_does_not_promote_a_learner_that_lags(self, cluster: Cluster) -> None:
         """It compared with the commit index of its last heartbeat, and there had been none: 0."""
         leader = settled(cluster)

@@ -176,7 +176,7 @@ def _is_over(node: Node, pieces: Pieces) -> bool:
     return not node.running or not pieces.events
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["sender", "receiver"])
 @pytest.mark.parametrize("power_loss", [False, True])
 def test_an_install_survives_the_death_of_either_node_at_any_piece(victim: str, *, power_loss: bool) -> None:
@@ -274,7 +274,7 @@ def test_a_disk_that_fails_in_the_install_ends_the_node(cluster: Cluster) -> Non
     settle(cluster)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("power_loss", [False, True])
 def test_a_kill_at_every_step_of_the_install_on_disk(*, power_loss: bool) -> None:
     """The old log or the new one, never half; the node comes back and catches up."""
@@ -406,7 +406,7 @@ def test_a_state_of_entries_that_are_held_but_not_known_as_committed_replaces_no
     settle(cluster)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_an_isolated_leader_with_a_tail_of_its_own_gives_it_up_for_the_state(cluster: Cluster) -> None:
     """Minutes alone with uncommitted entries, while the others move on and drop; then it is back.
 

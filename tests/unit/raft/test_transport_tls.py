@@ -111,7 +111,7 @@ async def test_a_server_whose_name_does_not_fit_is_not_believed(
     await refused(pair, caplog)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [0, 1])
 async def test_a_member_under_another_members_name_is_refused(
     pair: Pair, authority: TestAuthority, caplog: pytest.LogCaptureFixture, number: int
@@ -219,7 +219,7 @@ async def serial_of(address: str, authority: TestAuthority) -> str:
     return serial
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_dial_that_is_cut_short_in_any_turn_of_its_handshake_leaves_nothing_behind(
     authority: TestAuthority, run: Callable[[Coroutine[None, None, bool]], bool]
 ) -> None:

@@ -83,7 +83,7 @@ def test_a_snapshot_of_another_log_is_refused() -> None:
         log.begin_with(model.log.header_of(5), snapshot_of(5))
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("without_offset_indexes", [False, True])
 @pytest.mark.parametrize("power_loss", [False, True])
 def test_a_crash_while_the_log_takes_a_leaders_snapshot_costs_no_entry(

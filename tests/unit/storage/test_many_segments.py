@@ -110,7 +110,7 @@ def logs() -> list[Log]:
     return [with_segments(count) for count in (10, 400)]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_it_looks_at_a_few_segments_however_many_there_are(operation: str, logs: list[Log]) -> None:
     few, many = logs

@@ -35,7 +35,7 @@ def new_file(size: int = 0):  # type: ignore[no-untyped-def]
 # Store
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @given(st.lists(st.lists(st.binary(max_size=20), min_size=1), max_size=10), st.randoms(use_true_random=False))
 def test_a_store_holds_all_appended_bytes_despite_short_writes(appends, rng) -> None:  # type: ignore[no-untyped-def]
     disk, file = new_file()

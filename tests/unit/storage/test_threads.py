@@ -79,7 +79,7 @@ def test_reading_while_appending_rolling_and_syncing(tmp_path: Path) -> None:
     log.close()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_reading_while_truncating_says_out_of_log_and_never_corruption(tmp_path: Path) -> None:
     log = Log.open(tmp_path, IDENTITY, options=OPTIONS)
     fill(log, 60, 300)

@@ -1,0 +1,39 @@
+"""The one seed of a test run. As a pytest plugin, it seeds Hypothesis and prints how to repeat each failure.
+
+The seed follows from the git tree hashes of the product's code at HEAD. Each commit that changes the product
+therefore explores new cases, while a developer and CI run the same ones. QUORUMLOG_TEST_SEED overrides it.
+"""
+
+import hashlib
+import os
+import shlex
+
+import pytest
+
+from tools.ci.seed import VARIABLE, current_seed
+
+SEED = current_seed()
+
+
+def seed_for(name):
+    """Return a seed below 2**32 for one purpose, independent of those for other names."""
+    return int.from_bytes(hashlib.sha256(f"{SEED} {name}".encode()).digest()[:4])
+
+
+@pytest.hookimpl(tryfirst=True)  # before Hypothesis reads its option
+def pytest_configure(config):
+    os.environ[VARIABLE] = str(SEED)  # workers must agree, even if HEAD moves meanwhile
+    if config.getoption("hypothesis_seed", "") is None:
+        config.option.hypothesis_seed = str(SEED)
+
+
+def pytest_report_header():
+    return f"seed: {SEED}"
+
+
+def pytest_terminal_summary(terminalreporter):
+    reports = [*terminalreporter.stats.get("failed", ()), *terminalreporter.stats.get("error", ())]
+    if reports:
+        terminalreporter.section("to repeat a failure")
+    for test in dict.fromkeys(report.nodeid for report in reports):
+        terminalreporter.line(f"{VARIABLE}={SEED} .venv/bin/pytest {shlex.quote(test)}")
