@@ -22,8 +22,3 @@ def check_snapshot(name: str, text: str, directory: Path = DIRECTORY) -> None:
         file.write_text(text)
     kept = file.read_text() if file.exists() else ""
     assert text == kept, f"{name} has changed: if that is intended, run this test with {RENEW}=1"
-
-
-def kept_snapshots() -> set[str]:
-    """Return the names of all snapshots."""
-    return {file.stem for file in DIRECTORY.glob("*.txt")}

@@ -1,7 +1,5 @@
 """Makes the kustomize bases of deploy/kubernetes from its Helm chart, and the schema of the chart's values.
 
-Usage: .venv/bin/python tools/generate_kubernetes.py [--check]
-
     chart/                  the source: edit its templates and values.yaml
     chart/values.schema.json    made from values.yaml: Helm refuses other names
     base/  base/monitoring/     what Helm makes of the chart without any values
@@ -15,14 +13,15 @@ from __future__ import annotations
 
 import json
 import re
-import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 import yaml
 
-KUBERNETES = Path(__file__).resolve().parents[1] / "deploy" / "kubernetes"
+from tools.generate import ROOT, Files
+
+KUBERNETES = ROOT / "deploy" / "kubernetes"
 CHART = KUBERNETES / "chart"
 RELEASE = {"Name": "quorumlog", "Namespace": "default"}
 VARIANTS: Mapping[str, Mapping[str, Any]] = {"base": {}, "tls": {"tls": {"enabled": True}}}
@@ -33,32 +32,15 @@ OPEN = ("resources",)
 _ACTION = re.compile(r"(\s*)\{\{(-?)\s*(.*?)\s*\}\}")
 
 
-def main(arguments: list[str]) -> int:
-    """Write what has changed; with --check only say what would."""
-    files = dict(generated())
-    stale = [path for path, text in files.items() if not path.exists() or path.read_text() != text]
-    known = [path for variant in VARIANTS for path in (KUBERNETES / variant).rglob("*.yaml")]
-    left = [path for path in known if path not in files]
-    if arguments == ["--check"]:
-        for path in [*stale, *left]:
-            print(f"{path}: not as generated; run `make generate`", file=sys.stderr)
-        return 1 if stale or left else 0
-    for path in stale:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(files[path])
-    for path in left:
-        path.unlink()
-    return 0
-
-
-def generated() -> Iterator[tuple[Path, str]]:
-    """Return all files that are made from the chart, with their text."""
+def files() -> Files:
+    """Yield all files that are made from the chart, and those of a base that it no longer makes."""
     values = yaml.safe_load((CHART / "values.yaml").read_text())
     schema = {"$schema": "https://json-schema.org/draft-07/schema#", **schema_of(values)}
     yield CHART / "values.schema.json", json.dumps(schema, indent=2) + "\n"
     for variant, changed in VARIANTS.items():
         chosen = {**values, **{name: {**values[name], **change} for name, change in changed.items()}}
-        yield from _base(KUBERNETES / variant, chosen)
+        existing = dict.fromkeys((KUBERNETES / variant).rglob("*.yaml"))
+        yield from (existing | dict(_base(KUBERNETES / variant, chosen))).items()
 
 
 def schema_of(value: object, name: str = "") -> dict[str, Any]:
@@ -149,7 +131,3 @@ def _value(path: str, values: Mapping[str, Any]) -> object:
     for name in path[1:].split("."):
         value = value.get(name)
     return value
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))

@@ -1,19 +1,21 @@
 """Fills the tables of docs/performance.md and README.md from bench/results/latest.json.
 
 A row of the page that begins with the name of a case keeps its description; its other cells are generated.
-`--check` only checks both files, and `--cases` prints the cases of the page. All figures must come from one
-run of one commit, with an optimized Python.
+All figures must come from one run of one commit, with an optimized Python.
+
+    python -m tools.generate.performance [--cases]
 """
 
 from __future__ import annotations
 
+import argparse
 import json
 import re
 import sys
-from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[1]
+from tools.generate import ROOT, CannotGenerate, Files, refresh
+
 PAGE = ROOT / "docs" / "performance.md"
 README = ROOT / "README.md"
 RESULTS = ROOT / "bench" / "results" / "latest.json"
@@ -94,30 +96,29 @@ def why_unpublishable(run: dict[str, Any], cases: list[str]) -> str:
     return "expected the results of an optimized Python" if "without" in run["machine"] else ""
 
 
-def main() -> int:
-    """Write or check both files; return the exit code."""
-    cases = [match["case"] for match in _ROW.finditer(PAGE.read_text())]
-    if "--cases" in sys.argv[1:]:
-        print(",".join(cases))
-        return 0
+def cases() -> list[str]:
+    """Return the cases that the page has a row for."""
+    return [match["case"] for match in _ROW.finditer(PAGE.read_text())]
+
+
+def files() -> Files:
+    """Yield the page and the README with the figures of the latest run."""
     run = json.loads(RESULTS.read_text())
-    if problem := why_unpublishable(run, cases):
-        print(f"{RESULTS.name}: {problem}; run `make bench PUBLISH=1`", file=sys.stderr)
-        return 1
+    if problem := why_unpublishable(run, cases()):
+        raise CannotGenerate(f"{RESULTS.name}: {problem}; run `make bench PUBLISH=1`")
     results = {each["case"]: each for each in run["cases"]}
     sections = {"provenance": provenance(run), "headlines": headlines(results)}
     for path in (PAGE, README):
-        before = path.read_text()
-        after = _SECTION.sub(lambda match: match[1] + sections[match[2]] + match[3], before)
+        text = _SECTION.sub(lambda match: match[1] + sections[match[2]] + match[3], path.read_text())
         if path == PAGE:
-            after = _ROW.sub(lambda match: row(results[match["case"]], match["work"]), after)
-        if "--check" not in sys.argv[1:]:
-            path.write_text(after)
-        elif after != before:
-            print(f"{path.name} is stale: run `make generate`", file=sys.stderr)
-            return 1
-    return 0
+            text = _ROW.sub(lambda match: row(results[match["case"]], match["work"]), text)
+        yield path, text
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    parser = argparse.ArgumentParser("python -m tools.generate.performance")
+    parser.add_argument("--cases", action="store_true", help="only print the cases of the page")
+    if parser.parse_args().cases:
+        print(",".join(cases()))
+    else:
+        sys.exit(refresh([files]))

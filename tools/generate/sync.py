@@ -1,4 +1,4 @@
-"""Generates client/sync.py from the asynchronous classes; `--check` says whether it is fresh.
+"""Generates client/sync.py from the asynchronous classes.
 
 For each public method of an asynchronous class there is one with the same arguments and docstring, which runs
 it on the event loop's thread. sync.py.in has the methods that need more.
@@ -6,7 +6,6 @@ it on the event loop's thread. sync.py.in has the methods that need more.
 
 from __future__ import annotations
 
-import argparse
 import ast
 import re
 import subprocess
@@ -15,7 +14,8 @@ from collections.abc import Iterator
 from itertools import chain
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[1]
+from tools.generate import ROOT, Files
+
 CLIENT = ROOT / "quorumlog" / "client"
 TARGET = CLIENT / "sync.py"
 TEMPLATE = CLIENT / "sync.py.in"
@@ -71,8 +71,8 @@ class Source:
                 yield method
 
 
-def generate() -> str:
-    """Return the right content of sync.py."""
+def files() -> Files:
+    """Yield sync.py."""
     template = Source(TEMPLATE)
     twins = {name: [Source(CLIENT / path) for path in paths] for name, paths in TWINS.items()}
     parts = [ast.get_source_segment(TEMPLATE.read_text(), template.tree.body[0]) or ""]
@@ -83,7 +83,7 @@ def generate() -> str:
             parts.append(_class(template, node, twins[node.name]))
         elif not isinstance(node, ast.Import | ast.ImportFrom):
             parts.append(_with_comments(template, node))
-    return _tidy("\n\n".join(parts) + "\n")
+    yield TARGET, _tidy("\n\n".join(parts) + "\n")
 
 
 def _class(template: Source, node: ast.ClassDef, twins: list[Source]) -> str:
@@ -158,24 +158,3 @@ def _tidy(text: str) -> str:
         )
         text = done.stdout
     return text
-
-
-def main() -> int:
-    """Return 0 when sync.py is (now) fresh."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--check", action="store_true", help="change nothing, fail if it is stale")
-    arguments = parser.parse_args()
-    text = generate()
-    if text == TARGET.read_text():
-        print("client/sync.py: fresh")
-        return 0
-    if arguments.check:
-        print("client/sync.py is stale; run `make generate`", file=sys.stderr)
-        return 1
-    TARGET.write_text(text)
-    print("client/sync.py: written")
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

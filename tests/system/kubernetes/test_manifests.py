@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import argparse
 import subprocess
-import sys
-import tomllib
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
@@ -181,16 +179,3 @@ def test_helm_finds_no_fault_and_refuses_unknown_values(helm: str) -> None:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode != 0
     assert "sise" in done.stderr
-
-
-def test_the_chart_has_the_project_s_version() -> None:
-    version = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]["version"]
-    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
-    assert (chart["version"], chart["appVersion"]) == (version, version)
-    assert yaml.safe_load((CHART / "values.yaml").read_text())["image"] == f"quorumlog:{version}"
-
-
-def test_a_base_that_was_edited_by_hand_is_noticed() -> None:
-    """`make check` runs this."""
-    script = TOP / "tools" / "generate_kubernetes.py"
-    assert subprocess.run([sys.executable, str(script), "--check"], check=False).returncode == 0

@@ -14,7 +14,7 @@ from quorumlog.command.produce.line_parser import InputFormat
 from quorumlog.command.shell.offset_range import parse_offset
 from quorumlog.command.shell.parser import Command, Options, options_of
 from tests.support.docs.pages import TOP, blocks
-from tests.unit.command.test_snapshots import COMMANDS
+from tools.generate.cli_help import COMMANDS
 
 PAGES = ("README.md", "docs/cli.md")
 

@@ -1,25 +1,19 @@
-"""Snapshots of the help of every command, and of a session with the main ones.
+"""The help of every command, and a snapshot of a session with the main ones.
 
-To renew them see tests/support/snapshots.py.
+`make generate` writes snapshots/help.txt. To renew the session, see tests/support/snapshots.py.
 """
 
 from __future__ import annotations
 
-import os
 import re
-from collections.abc import Iterator
 
 import click
 import pytest
 
-from quorumlog.command.main import build_parser
-from quorumlog.command.shell.parser import page_of
 from tests.support.fake_node import FakeCluster
-from tests.support.snapshots import RENEW, check_snapshot, kept_snapshots
+from tests.support.snapshots import check_snapshot
 from tests.unit.command.test_main import run
-
-COLUMNS = "80"
-WITH_COMMON_OPTIONS = {"quorumlog topic ls"}  # as --help-all shows them
+from tools.generate.cli_help import COLUMNS, COMMANDS, help_of
 
 SESSION = """\
 topic ls
@@ -53,32 +47,9 @@ profile show
 """
 
 
-def commands(context: click.Context) -> Iterator[click.Context]:
-    """Yield the context of a command and of all its subcommands."""
-    yield context
-    if isinstance(context.command, click.Group):
-        for name in context.command.list_commands(context):
-            below = context.command.get_command(context, name)
-            assert below is not None
-            assert below.name == name
-            yield from commands(click.Context(below, parent=context, info_name=name))
-
-
-COMMANDS = {
-    each.command_path: each for each in commands(click.Context(build_parser(), info_name="quorumlog"))
-}
-
-
-def name_of(program: str) -> str:
-    return program.replace("quorumlog", "help", 1).replace(" ", "-")
-
-
 @pytest.mark.parametrize("program", COMMANDS)
-def test_help(program: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("COLUMNS", COLUMNS)
-    text = page_of(COMMANDS[program], everything=program in WITH_COMMON_OPTIONS)
-    assert max(map(len, text.splitlines())) <= int(COLUMNS)
-    check_snapshot(name_of(program), f"{text}\n")
+def test_the_help_fits_the_terminal(program: str) -> None:
+    assert max(map(len, help_of(program).splitlines())) <= COLUMNS
 
 
 @pytest.mark.parametrize("program", COMMANDS)
@@ -88,14 +59,9 @@ def test_every_command_has_an_example(program: str) -> None:
         assert f"\n  {program}" in (command.epilog or "") or f"| {program}" in (command.epilog or "")
 
 
-@pytest.mark.skipif(RENEW in os.environ, reason="the snapshots are being written")
-def test_every_snapshot_belongs_to_a_command() -> None:
-    assert kept_snapshots() == {"session", *map(name_of, COMMANDS)}
-
-
 @pytest.mark.slow
 async def test_a_session(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("COLUMNS", COLUMNS)
+    monkeypatch.setenv("COLUMNS", str(COLUMNS))
     monkeypatch.setenv("TZ", "UTC")
     cluster.topics.clear()
     said = []

@@ -1,15 +1,13 @@
 """The reference is complete, and the files that pages name exist."""
 
 import re
-import subprocess
-import sys
 
 import pytest
 
 import quorumlog.client
 from quorumlog.node.config.settings import SETTINGS
 from tests.support.docs.pages import DOCS, TOP, name_of, pages
-from tests.unit.command.test_snapshots import COMMANDS
+from tools.generate.cli_help import COMMANDS
 
 SOURCES = "proto|storage|raft|node|quorumlog|deploy|tools|tests|bench|docs|examples"
 # Folders of an older layout, which a page must not name either.
@@ -40,13 +38,6 @@ def test_every_setting_and_port_has_a_row():
     assert [key for key in [*SETTINGS, "log.sync"] if f"`{key}`" not in text] == []
     ports = text.partition("## Ports")[2]
     assert [key for key in SETTINGS if key.endswith(".listen") and f"| `{key}` |" not in ports] == []
-
-
-@pytest.mark.slow
-def test_the_kafka_page_has_the_keys_and_configs_that_are_served():
-    command = [sys.executable, TOP / "tools" / "generate_kafka.py", "--check"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
 
 
 @pytest.mark.parametrize("page", [*pages(), TOP / "CONTRIBUTING.md"], ids=name_of)

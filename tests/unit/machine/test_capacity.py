@@ -1,11 +1,9 @@
 """Ordinary use does not fill the state machine's tables."""
 
 import random
-from pathlib import Path
 
 import pytest
 
-from quorumlog.node.machine.capacity import tables
 from quorumlog.node.machine.group import groups
 from quorumlog.node.machine.group.groups import Totals
 from quorumlog.node.machine.producer import producers
@@ -176,8 +174,3 @@ def test_recent_producers_are_kept_and_old_ones_make_room(node, monkeypatch):
     assert node.one(first, time_ms=producers.RECENT_MS)[0].duplicate
     node.one(open_producer(), time_ms=producers.RECENT_MS)
     assert not node.one(append(1, producer=(4, 0, 0)), time_ms=1_000 + producers.RECENT_MS)[0].duplicate
-
-
-def test_every_table_is_documented(node):
-    page = (Path(__file__).parents[3] / "docs/limits.md").read_text()
-    assert [each for each in tables(node.machine) if f"| `{each.name}` | {each.limit:,} |" not in page] == []

@@ -14,7 +14,6 @@ import pytest
 
 from quorumlog.node.config.node_config import Config, ConfigError, add_flags, build, effective, gather
 from quorumlog.node.config.parse import Address
-from quorumlog.node.config.settings import SETTINGS
 
 MINIMAL = 'node_id = "n1"\ndata = "var/n1"\n'
 
@@ -233,12 +232,6 @@ def test_the_effective_settings_are_a_file_again_and_say_where_they_come_from(tm
     assert 'log.segment_bytes = "64MiB"  # default' in shown
     assert "# tls.key is not set" in shown
     assert load(tmp_path, shown) == build(given)
-
-
-def test_every_setting_is_documented() -> None:
-    text = Path("docs/configuration.md").read_text()
-    missing = [key for key in SETTINGS if f"`{key}`" not in text]
-    assert not missing
 
 
 @pytest.mark.parametrize("key", ["zzzz", "log.retention.hours", "log.index.size.max.bytes"])

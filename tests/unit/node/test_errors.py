@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import logging
-from pathlib import Path
 
 import grpc
 import pytest
@@ -14,15 +13,9 @@ from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.proto import batch
-from quorumlog.proto.reason import Reason, Status
+from quorumlog.proto.reason import Reason
 from quorumlog.raft.base import errors as raft_errors
 from quorumlog.storage.errors import Corrupt
-
-
-def test_every_reason_has_a_code_and_is_documented() -> None:
-    rows = [line for line in Path("docs/grpc.md").read_text().splitlines() if line.startswith("| `")]
-    documented = {line.split("|")[1].strip(" `"): line.split("|")[2].strip() for line in rows}
-    assert {reason.value: Status(reason.status).name for reason in Reason}.items() <= documented.items()
 
 
 def test_every_error_of_replication_that_a_caller_may_meet_is_in_the_table() -> None:

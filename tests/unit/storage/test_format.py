@@ -13,12 +13,6 @@ DOCUMENT = (ROOT / "docs" / "storage-format.md").read_text()
 DUMPED = re.compile(r"^([0-9a-f]{8})  ((?:[0-9a-f]{2} ?)+)\s*\|", re.MULTILINE)
 
 
-def test_the_documentation_has_the_drawings_of_the_code() -> None:
-    assert layout.__doc__ is not None
-    drawings = layout.__doc__[layout.__doc__.index("Directory of a group:") :].rstrip()
-    assert f"```text\n{drawings}\n```" in DOCUMENT
-
-
 def test_the_sizes_are_those_of_the_drawings() -> None:
     assert layout.FRAME_HEADER_BYTES == 48
     assert layout.SEGMENT_HEADER.size == 76

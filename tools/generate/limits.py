@@ -1,9 +1,24 @@
-"""docs/limits.md and docs/kafka.md have the values that the code enforces."""
+"""Writes the limits that the code enforces into the tables of docs/limits.md and docs/kafka.md.
+
+A row is found by its description. Only the number at the start of the next cell is generated.
+"""
+
+from __future__ import annotations
 
 import pkgutil
+import tempfile
+from collections.abc import Mapping
+from contextlib import closing
 from pathlib import Path
 
-import pytest
+from quorumlog.node.machine.capacity import tables
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL
+from quorumlog.node.machine.machine import LogMachine
+from quorumlog.proto.entry_pb2 import StateSnapshot
+from quorumlog.storage.log import Log, LogIdentity, LogOptions
+from tools.generate import DOCS, Files, with_values
+
+_NUMBER = r"\d+(?:,\d{3})*(?: MiB)?"
 
 ROWS = {
     "headers of a record": "client.base.arguments:HEADERS_MAX",
@@ -38,18 +53,30 @@ KAFKA_ROWS = {
 }
 
 
-def shown(constant):
-    value = pkgutil.resolve_name(f"quorumlog.{constant}")
-    return f"{value >> 20} MiB" if value >= 1 << 20 else f"{value:,}"
+def _constants(rows: Mapping[str, str]) -> dict[str, str]:
+    values = {row: pkgutil.resolve_name(f"quorumlog.{constant}") for row, constant in rows.items()}
+    return {row: f"{value >> 20} MiB" if value >= 1 << 20 else f"{value:,}" for row, value in values.items()}
 
 
-@pytest.mark.parametrize("row", ROWS)
-def test_the_page_has_the_enforced_value(row):
-    page = (Path(__file__).parents[3] / "docs/limits.md").read_text()
-    assert f"| {row} | {shown(ROWS[row])} |" in page
+def _state_tables() -> dict[str, str]:
+    """Return the limits that a node reports at the newest feature level."""
+    identity, options = (
+        LogIdentity(bytes(16), 0, bytes(16)),
+        LogOptions(segment_bytes=1 << 16, reserve_bytes=0),
+    )
+    with (
+        tempfile.TemporaryDirectory() as name,
+        closing(Log.open(Path(name), identity, options=options)) as log,
+    ):
+        machine = LogMachine(log.offset_indexes)
+        machine.restore(1, StateSnapshot(feature_level=NEWEST_LEVEL).SerializeToString())
+        return {f"`{each.name}`": f"{each.limit:,}" for each in tables(machine)}
 
 
-@pytest.mark.parametrize("row", KAFKA_ROWS)
-def test_the_kafka_page_has_the_enforced_value(row):
-    page = (Path(__file__).parents[3] / "docs/kafka.md").read_text()
-    assert f"| {row} | {shown(KAFKA_ROWS[row])}" in page
+def files() -> Files:
+    """Yield both pages with fresh values."""
+    for page, values in (
+        (DOCS / "limits.md", _constants(ROWS) | _state_tables()),
+        (DOCS / "kafka.md", _constants(KAFKA_ROWS)),
+    ):
+        yield page, with_values(page.read_text(), values, _NUMBER)

@@ -1,0 +1,39 @@
+"""Generates the table of methods in docs/grpc.md, and the gRPC code of each reason in its table of errors."""
+
+from __future__ import annotations
+
+import re
+
+from quorumlog.proto.identity import ROLES
+from quorumlog.proto.methods import Method, Scope, Streaming
+from quorumlog.proto.reason import Reason, Status
+from tools.generate import DOCS, ROOT, Files, with_sections, with_values
+
+PAGE = DOCS / "grpc.md"
+
+
+def _row(method: Method, description: str) -> str:
+    permission = method.permission
+    roles = " or ".join(role for role in ROLES if role in permission.roles)
+    role = "none" if permission.scope is Scope.OPEN else "any" if permission.roles == set(ROLES) else roles
+    role += {Scope.TOPIC: ", on the topic", Scope.CLUSTER: ", on all topics"}.get(permission.scope, "")
+    notes = {
+        "server stream": method.streaming is Streaming.SERVER,
+        "bidirectional stream": method.streaming is Streaming.BOTH,
+        "read-only": method.is_read_only,
+        "throttled": method.is_throttled,
+        "audited": permission.is_audited,
+        "per node": method.is_per_node,
+    }
+    noted = ", ".join(note for note, applies in notes.items() if applies)
+    return f"| `{method.service}/{method.short_name}` | {description} | {role} | {noted} | {method.number} |"
+
+
+def files() -> Files:
+    """Yield the page. The description of a method is its comment in service.proto."""
+    declared = re.findall(r"((?: +//.*\n)*) +rpc (\w+)", (ROOT / "proto" / "service.proto").read_text())
+    described = {name: " ".join(comment.replace("//", "").split()) for comment, name in declared}
+    rows = [_row(method, described[method.short_name]) for method in Method]
+    table = "\n".join(["| Method | Description | Role | Notes | No. |", "|---|---|---|---|---|", *rows])
+    codes = {f"`{reason.value}`": Status(reason.status).name for reason in Reason}
+    yield PAGE, with_values(with_sections(PAGE.read_text(), {"methods": f"\n{table}\n\n"}), codes, "[A-Z_]+")
