@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from quorumlog.client.connection.tls import Tls
@@ -36,13 +36,18 @@ class LocalCertificates:
             self._authority.make_client(_CLIENT)
         return Tls(self._authority.certificate_file, certificate, key)
 
-    def settings(self, node_id: str) -> dict[str, str]:
-        """Return a node's settings for TLS, by their dotted names."""
+    def node(self, node_id: str) -> Tls:
+        """Return a node's certificate."""
         certificate, key = self._files(f"node-{node_id}")
         if not certificate.exists():
             self._authority.make_node(node_id, _HOSTS)
-        files = {"certificate": certificate, "key": key, "authority": self._authority.certificate_file}
-        return {f"tls.{name}": str(file.absolute()) for name, file in files.items()}
+        return Tls(self._authority.certificate_file, certificate, key)
+
+    def settings(self, node_id: str) -> dict[str, str]:
+        """Return a node's settings for TLS, by their dotted names."""
+        tls = self.node(node_id)
+        files = {"certificate": tls.cert, "key": tls.key, "authority": tls.ca}
+        return {f"tls.{name}": str(Path(file).absolute()) for name, file in files.items()}
 
     def _files(self, name: str) -> tuple[Path, Path]:
         return self._directory / f"{name}.pem", self._directory / f"{name}.key"
@@ -51,14 +56,25 @@ class LocalCertificates:
 class ProcessCluster:
     """Nodes n1, n2, ... on this machine. `async with` starts them and leaves no process behind."""
 
-    def __init__(self, directory: Path, addresses: Sequence[Addresses], *, tls: bool = False) -> None:
+    start_timeout_s = START_TIMEOUT_S
+    stop_timeout_s = STOP_TIMEOUT_S
+
+    def __init__(
+        self,
+        directory: Path,
+        addresses: Sequence[Addresses],
+        *,
+        tls: bool = False,
+        settings: Mapping[str, object] | None = None,
+    ) -> None:
         self.directory = directory
-        self._certificates = LocalCertificates(directory / "certs", _NAME) if tls else None
-        self.tls: Tls | None = self._certificates.client() if self._certificates is not None else None
-        self._nodes = {
-            f"n{number}": NodeProcess(f"n{number}", directory, each)
-            for number, each in enumerate(addresses, start=1)
-        }
+        self._settings = {"cluster": _NAME, **(settings or {})}
+        name = str(self._settings["cluster"])
+        self.certificates = LocalCertificates(directory / "certs", name) if tls else None
+        self.tls: Tls | None = self.certificates.client() if self.certificates is not None else None
+        self._nodes: dict[str, NodeProcess] = {}
+        for number, each in enumerate(addresses, start=1):
+            self.add(f"n{number}", each)
 
     def __iter__(self) -> Iterator[NodeProcess]:
         return iter(self._nodes.values())
@@ -82,13 +98,21 @@ class ProcessCluster:
     async def __aexit__(self, *_: object) -> None:
         await self.stop()
 
+    def add(self, node_id: str, addresses: Addresses) -> None:
+        """Add a node, without configuring or starting it."""
+        self._nodes[node_id] = NodeProcess(node_id, self.directory, addresses)
+
+    def settings_of(self, node_id: str) -> dict[str, object]:
+        """Return the settings that the cluster adds to a node's own, by dotted key."""
+        peers = [f"{node.node_id}={node.addresses.dialled_by_peers}" for node in self]
+        tls = self.certificates.settings(node_id) if self.certificates is not None else {}
+        return {"peers": peers, **tls, **self._settings}
+
     def configure(self) -> None:
         """Write a configuration file for each node."""
         self.directory.mkdir(parents=True, exist_ok=True)
-        peers = [f"{node.node_id}={node.addresses.dialled_by_peers}" for node in self]
         for node in self:
-            tls = self._certificates.settings(node.node_id) if self._certificates is not None else {}
-            node.configure({"cluster": _NAME, "peers": peers, **tls})
+            node.configure(self.settings_of(node.node_id))
 
     def start(self, *node_ids: str) -> None:
         """Start these nodes, by default all, without waiting until they are ready."""
@@ -98,23 +122,23 @@ class ProcessCluster:
     async def serving(self, *node_ids: str) -> None:
         """Wait until these nodes, by default all, are ready. Raises NodeEnded, TimeoutError."""
         nodes = [self[node_id] for node_id in node_ids or self._nodes]
-        async with asyncio.timeout(START_TIMEOUT_S):
-            while not all(node.ready() for node in nodes):
+        async with asyncio.timeout(self.start_timeout_s):
+            while nodes := [node for node in nodes if not node.ready()]:
                 for node in nodes:
                     node.check()
                 await asyncio.sleep(_POLL_S)
 
-    async def stop(self) -> None:
-        """Stop all nodes together; kill those that do not stop in time."""
-        running = [node for node in self if node.is_running]
-        for node in running:
-            node.terminate()
-        await asyncio.gather(*(node.ended(STOP_TIMEOUT_S) for node in running))
-        await self.kill()
+    async def stop(self, *node_ids: str) -> None:
+        """Stop these nodes together, by default all; kill those that do not stop in time."""
+        await self._end(node_ids, NodeProcess.terminate)
+        await self.kill(*node_ids)
 
-    async def kill(self) -> None:
-        """Kill all running nodes."""
-        running = [node for node in self if node.is_running]
+    async def kill(self, *node_ids: str) -> None:
+        """Kill these nodes together, by default all."""
+        await self._end(node_ids, NodeProcess.kill)
+
+    async def _end(self, node_ids: Sequence[str], signal: Callable[[NodeProcess], None]) -> None:
+        running = [self[node_id] for node_id in node_ids or self._nodes if self[node_id].is_running]
         for node in running:
-            node.kill()
-        await asyncio.gather(*(node.ended(STOP_TIMEOUT_S) for node in running))
+            signal(node)
+        await asyncio.gather(*(node.ended(self.stop_timeout_s) for node in running))

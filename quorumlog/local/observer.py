@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import TypeVar
 
@@ -48,16 +48,12 @@ class ClusterObserver:
 
     async def leader(self, timeout_s: float = SETTLED_S) -> NodeStatus:
         """Return the status of the leader, once a majority of the cluster follows it."""
-
-        def followed(seen: Statuses) -> NodeStatus | None:
-            for node_id, status in seen.items():
-                following = [each for each in seen.values() if each.leader_id == node_id]
-                same_term = [each for each in following if each.term == status.term]
-                if status.role == "leader" and 2 * len(same_term) > len(self._cluster) - len(self.removed):
-                    return status
-            return None
-
-        return await self._until(followed, "a majority of the nodes follows one leader", timeout_s)
+        majority = (len(self._cluster) - len(self.removed)) // 2 + 1
+        return await self._until(
+            lambda seen: followed_leader(seen.values(), majority),
+            "a majority of the nodes follows one leader",
+            timeout_s,
+        )
 
     async def caught_up(self, timeout_s: float = SETTLED_S) -> Statuses:
         """Return the statuses, once every node has applied the entries committed now."""
@@ -107,6 +103,13 @@ class ClusterObserver:
                     f"timed out after {timeout_s:g} s waiting until {what}; last status: {last}"
                 )
             await asyncio.sleep(_POLL_S)
+
+
+def followed_leader(statuses: Collection[NodeStatus], count: int) -> NodeStatus | None:
+    """Return the status of a leader that `count` nodes follow in its term, itself included."""
+    views = [(each.leader_id, each.term) for each in statuses]
+    leaders = (each for each in statuses if each.role == "leader")
+    return next((each for each in leaders if views.count((each.node_id, each.term)) >= count), None)
 
 
 def _describe(status: NodeStatus) -> str:

@@ -77,9 +77,9 @@ class NodeProcess:
         """Whether the node's process is alive. A paused process counts as alive."""
         return self._process is not None and self._process.poll() is None
 
-    def configure(self, settings: Mapping[str, object]) -> None:
-        """Write the configuration file: the node's own settings, plus `settings` by dotted key."""
-        own = {
+    def own_settings(self) -> dict[str, object]:
+        """Return the node's id, directory and addresses as settings, by dotted key."""
+        own: dict[str, object] = {
             "node_id": self.node_id,
             "data": str(self.data.absolute()),
             "client.listen": self.addresses.client,
@@ -91,10 +91,13 @@ class NodeProcess:
             own["wire.listen"] = self.addresses.wire
         if self.addresses.kafka:
             own |= {"kafka.listen": self.addresses.kafka, "kafka.auto_create_topics": "true"}
+        return own
+
+    def configure(self, settings: Mapping[str, object]) -> None:
+        """Write the configuration file: the node's own settings, plus `settings` by dotted key."""
+        merged = {**self.own_settings(), **settings}
         lines = [f"# Start this node alone with: quorumlog serve --config {self.config}"]
-        lines += [
-            f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in {**own, **settings}.items()
-        ]
+        lines += [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in merged.items()]
         self.config.write_text("\n".join(lines) + "\n", "utf-8")
 
     def start(self) -> None:

@@ -6,18 +6,18 @@ import asyncio
 import errno
 import itertools
 import math
-import random
+import os
 import secrets
 import shutil
 import sys
-from collections.abc import Coroutine, Iterable, Sequence
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar
 
-from quorumlog.client import AsyncClient, Client, QuorumlogError, Unavailable, UnknownTopic
+from quorumlog.client import AsyncClient, Client, QuorumlogError, Tls, Unavailable, UnknownTopic
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.local.addresses import free_addresses, with_kafka
 from quorumlog.local.cluster import STOP_TIMEOUT_S, ProcessCluster
@@ -27,6 +27,11 @@ from quorumlog.testing.disk import DiskFaults
 from quorumlog.testing.relay import Relay
 
 _TRIES: Final = 5  # a port that was free when it was chosen may be taken when a node binds it
+_OWN_SETTINGS: Final = (
+    *("node_id", "data", "peers"),
+    *(f"{port}.listen" for port in ("client", "peer", "http", "wire", "kafka")),
+    *(f"tls.{file}" for file in ("certificate", "key", "authority")),
+)
 
 _Result = TypeVar("_Result")
 
@@ -41,18 +46,35 @@ class LocalCluster:
                 quorumlog_cluster.kill(quorumlog_cluster.wait_leader())
                 producer.send(topic, b"after")
 
+    - `settings` configures every node, by dotted key: `{"limits.record_bytes": "4MiB"}`. The `with` statement
+      raises ValueError for an invalid one, before any node starts. The cluster itself sets the node ids, the
+      directories, the listen addresses and the certificates.
+    - With `tls`, all ports use TLS, with a generated certificate authority.
     - A node keeps its ports and its data across restarts.
     - Clients can always reach every running node; network faults only affect traffic between nodes.
     - leader() and caught_up() are coroutines, and their wait_* versions block. Any thread may call either. On
       a timeout, they raise TimeoutError with the last status of the nodes.
     """
 
-    def __init__(self, directory: Path | str, count: int = 3, *, kafka: bool = False) -> None:
+    def __init__(
+        self,
+        directory: Path | str,
+        count: int = 3,
+        *,
+        kafka: bool = False,
+        settings: Mapping[str, object] | None = None,
+        tls: bool = False,
+    ) -> None:
         if sys.platform == "win32":
             raise OSError("nodes do not run on Windows: run these tests in WSL")
         self._directory = Path(directory)
         self._count = count
         self._has_kafka = kafka
+        self._has_tls = tls
+        self._settings = {
+            key: os.fspath(value) if isinstance(value, os.PathLike) else value
+            for key, value in (settings or {}).items()
+        }
         self._nodes = self._new_nodes()
         self._thread = LoopThread()  # its own: a test that blocks its event loop must not stop the relay
         self._relay: Relay | None = None
@@ -63,6 +85,7 @@ class LocalCluster:
 
     def __enter__(self) -> Self:
         try:
+            self._check_settings()
             self._begin()
             self.wait_leader()
         except BaseException:
@@ -106,6 +129,11 @@ class LocalCluster:
         """The client addresses of all nodes, in the form of `bootstrap_servers`."""
         return ",".join(self._nodes.servers)
 
+    @property
+    def tls(self) -> Tls | None:
+        """The `ca`, `cert` and `key` files of a client named `local`, with all roles; None without TLS."""
+        return self._nodes.tls
+
     def address(self, node_id: str) -> str:
         """Return the client address of one node."""
         return self._nodes[node_id].client_address
@@ -116,14 +144,14 @@ class LocalCluster:
 
     def client(self) -> Client:
         """Return a connected client. The fixture closes it after the test, if the test does not."""
-        client = Client(self.servers)
+        client = Client(self.servers, tls=self.tls)
         client.connect()
         self._clients.append(client)
         return client
 
     def async_client(self) -> AsyncClient:
         """Return an AsyncClient that is not yet connected; use it with `async with`."""
-        return AsyncClient(self.servers)
+        return AsyncClient(self.servers, tls=self.tls)
 
     def topic(self, name: str = "topic", partitions: int = 1) -> str:
         """Create a topic for this test, and return its name: `name` with a unique suffix."""
@@ -254,6 +282,16 @@ class LocalCluster:
 
     # Internal. Coroutines run on the cluster's own thread.
 
+    def _check_settings(self) -> None:
+        if not self._settings:
+            return
+        from quorumlog.node.config.node_config import build, known  # slow to import
+
+        if own := [key for key in self._settings if key in _OWN_SETTINGS]:
+            raise ValueError(f"settings: {own[0]}: the cluster sets it; remove it, and see `kafka` and `tls`")
+        node = self._nodes["n1"]
+        build(known(node.own_settings() | self._nodes.settings_of(node.node_id), "settings"))
+
     def _check_nodes(self, *node_ids: str) -> None:
         if unknown := set(node_ids) - set(self.node_ids):
             raise ValueError(
@@ -270,7 +308,8 @@ class LocalCluster:
 
     def _new_nodes(self) -> ProcessCluster:
         addresses = free_addresses(self._count, relays=True)
-        return ProcessCluster(self._directory, with_kafka(addresses) if self._has_kafka else addresses)
+        addresses = with_kafka(addresses) if self._has_kafka else addresses
+        return ProcessCluster(self._directory, addresses, tls=self._has_tls, settings=self._settings)
 
     def _begin(self) -> None:
         for tries_left in reversed(range(_TRIES)):
@@ -302,7 +341,8 @@ class LocalCluster:
         await self._nodes.serving(*node_ids)
 
     async def _open_relay(self) -> None:
-        self._relay = Relay(random.Random())
+        certificates = self._nodes.certificates
+        self._relay = Relay(tls={name: certificates.node(name) for name in self.node_ids if certificates})
         for node in self._nodes:
             await self._relay.serve(node.node_id, node.addresses.relay, node.peer_address)
 

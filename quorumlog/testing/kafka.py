@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import socket
+import ssl
 import struct
+from collections.abc import Mapping
 from contextlib import suppress
 from io import BytesIO
 from pathlib import Path
 from typing import Final
 
-from quorumlog.client import QuorumlogError
+from quorumlog.client import QuorumlogError, Tls
 from quorumlog.local.observer import SETTLED_S
 from quorumlog.testing.cluster import LocalCluster
+from quorumlog.testing.relay import ssl_context
 
 _LEAVE_GROUP: Final = 13
 _DESCRIBE_GROUPS: Final = 15
@@ -27,11 +30,18 @@ class KafkaCluster(LocalCluster):
             producer.produce("orders", b"after")
             assert producer.flush(10) == 0
 
-    The faults and the native clients are those of LocalCluster.
+    The faults, the native clients, `settings` and `tls` are those of LocalCluster.
     """
 
-    def __init__(self, directory: Path | str, count: int = 3) -> None:
-        super().__init__(directory, count, kafka=True)
+    def __init__(
+        self,
+        directory: Path | str,
+        count: int = 3,
+        *,
+        settings: Mapping[str, object] | None = None,
+        tls: bool = False,
+    ) -> None:
+        super().__init__(directory, count, kafka=True, settings=settings, tls=tls)
 
     @property
     def bootstrap_servers(self) -> str:
@@ -46,7 +56,7 @@ class KafkaCluster(LocalCluster):
         """Undo all faults, and delete all topics, groups and transactional ids. Those in use may survive."""
         super().reset()
         for group in self._thread.run(self._groups_with_members()):
-            _remove_members(self.kafka_address(self.wait_leader()), group)
+            _remove_members(self.kafka_address(self.wait_leader()), self.tls, group)
         self._thread.run(self._empty())
 
     async def _groups_with_members(self) -> list[str]:
@@ -64,16 +74,16 @@ class KafkaCluster(LocalCluster):
                 await client.delete_group(group.name)
 
 
-def _remove_members(address: str, group: str) -> None:
+def _remove_members(address: str, tls: Tls | None, group: str) -> None:
     """Remove a group's Kafka members, so that the next test need not wait for their sessions to expire.
 
     Static members do not leave on close. The requests are encoded here to avoid depending on a Kafka client.
     """
     host, _, port = address.rpartition(":")
-    with (
-        socket.create_connection((host, int(port)), SETTLED_S) as connection,
-        connection.makefile("rb") as stream,
-    ):
+    connection = socket.create_connection((host, int(port)), SETTLED_S)
+    if tls is not None:
+        connection = ssl_context(tls, ssl.PROTOCOL_TLS_CLIENT).wrap_socket(connection, server_hostname=host)
+    with connection, connection.makefile("rb") as stream:
 
         def call(key: int, body: bytes) -> BytesIO:
             header = struct.pack(">hhih", key, 0, 0, -1)  # version, correlation id, no client id

@@ -10,17 +10,23 @@ are set per link, which is one direction of the traffic between two nodes:
     cut, refuse         "cut" breaks the open connections, and "refuse" rejects new ones
 
 TCP hides reordered and repeated packets, so there is no fault for them.
+
+TLS hides the first frame, so the relay then terminates TLS: it accepts with the certificate of the dialled
+node, and dials with that of the connecting node. It can also stand before any other server, as a plain proxy.
 """
 
 from __future__ import annotations
 
 import asyncio
 import random
+import ssl
 import struct
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from pathlib import Path
+from typing import Any, Final, Self
 
+from quorumlog.client import Tls
 from quorumlog.proto.peer_pb2 import PeerMessage
 
 _PREFIX: Final = struct.Struct("<III")
@@ -49,7 +55,8 @@ class Pipe:
 
     dialler: str
     dialled: str
-    writers: tuple[asyncio.StreamWriter, asyncio.StreamWriter]
+    writers: tuple[asyncio.StreamWriter, asyncio.StreamWriter]  # to the dialler, to the dialled
+    delivers_at_eof: bool  # or an EOF discards the data in flight, as the crash of a node does
 
     def abort(self) -> None:
         """Break the connection, discarding the data in flight."""
@@ -61,7 +68,8 @@ class Pipe:
 class Relay:
     """Proxies all peer connections of a cluster, and applies the faults of each link."""
 
-    dice: random.Random
+    dice: random.Random = field(default_factory=random.Random)
+    tls: Mapping[str, Tls] = field(default_factory=dict)  # the certificate of each node, if they use TLS
     shapes: dict[Link, Shape] = field(default_factory=dict)
     refused: set[Link] = field(default_factory=set)
     pipes: set[Pipe] = field(default_factory=set)
@@ -69,12 +77,21 @@ class Relay:
     _servers: list[asyncio.Server] = field(default_factory=list)
     _joining: set[asyncio.Task[None]] = field(default_factory=set)
 
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
     def shape(self, link: Link) -> Shape:
         """Return the fault settings for the traffic of a (source node, target node) pair."""
         return self.shapes.setdefault(link, Shape())
 
-    async def serve(self, node: str, listen: str, target: str) -> None:
-        """Listen for the connections to one node, and pass them on to `target`."""
+    async def serve(self, node: str, listen: str, target: str, *, dialler: str = "") -> str:
+        """Listen for the connections to one node, and pass them on to `target`. Return the listen address.
+
+        With `dialler`, all connections count as coming from that name, and may speak any protocol.
+        """
         host, _, port = listen.rpartition(":")
 
         async def accepted(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -82,7 +99,7 @@ class Relay:
             assert task is not None, "the connection handler must run in an asyncio task"
             self._joining.add(task)
             try:
-                await self._join(node, target, reader, writer)
+                await self._join(dialler, node, target, reader, writer)
             except (OSError, asyncio.IncompleteReadError, ValueError):
                 pass  # one end has closed, or is no node; nodes dial again
             except asyncio.CancelledError:
@@ -91,7 +108,14 @@ class Relay:
                 self._joining.discard(task)
                 writer.transport.abort()
 
-        self._servers.append(await asyncio.start_server(accepted, host, int(port), limit=_CHUNK_BYTES))
+        context = ssl_context(self.tls[node], ssl.PROTOCOL_TLS_SERVER) if self.tls else None
+        server = await asyncio.start_server(accepted, host, int(port), limit=_CHUNK_BYTES, ssl=context)
+        self._servers.append(server)
+        return f"{host}:{server.sockets[0].getsockname()[1]}"
+
+    async def intercept(self, pipe: Pipe, link: Link, chunk: bytes) -> bytes:
+        """Return what to forward for a chunk. An override may wait, or raise OSError to break the pipe."""
+        return chunk
 
     async def close(self) -> None:
         """Stop listening, and break all connections."""
@@ -103,42 +127,63 @@ class Relay:
         await asyncio.gather(*joining, return_exceptions=True)
 
     async def _join(
-        self, dialled: str, target: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self,
+        named: str,
+        dialled: str,
+        target: str,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
     ) -> None:
-        first, dialler = await _hello(reader)
+        first, dialler = (b"", named) if named else await _hello(reader)
+        context = self._context_of(dialler, writer) if self.tls else None
         if {(dialler, dialled), (dialled, dialler)} & self.refused:
             return
         await self._released((dialler, dialled))  # a dropped SYN: no connection before the hold ends
         if reader.at_eof():  # the dialler has given up meanwhile
             return
         host, _, port = target.rpartition(":")
-        node_reader, node_writer = await asyncio.open_connection(host, int(port), limit=_CHUNK_BYTES)
+        node_reader, node_writer = await asyncio.open_connection(
+            host, int(port), limit=_CHUNK_BYTES, ssl=context
+        )
         node_writer.write(first)
-        pipe = Pipe(dialler, dialled, (writer, node_writer))
+        pipe = Pipe(dialler, dialled, (writer, node_writer), delivers_at_eof=bool(named))
         self.pipes.add(pipe)
         try:
             async with asyncio.TaskGroup() as both:
-                both.create_task(self._pass_on((dialler, dialled), reader, node_writer))
-                both.create_task(self._pass_on((dialled, dialler), node_reader, writer))
+                both.create_task(self._pass_on(pipe, (dialler, dialled), reader, node_writer))
+                both.create_task(self._pass_on(pipe, (dialled, dialler), node_reader, writer))
         except* (OSError, asyncio.IncompleteReadError):
             pass
         finally:
             self.pipes.discard(pipe)
             pipe.abort()
 
-    async def _pass_on(self, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def _context_of(self, dialler: str, writer: asyncio.StreamWriter) -> ssl.SSLContext:
+        """Return the context for dialling as a node. Raises ValueError unless it showed its certificate."""
+        shown = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
+        tls = self.tls.get(dialler)
+        if tls is None or shown != ssl.PEM_cert_to_DER_cert(Path(tls.cert).read_text()):
+            raise ValueError(f"the connection's certificate is not that of {dialler!r}")
+        return ssl_context(tls, ssl.PROTOCOL_TLS_CLIENT)
+
+    async def _pass_on(
+        self, pipe: Pipe, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         """Forward one direction of a connection with its faults. Raises at EOF, to close both directions."""
         chunks: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_CHUNKS_MAX)
+        if pipe.delivers_at_eof:
+            writer.transport.set_write_buffer_limits(0)  # drain() then waits for the last byte
         async with asyncio.TaskGroup() as both:
-            both.create_task(self._take(link, reader, chunks))
+            both.create_task(self._take(pipe, link, reader, chunks))
             both.create_task(self._give(link, chunks, writer))
 
     async def _take(
-        self, link: Link, reader: asyncio.StreamReader, chunks: asyncio.Queue[tuple[float, bytes]]
+        self, pipe: Pipe, link: Link, reader: asyncio.StreamReader, chunks: asyncio.Queue[tuple[float, bytes]]
     ) -> None:
         loop = asyncio.get_running_loop()
         due_s = 0.0
-        while chunk := await reader.read(_CHUNK_BYTES):
+        while received := await reader.read(_CHUNK_BYTES):
+            chunk = await self.intercept(pipe, link, received)
             shape = self.shape(link)
             late_s = shape.delay_s + self.dice.uniform(0, shape.jitter_s)
             if self.dice.random() < shape.stall:
@@ -148,6 +193,8 @@ class Relay:
                 due_s = max(due_s, loop.time())
             due_s = max(due_s + (len(chunk) / shape.rate if shape.rate else 0.0), loop.time() + late_s)
             await chunks.put((due_s, chunk))
+        if pipe.delivers_at_eof:
+            await chunks.join()
         raise ConnectionResetError("the node closed the proxied connection")
 
     async def _give(
@@ -161,6 +208,7 @@ class Relay:
             await self._released(link)
             writer.write(chunk)
             await writer.drain()
+            chunks.task_done()
 
     async def _released(self, link: Link) -> None:
         async with self.changed:
@@ -188,6 +236,15 @@ class Relay:
         async with self.changed:
             self.changed.notify_all()
         return len(broken)
+
+
+def ssl_context(tls: Tls, protocol: int) -> ssl.SSLContext:
+    """Return a context for one side of mutual TLS."""
+    context = ssl.SSLContext(protocol)
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.load_verify_locations(tls.ca)
+    context.load_cert_chain(tls.cert, tls.key)
+    return context
 
 
 async def _hello(reader: asyncio.StreamReader) -> tuple[bytes, str]:

@@ -49,9 +49,7 @@ def test_the_limit_on_key_hashes_applies_to_the_whole_request(quorumlog_kafka, e
 @pytest.fixture
 def one_slot(tmp_path):
     """The Kafka address of a node that runs one call at a time on each listener."""
-    cluster = KafkaCluster(tmp_path, 1)
-    cluster._nodes["n1"].environment["QUORUMLOG_LIMITS__CONCURRENT_CALLS"] = "1"
-    with cluster:
+    with KafkaCluster(tmp_path, 1, settings={"limits.concurrent_calls": 1}) as cluster:
         yield cluster.bootstrap_servers
 
 
