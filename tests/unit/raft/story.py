@@ -31,6 +31,7 @@ from tests.support.transcript import check_transcript, short
 KEEP_EVERYTHING = RetentionLimits()
 
 DIRECTORY = Path(__file__).parent / "transcripts"
+ONE_SEGMENT = LogOptions(segment_bytes=128 << 10, segment_entries=200)  # a simulated disk allocates all of it
 SMALL = LogOptions(segment_bytes=32 << 10, segment_entries=5, reserve_bytes=32 << 10)
 PATIENCE_S = ((0.32, 0.34), (0.42, 0.44), (0.6, 0.62))  # shortest and longest election timeout of each node
 HIDDEN = frozenset({"confirmations"})
@@ -96,7 +97,7 @@ class Story(Cluster):
     """See the module."""
 
     def __init__(
-        self, options: LogOptions | None = None, retention: RetentionLimits = KEEP_EVERYTHING
+        self, options: LogOptions = ONE_SEGMENT, retention: RetentionLimits = KEEP_EVERYTHING
     ) -> None:
         self.written: list[Line | str] = []
         self.is_silent = True  # while the stage is set
@@ -105,9 +106,7 @@ class Story(Cluster):
         self._any_from = 0
         self._unsynced: set[tuple[str, str]] = set()  # nodes and files
         self._said: dict[tuple[str, str, str], str] = {}  # by sender, receiver and kind: its last message
-        super().__init__(
-            3, 1, Conditions((0.001, 0.001), (0.0, 0.0), (0.001, 0.001)), options or LogOptions()
-        )
+        super().__init__(3, 1, Conditions((0.001, 0.001), (0.0, 0.0), (0.001, 0.001)), options)
         self.outcomes = Outcomes(self._answered)
         carry = self.network.watch
 
