@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from quorumlog.proto.peer_pb2 import PeerMessage, RequestVote, TimeoutNow
+from quorumlog.proto.peer_pb2 import PeerMessage, PreVote, ReadIndex, RequestVote, TimeoutNow
+from quorumlog.raft import read_index
 from quorumlog.raft.base.errors import NotConfirmed, NotLeader, RaftError, TransferFailed
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.read_index import ReadOutcome
@@ -125,6 +126,29 @@ class TestPreVote:
         up(node).step(other.name, cluster.session(node.name, other.name), message, None)
         assert up(node).engine.term == term + 1
 
+    def test_a_node_that_made_room_for_another_does_not_stand_later_without_asking(
+        self, cluster: Cluster
+    ) -> None:
+        """It had its majority when the other one asked: it stood half a timeout later, come what may."""
+        leader = settled(cluster)
+        node, other = others(cluster, leader)
+        leader.kill()
+        cluster.run(0.01)  # both know
+        index, term = up(other).raft_log.last_index, up(other).raft_log.last_term
+        question = PreVote(next_term=up(other).engine.term + 1, last_log_index=index, last_log_term=term)
+        up(node).engine.campaign()
+        term = up(node).engine.term
+        up(node).step(
+            other.name,
+            cluster.session(node.name, other.name),
+            PeerMessage(term=term, pre_vote=question),
+            None,
+        )
+        up(node).tick(cluster.events.now)  # which answers
+        cluster.isolate(node.name)
+        cluster.run(5.0)
+        assert up(node).engine.term == term
+
 
 class TestTransfer:
     def ask(self, leader: Node, target: str | None = None, timeout_s: float = 5.0) -> list[TransferOutcome]:
@@ -243,6 +267,22 @@ class TestTransfer:
         cluster.run(3.0)
         assert (cluster.leader, up(leader).engine.term) == (leader, term)
 
+    @pytest.mark.slow
+    @pytest.mark.parametrize("seed", range(10))
+    def test_heartbeats_behind_the_word_to_stand_do_not_prevent_it(self, seed: int) -> None:
+        """Reads make the leader send all the time: the message after TimeoutNow showed a live leader."""
+        cluster = Cluster(3, seed)
+        cluster.start()
+        leader = settled(cluster)
+        target = others(cluster, leader)[0]
+        outcomes: list[TransferOutcome] = []
+        up(leader).transfer.begin(target.name, 5.0, outcomes.append)
+        for _ in range(50):
+            up(leader).reads.ask(1.0, lambda _: None)
+            cluster.run(0.001)
+        cluster.run_until(lambda: bool(outcomes))
+        assert outcomes == [target.name]
+
 
 class TestReadIndex:
     def ask(self, node: Node, timeout_s: float = 3.0) -> list[ReadOutcome]:
@@ -318,6 +358,50 @@ class TestReadIndex:
         cluster.run_until(lambda: bool(outcomes))
         assert isinstance(outcomes[0], int)
 
+    @pytest.mark.parametrize("who", ["leader", "follower"])
+    def test_a_read_never_joins_a_confirmation_in_flight(self, cluster: Cluster, who: str) -> None:
+        """A round or a follower's request has its index already, so it lacks the writes since it began."""
+        leader = settled(cluster)
+        node = leader if who == "leader" else others(cluster, leader)[0]
+        held: list[tuple[str, PeerMessage]] = []
+
+        def hold(sender: str, receiver: str, message: PeerMessage) -> bool:
+            confirms = message.HasField("read_index_reply") or message.append_reply.round > 0
+            if receiver == node.name and confirms:
+                held.append((sender, message))
+                return True
+            return False
+
+        cluster.intercept = hold
+        earlier = self.ask(node)
+        cluster.run(0.05)
+        written = commit(cluster, leader)
+        later = self.ask(node)
+        cluster.run(0.02)
+        assert earlier == later == []
+        cluster.intercept = None
+        for sender, message in held:
+            up(node).step(sender, cluster.session(node.name, sender), message, None)
+        cluster.run_until(lambda: bool(earlier and later))
+        assert (earlier, later) == ([written - 1], [written])
+
+    def test_a_new_leader_confirms_no_read_until_its_no_op_commits(self, cluster: Cluster) -> None:
+        """It has a majority, but its commit index is still below an acknowledged entry."""
+        old = settled(cluster)
+        last = up(old).raft_log.last_index + 1
+        cluster.intercept = lambda sender, receiver, message: message.append_entries.commit_index >= last
+        assert commit(cluster, old) == last
+        old.kill()
+        for node in others(cluster, old):
+            node.disk_delay = (2.0, 2.0)
+        cluster.run_until(lambda: any(up(node).engine.is_leader for node in others(cluster, old)))
+        (new,) = (node for node in others(cluster, old) if up(node).engine.is_leader)
+        assert up(new).raft_log.commit_index < last
+        cluster.intercept = None
+        outcomes = self.ask(new, timeout_s=20.0)
+        cluster.run_until(lambda: bool(outcomes))
+        assert outcomes == [up(new).engine.no_op_index]
+
     def test_a_new_leader_answers_after_its_first_entry(self, cluster: Cluster) -> None:
         """Hazard 13: until it has applied its no-op, its commit index may be behind acknowledged entries."""
         leader = settled(cluster)
@@ -351,3 +435,44 @@ class TestReadIndex:
         outcomes = self.ask(first, timeout_s=1.0)
         cluster.run_until(lambda: bool(outcomes), seconds=1.5)
         assert isinstance(outcomes[0], RaftError)
+
+    def test_a_followers_question_to_a_leader_with_too_many_reads_is_refused(
+        self, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        """The leader's Busy ended its process."""
+        monkeypatch.setattr(read_index, "WAITING_MAX", 0)
+        leader = settled(cluster)
+        follower = others(cluster, leader)[0]
+        outcomes: list[ReadOutcome] = []
+        cluster.intercept = lambda _, receiver, message: (
+            receiver == follower.name
+            and message.HasField("read_index_reply")
+            and not outcomes.append(message.read_index_reply.index)
+        )
+        message = PeerMessage(term=up(leader).engine.term, read_index=ReadIndex(request=1))
+        up(leader).step(follower.name, cluster.session(leader.name, follower.name), message, None)
+        assert outcomes == [0]
+
+    def test_an_answer_to_a_question_of_a_life_before_is_not_taken_for_a_later_one(
+        self, cluster: Cluster
+    ) -> None:
+        """Questions are counted from 1 in every life, and an old answer covers less."""
+        leader = settled(cluster)
+        follower = others(cluster, leader)[0]
+        # What echoes a round is lost, what acknowledges entries is not: the round waits, writes go on.
+        cluster.intercept = lambda _, receiver, message: (
+            receiver == leader.name and message.append_reply.round > 0
+        )
+        up(follower).reads.ask(60.0, lambda _: None)
+        cluster.run(0.02)
+        follower.kill()
+        follower.start()
+        written = commit(cluster, leader)
+        cluster.run_until(lambda: up(follower).engine.leader_id == leader.name, seconds=0.5)
+        outcomes: list[ReadOutcome] = []
+        up(follower).reads.ask(60.0, outcomes.append)
+        cluster.run(0.02)
+        cluster.intercept = None
+        cluster.run_until(lambda: bool(outcomes))
+        assert isinstance(outcomes[0], int)
+        assert outcomes[0] >= written

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from quorumlog.proto.entry_pb2 import Member, Membership
+from quorumlog.proto.peer_pb2 import PeerMessage
 from quorumlog.raft.base.errors import MembershipRefused, NotLeader, OutcomeUnknown, RaftError
 from quorumlog.raft.base.peer_identity import PeerIdentity
 from quorumlog.raft.base.proposal import Committed
@@ -15,6 +16,7 @@ from quorumlog.raft.proposals import Outcome
 from quorumlog.raft.replica import Replica
 from tests.explore.simulation.script import Cluster, Node
 from tests.support.simulated_disk import SimulatedDisk
+from tests.unit.raft.test_leadership import others
 
 
 def up(node: Node) -> Replica:
@@ -155,6 +157,13 @@ def write(cluster: Cluster, leader: Node) -> Outcome:
     return outcomes[0]
 
 
+def hand_over(cluster: Cluster, leader: Node, target: Node) -> None:
+    outcomes: list[object] = []
+    up(leader).transfer.begin(target.name, 5.0, outcomes.append)
+    cluster.run_until(lambda: bool(outcomes))
+    assert outcomes == [target.name]
+
+
 def is_voter(cluster: Cluster, name: str) -> bool:
     return all(
         up(node).members.is_voter(name) and up(node).members.current.index <= up(node).raft_log.applied_index
@@ -252,6 +261,7 @@ class TestAdding:
     def test_no_change_before_the_leaders_first_entry_is_committed(self, cluster: Cluster) -> None:
         """The known defect of changing one server at a time."""
         leader = settled(cluster)
+        cluster.run_until(cluster.converged)  # all know that the last change is committed
         leader.kill()
         cluster.intercept = lambda sender, receiver, message: message.HasField("append_reply")
         cluster.run_until(
@@ -260,8 +270,30 @@ class TestAdding:
         candidate = next(
             node for node in cluster.nodes.values() if node.running and up(node).engine.is_leader
         )
-        with pytest.raises(MembershipRefused, match="first entry"):
+        replica, before = up(candidate), up(candidate).members.current
+        assert not replica.changes.is_pending
+        with pytest.raises(MembershipRefused):
             add(cluster, candidate, "n4")
+        with pytest.raises(MembershipRefused):
+            remove(cluster, candidate, leader.name)
+        with pytest.raises(MembershipRefused):
+            replica.changes.move(leader.name, "elsewhere:1", 5.0, lambda outcome: None)
+        assert replica.members.current is before
+        cluster.intercept = None
+        assert cluster.await_leader() is candidate
+        add(cluster, candidate, "n4")
+        assert replica.members.is_learner("n4")
+
+    def test_no_automatic_change_before_the_leaders_first_entry_is_committed(self, cluster: Cluster) -> None:
+        """A new cluster's first leader has the directory ids to record, and waits with that."""
+        for node in cluster.nodes.values():
+            node.disk_delay = (1.0, 1.0)
+        cluster.run_until(lambda: any(up(node).engine.is_leader for node in cluster.nodes.values()))
+        (leader,) = (up(node) for node in cluster.nodes.values() if up(node).engine.is_leader)
+        cluster.run(0.5)  # several heartbeats
+        assert leader.raft_log.commit_index < leader.engine.no_op_index == leader.raft_log.last_index
+        assert up(settled(cluster)) is leader
+        assert leader.members.current.index == leader.engine.no_op_index + 1
 
     def test_asking_again_for_a_member_changes_nothing_and_another_address_is_refused(
         self, cluster: Cluster
@@ -426,6 +458,135 @@ class TestWipedNodes:
         assert up(leader).leader.counts(backer.name), "its name is bound to its directory"
         up(leader).peers.identities[backer.name] = up(leader).peers.identities[other.name]
         assert not up(leader).leader.counts(backer.name), "another directory behind the name"
+
+
+class TestLeadersAndChanges:
+    """A change of members that meets a change of leader, or a node that missed it."""
+
+    @pytest.mark.slow
+    def test_a_new_leader_does_not_promote_a_learner_that_lags(self, cluster: Cluster) -> None:
+        """It compared with the commit index of its last heartbeat, and there had been none: 0."""
+        leader = settled(cluster)
+        for _ in range(10):
+            write(cluster, leader)
+        learner = join(cluster, "n4")
+        learner.disk_delay = (60.0, 60.0)
+        outcomes = add(cluster, leader, "n4")
+        cluster.run_until(lambda: bool(outcomes))
+        cluster.run(1.0)
+        target = others(cluster, leader, learner)[0]
+        hand_over(cluster, leader, target)
+        cluster.run(3.0)
+        assert up(target).leader.progress["n4"].match < 10
+        assert not up(target).members.is_voter("n4")
+        learner.disk_delay = None
+        cluster.run_until(lambda: up(target).members.is_voter("n4"), seconds=120.0)
+
+    def test_a_member_that_was_away_follows_a_leader_that_joined_meanwhile(self, cluster: Cluster) -> None:
+        """It refused a leader that it did not know: two of three voters were up, and none was elected."""
+        leader = settled(cluster)
+        away, gone = others(cluster, leader)
+        away.kill()
+        new = join(cluster, "n4")
+        add(cluster, leader, "n4")
+        cluster.run_until(lambda: is_voter(cluster, "n4"))
+        outcomes = remove(cluster, leader, gone.name)
+        cluster.run_until(lambda: bool(outcomes))
+        assert isinstance(outcomes[0], Committed)
+        hand_over(cluster, leader, new)
+        away.start()
+        cluster.run_until(lambda: up(away).engine.leader_id == "n4")
+        leader.kill()
+        cluster.run_until(lambda: cluster.leader in (new, away))
+        assert isinstance(write(cluster, cluster.await_leader()), Committed)
+
+    def test_a_member_that_was_away_follows_a_leader_that_came_back_with_another_directory(self) -> None:
+        """To the one that was away it looked like a node that has forgotten its votes."""
+        cluster = Cluster(4, seed=1)
+        cluster.start()
+        leader = settled(cluster)
+        away, wiped, _ = others(cluster, leader)
+        away.kill()
+        outcomes = remove(cluster, leader, wiped.name)
+        cluster.run_until(lambda: bool(outcomes))
+        wiped.kill()
+        wiped = join(cluster, wiped.name)
+        add(cluster, leader, wiped.name)
+        cluster.run_until(lambda: is_voter(cluster, wiped.name))
+        hand_over(cluster, leader, wiped)
+        away.start()
+        cluster.run_until(lambda: up(away).engine.leader_id == wiped.name)
+
+    def test_a_deposed_leader_follows_the_node_that_it_was_about_to_remove(self, cluster: Cluster) -> None:
+        """An uncommitted entry kept it from the leader that would have replaced that entry."""
+        leader = settled(cluster)
+        victim, other = others(cluster, leader)
+        for node in (victim, other):
+            cluster.blocked |= {(leader.name, node.name), (node.name, leader.name)}
+        remove(cluster, leader, victim.name)
+        cluster.run_until(lambda: cluster.leader in (victim, other))
+        cluster.isolate(leader.name)
+        if cluster.leader is other:
+            cluster.run(1.0)
+            hand_over(cluster, other, victim)
+        cluster.heal()
+        cluster.run_until(lambda: up(leader).engine.leader_id == victim.name)
+        cluster.run_until(lambda: up(leader).members.is_voter(victim.name))
+        other.kill()
+        cluster.run_until(lambda: isinstance(write(cluster, cluster.await_leader()), Committed))
+
+    def test_a_node_that_founded_a_cluster_of_its_own_is_left_alone(self, cluster: Cluster) -> None:
+        """It was started without 'peers', then added: their logs have nothing in common."""
+        leader = settled(cluster)
+        for _ in range(5):
+            write(cluster, leader)
+        term = up(leader).engine.term
+        cluster.names.append("n4")
+        node = cluster.nodes["n4"] = Node(cluster, "n4")
+        node.members = {"n4": "n4:1"}
+        cluster.judges_all = False  # two clusters
+        node.start()
+        cluster.run_until(lambda: up(node).engine.is_leader_ready)
+        outcomes = add(cluster, leader, "n4")
+        cluster.run_until(lambda: bool(outcomes))
+        cluster.run(10.0)
+        assert up(node).engine.is_leader_ready
+        assert (cluster.leader, up(leader).engine.term) == (leader, term)
+        assert isinstance(write(cluster, leader), Committed)
+
+    def test_a_promotion_that_its_node_has_not_seen_does_not_keep_the_others_from_electing(
+        self, cluster: Cluster
+    ) -> None:
+        """Four voters, one of them dead, and the fourth did not vote since it was no voter in its own log."""
+        leader = settled(cluster)
+        dead, other = others(cluster, leader)
+        node = join(cluster, "n4")
+        dead.kill()
+
+        def promotes(_: str, receiver: str, message: PeerMessage) -> bool:
+            is_late = up(leader).members.is_voter("n4") if leader.running else False
+            return receiver == "n4" and message.HasField("append_entries") and is_late
+
+        cluster.intercept = promotes
+        add(cluster, leader, "n4")
+        cluster.run_until(lambda: up(other).members.is_voter("n4"))
+        assert not up(node).members.is_voter("n4")
+        leader.kill()
+        cluster.intercept = None
+        leader.start()
+        cluster.run_until(lambda: cluster.leader is not None)
+        cluster.run_until(lambda: isinstance(write(cluster, cluster.await_leader()), Committed))
+        cluster.check()
+
+    def test_the_vote_of_another_directory_than_the_one_that_was_promoted_does_not_count(
+        self, cluster: Cluster
+    ) -> None:
+        """It may have voted in this term before it was wiped."""
+        leader = settled(cluster)
+        voter, other = others(cluster, leader)
+        assert up(leader).peers.may_elect(voter.name)
+        up(leader).peers.identities[voter.name] = up(leader).peers.identities[other.name]
+        assert not up(leader).peers.may_elect(voter.name)
 
 
 def test_check_stop_counts_who_keeps_up(cluster: Cluster) -> None:

@@ -13,9 +13,11 @@ from quorumlog.raft import applier
 from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, Dropped, NoSpace, NotLeader, OutcomeUnknown
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.base.status import Role
-from quorumlog.raft.progress import State
+from quorumlog.raft.progress import BATCH_BYTES_MAX, State
 from quorumlog.raft.replica import Replica
 from quorumlog.storage.errors import Corrupt
+from quorumlog.storage.frame import Frame
+from quorumlog.storage.log import LogOptions
 from tests.explore.simulation.script import Cluster, Faults, Node
 
 
@@ -391,6 +393,58 @@ class TestDurability:
 
 
 class TestCommit:
+    def test_an_entry_of_an_older_term_is_not_committed_by_counting(self) -> None:
+        """Figure 8 of the Raft paper: a majority holds the entry, and a later leader still replaces it."""
+        cluster = Cluster(3, seed=1, options=LogOptions(segment_bytes=2 * BATCH_BYTES_MAX))
+        cluster.start()
+        first = cluster.await_leader()
+        cluster.run(1.0)
+        index, old_term = up(first).raft_log.last_index + 1, up(first).engine.term
+        # (a) Only the first leader has the entry. It fills a message, so it will travel without a no-op.
+        cluster.isolate(first.name)
+        cluster.propose(first, size=BATCH_BYTES_MAX)
+        # (b) Only the second leader has another entry at that index: its no-op.
+        cluster.intercept = lambda sender, receiver, message: message.append_entries.count > 0
+        rest = followers_of(cluster, first)
+        cluster.run_until(lambda: any(up(node).engine.is_leader for node in rest))
+        third, second = sorted(rest, key=lambda node: up(node).engine.is_leader)
+        newer_term = up(second).engine.term
+        second.kill()
+        cluster.run_until(lambda: not up(first).engine.is_leader)
+        # (c) The first leads again, and copies its old entry, but not its new no-op, to the third node.
+        cluster.intercept = lambda sender, receiver, message: (
+            message.append_entries.previous_index + message.append_entries.count > index
+        )
+        cluster.heal()
+        cluster.run_until(lambda: up(third).log.durable_index == index)
+        cluster.run(0.05)
+        assert up(third).raft_log.term_at(index) == old_term
+        assert up(first).leader.progress[third.name].counted == index
+        assert up(first).raft_log.commit_index == up(first).raft_log.applied_index == index - 1
+        # (d) The second leads again, and replaces the entry.
+        first.kill()
+        cluster.intercept = None
+        second.start()
+        assert cluster.await_leader() is second
+        assert up(third).raft_log.term_at(index) == newer_term
+
+    def test_a_deposed_leader_does_not_apply_its_own_tail(self, cluster: Cluster) -> None:
+        """Hazard 2: the new leader has committed another entry at that index."""
+        old = cluster.await_leader()
+        cluster.run(1.0)
+        shared, term = up(old).raft_log.last_index, up(old).engine.term
+        cluster.intercept = lambda sender, receiver, message: sender == old.name
+        cluster.propose(old)
+        cluster.run(0.01)
+        new = followers_of(cluster, old)[0]
+        heartbeat = AppendEntries(previous_index=shared, previous_term=term, commit_index=shared + 1)
+        message = PeerMessage(term=term + 1, append_entries=heartbeat)
+        up(old).step(new.name, cluster.session(old.name, new.name), message, None)
+        cluster.run(0.1)
+        log = up(old).raft_log
+        assert up(old).engine.leader_id == new.name
+        assert (log.applied_index, log.commit_index, log.last_index) == (shared, shared, shared + 1)
+
     def test_a_follower_commits_only_what_the_message_verified(self, cluster: Cluster) -> None:
         """Hazard 2: its own tail is not the leader's, whatever the leader has committed."""
         leader = cluster.await_leader()
@@ -409,6 +463,25 @@ class TestCommit:
             None,
         )
         assert follower.raft_log.commit_index == last
+
+    def test_every_node_applies_each_committed_entry_once_and_in_order(self, cluster: Cluster) -> None:
+        """Also over a change of leader, and when a node receives many entries at once."""
+        applied: dict[str, list[int]] = {name: [] for name in cluster.names}
+
+        def note(node: Node, frame: Frame) -> None:
+            assert frame.index <= up(node).raft_log.commit_index
+            applied[node.name].append(frame.index)
+
+        cluster.note = note
+        old = cluster.await_leader()
+        committed(cluster, old, 3)
+        cluster.isolate(old.name)
+        cluster.run_until(lambda: cluster.leader not in (None, old))
+        committed(cluster, cluster.await_leader(), 5)
+        cluster.heal()
+        cluster.run_until(cluster.converged)
+        last = up(cluster.await_leader()).raft_log.last_index
+        assert applied == {name: list(range(1, last + 1)) for name in cluster.names}
 
     def test_a_restart_begins_at_what_the_state_covers(self, cluster: Cluster) -> None:
         """Hazards 7 and 23: no persisted commit index."""
@@ -482,6 +555,35 @@ class TestElections:
         node.kill(power_loss=True)
         node.start()
         assert (up(node).engine.term, up(node).engine._SyncObj__votedForNodeId) == (term, vote)
+
+    @pytest.mark.parametrize("restarts", [False, True])
+    def test_the_second_candidate_of_a_term_gets_no_vote(self, cluster: Cluster, *, restarts: bool) -> None:
+        first = cluster.await_leader()
+        cluster.run(1.0)
+        node, second = followers_of(cluster, first)
+        term = up(node).engine.term + 1
+        votes: list[tuple[str, int]] = []
+
+        def record(sender: str, receiver: str, message: PeerMessage) -> bool:
+            if sender == node.name and message.HasField("vote"):
+                votes.append((receiver, message.term))
+            return True
+
+        def request_vote(candidate: Node, term: int) -> None:
+            cluster.run_until(lambda: cluster.connection(node.name, candidate.name) is not None)
+            request = RequestVote(last_log_index=99, last_log_term=term - 1, transfer=True)
+            session = cluster.session(node.name, candidate.name)
+            up(node).step(candidate.name, session, PeerMessage(term=term, request_vote=request), None)
+            cluster.run(0.01)
+
+        cluster.intercept = record
+        request_vote(first, term)
+        if restarts:
+            node.kill(power_loss=True)
+            node.start()
+        request_vote(second, term)
+        request_vote(second, term + 1)
+        assert votes == [(first.name, term), (second.name, term + 1)]
 
     def test_an_append_of_an_older_term_is_answered_with_the_newer_one(self, cluster: Cluster) -> None:
         leader = cluster.await_leader()

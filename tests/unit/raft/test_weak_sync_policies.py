@@ -1,0 +1,45 @@
+"""What a power loss does to a cluster whose sync policy acknowledges before the fsync."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorumlog.proto import entry_pb2
+from quorumlog.raft.base.proposal import Committed
+from tests.explore.simulation.script import Cluster
+from tests.unit.raft.test_leadership import others
+from tests.unit.raft.test_membership import settled, up, write
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("more", [0, 60])
+@pytest.mark.parametrize("seed", [1, 3, 5, 9])  # if the power loss takes enough of both
+def test_who_remembers_what_a_majority_lost_stops_and_the_majority_goes_on(seed: int, more: int) -> None:
+    """Its honest 'matched' ended every leader in turn, or counted as a copy of the new entries."""
+    cluster = Cluster(3, seed)
+    cluster.start()
+    leader = settled(cluster)
+    witness, other = others(cluster, leader)
+    for node in cluster.nodes.values():
+        node.machine.sync_policy = entry_pb2.SYNC_OS
+    for _ in range(50):
+        write(cluster, leader)
+    cluster.run(0.1)
+    committed = up(witness).raft_log.commit_index
+    for node in (leader, other):
+        node.kill(power_loss=True)
+        node.start()
+    assert {up(node).raft_log.last_index for node in (leader, other)} < {*range(committed)}
+    cluster.isolate(witness.name)
+    cluster.forget()  # the lost entries are no violation
+    for _ in range(1 + more):
+        cluster.run_until(lambda: isinstance(write(cluster, cluster.await_leader()), Committed))
+    leader = cluster.await_leader()
+    cluster.heal()
+    with pytest.raises(AssertionError, match="lost the entry in a power loss"):
+        cluster.run(10.0)
+    cluster.forgive()
+    assert up(leader).engine.is_leader
+    witness.start()
+    cluster.run_until(lambda: cluster.leader is leader and cluster.converged())
+    cluster.check()
