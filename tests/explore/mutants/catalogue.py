@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from tests.explore.mutants.mutant import Mutant, Runs
+from tests.explore.mutants.mutant import Edit, Mutant, Runs
 
 _RAFT: Final = ("tests/unit/raft",)
 _STORAGE: Final = ("tests/unit/storage",)
@@ -17,6 +17,10 @@ _READS: Final = (
     "tests/unit/raft",
     "tests/unit/node/test_consume.py",
     "tests/explore/simulation/test_scenarios.py",
+)
+# Without this assertion of the product, the tests and the history have to notice by themselves.
+_NO_SYNC_CHECK: Final = Edit(
+    "raft/durability.py", "Durability.check", "index > self._log.durable_index", "False"
 )
 
 REVIEWED: Final[Sequence[Mutant]] = (
@@ -187,6 +191,30 @@ OURS: Final[Sequence[Mutant]] = (
         runs=Runs("lost-files"),
         unseen={"runs": "all nodes there are of one cluster"},
     ),
+    Mutant(
+        name="a-vote-saved-without-a-sync",
+        path="raft/hard_state.py",
+        function="HardState._write",
+        before="replace_file(self.files, self.path, content)",
+        after='self._use_spare(self.path.with_name("unsynced.tmp"), content)',
+        tests=("tests/unit/raft/test_disk_order.py",),
+        runs=Runs("power", 10),
+        also=[
+            Edit(
+                "raft/hard_state.py",
+                "HardState._use_spare",
+                "open(spare)",
+                "open(spare, create=not self.files.exists(spare))",
+            ),
+            Edit("raft/hard_state.py", "HardState._use_spare", "file.fsync()", "pass"),
+            Edit(
+                "raft/hard_state.py",
+                "HardState._use_spare",
+                "self.files.sync_directory(self.path.parent)",
+                "pass",
+            ),
+        ],
+    ),
     # Replication.
     Mutant(
         name="a-new-session-keeps-what-the-old-one-matched",
@@ -205,7 +233,9 @@ OURS: Final[Sequence[Mutant]] = (
         after="index = progress.match",
         tests=_RAFT,
         runs=Runs("lone-copies"),
-        unseen={"runs": "the commit rule waits for this disk, too: corrections.py takes both away"},
+        unseen={
+            "runs": "the commit rule waits for this disk, too: see a-leader-counts-itself-before-its-sync"
+        },
     ),
     Mutant(
         name="an-answer-claims-what-is-not-durable",
@@ -244,6 +274,46 @@ OURS: Final[Sequence[Mutant]] = (
         runs=Runs("late"),
         unseen={"runs": "a claim that is not made at once comes with the next heartbeat"},
     ),
+    Mutant(
+        name="an-older-term-committed-by-counting",
+        path="raft/leader.py",
+        function="Leader.advance_commit",
+        before=" or index < self._engine.no_op_index",
+        after="",
+        tests=("tests/unit/raft/test_scenarios.py::TestCommit",),
+        runs=Runs("elections"),
+    ),
+    Mutant(
+        name="an-append-truncates-entries-that-match",
+        path="raft/log.py",
+        function="RaftLog.check_append",
+        before="if previous_index < self.commit_index:",
+        after="if self.term_at(previous_index) == previous_term:\n"
+        "            return Accepted(frames, previous_index + 1, verified)\n"
+        "        if previous_index < self.commit_index:",
+        tests=("tests/unit/raft/test_log_matching.py",),
+        runs=Runs("partitions", 20),
+        also=[Edit("raft/log.py", "RaftLog.truncate_from", "index > self.commit_index", "True")],
+    ),
+    Mutant(
+        name="a-follower-commits-its-own-tail",
+        path="raft/log.py",
+        function="RaftLog.follow_commit",
+        before="min(leader_commit, verified_index)",
+        after="min(leader_commit, self.last_index)",
+        tests=("tests/unit/raft/test_scenarios.py::TestCommit",),
+        runs=Runs("partitions", 20),
+    ),
+    Mutant(
+        name="a-leader-counts-itself-before-its-sync",
+        path="raft/durability.py",
+        function="Durability.countable",
+        before="if index <= durable_index",
+        after="if self._engine.is_leader or index <= durable_index",
+        tests=("tests/unit/raft/test_disk_order.py",),
+        runs=Runs("lone-copies", 30),
+        also=[_NO_SYNC_CHECK],
+    ),
     # The common case.
     Mutant(
         name="a-lone-command-overtakes-the-queue",
@@ -272,7 +342,8 @@ OURS: Final[Sequence[Mutant]] = (
         before="= self._log.durable_index",
         after="= self._log.last_index",
         tests=("tests/unit/raft/test_fast_path.py",),
-        runs=Runs("slow-disks"),
+        runs=Runs("power-all", 60),
+        also=[_NO_SYNC_CHECK],
     ),
     Mutant(
         name="a-lone-entry-committed-by-one-event",
@@ -302,7 +373,91 @@ OURS: Final[Sequence[Mutant]] = (
         tests=_RAFT,
         runs=Runs("changes"),
     ),
+    Mutant(
+        name="a-requested-change-before-the-no-op",
+        path="raft/member_changes.py",
+        function="MemberChanges._begin",
+        before="if not self._engine.is_leader_ready:",
+        after="if False:",
+        tests=("tests/unit/raft/test_membership.py::TestAdding",),
+        runs=Runs("changes"),
+    ),
+    Mutant(
+        name="an-automatic-change-before-the-no-op",
+        path="raft/replica.py",
+        function="Replica._on_heartbeat",
+        before="is_leader_ready",
+        after="is_leader",
+        tests=("tests/unit/raft/test_membership.py::TestAdding",),
+        runs=Runs("changes"),
+    ),
+    Mutant(
+        name="a-wiped-node-votes-and-counts",
+        path="raft/hard_state.py",
+        function="HardState.__init__",
+        before="self._write(self.term, self.vote, self.voter)",
+        after="self._write(self.term, self.vote, self.voter)\n        self.voter = True",
+        tests=("tests/unit/raft/test_membership.py::TestWipedNodes",),
+        runs=Runs("wiped", 60),
+        also=[
+            Edit("raft/peers.py", "Peers.count", "return votes or", "return True or"),
+            Edit("raft/peers.py", "Peers.may_elect", "return not member", "return True or not member"),
+            Edit(
+                "raft/membership.py",
+                "Members.why_not",
+                "identity.configuration > commit_index and not leads",
+                "True",
+            ),
+        ],
+    ),
     # Reads.
+    Mutant(
+        name="a-read-joins-a-request-in-flight",
+        path="raft/read_index.py",
+        function="Reads._ask_leader",
+        before="if self._request is None and self._waiting:",
+        after="if self._request is not None:\n"
+        "            self._request.reads += self._take()\n"
+        "        elif self._waiting:",
+        tests=("tests/unit/raft/test_leadership.py::TestReadIndex",),
+        runs=Runs("late"),
+    ),
+    Mutant(
+        name="a-read-joins-a-round-in-flight",
+        path="raft/read_index.py",
+        function="Reads._finish_round",
+        before="if self._leader.has_majority(",
+        after="current.reads += self._take()\n        if self._leader.has_majority(",
+        tests=("tests/unit/raft/test_leadership.py::TestReadIndex",),
+        runs=Runs("late"),
+    ),
+    Mutant(
+        name="a-read-without-a-round",
+        path="raft/read_index.py",
+        function="Reads._finish_round",
+        before="if self._leader.has_majority(",
+        after="if True or self._leader.has_majority(",
+        tests=("tests/unit/raft/test_leadership.py::TestReadIndex",),
+        runs=Runs("pauses", 60, first=16),
+    ),
+    Mutant(
+        name="a-read-before-the-no-op",
+        path="raft/read_index.py",
+        function="Reads._may_confirm",
+        before="is_leader_ready",
+        after="is_leader",
+        tests=("tests/unit/raft/test_leadership.py::TestReadIndex",),
+        runs=Runs("crashes", 40, first=16),
+    ),
+    Mutant(
+        name="a-session-read-does-not-wait",
+        path="node/raft_group/freshness.py",
+        function="Freshness.applied",
+        before="self._consensus.applied_index >= index",
+        after="True",
+        tests=("tests/unit/node/test_consume.py::test_a_session_read_waits_for_its_entry",),
+        runs=Runs("partitions", 30),
+    ),
     Mutant(
         name="a-round-of-an-older-term",
         path="raft/read_index.py",
@@ -396,6 +551,15 @@ OURS: Final[Sequence[Mutant]] = (
         tests=_RAFT,
         runs=Runs("snapshots"),
     ),
+    Mutant(
+        name="a-snapshot-of-committed-entries-is-installed",
+        path="raft/snapshot.py",
+        function="SnapshotReceiver._is_redundant",
+        before="if self._snapshot_loader.is_lost:",
+        after="return False\n        if self._snapshot_loader.is_lost:",
+        tests=("tests/unit/raft/test_snapshots.py::test_what_a_follower_holds_it_keeps",),
+        runs=Runs("retention", 30),
+    ),
     # Storage.
     Mutant(
         name="a-rename-without-its-directory",
@@ -446,7 +610,60 @@ OURS: Final[Sequence[Mutant]] = (
         runs=Runs("lost-files"),
         unseen={"runs": "mostly a sync comes between two rolls, and says so"},
     ),
+    Mutant(
+        name="a-recovered-tail-counts-as-durable",
+        path="storage/recovery.py",
+        function="LastSegment._leave_to_disk",
+        before="self._file.fsync()",
+        after="return",
+        tests=("tests/unit/storage/test_crashes.py", "-k", "right_after"),
+        runs=Runs("lone-copies", 100),
+        also=[
+            Edit(
+                "storage/recovery.py",
+                "LastSegment._record_durable",
+                "active.watermark.raise_to(active.store.end)",
+                "return",
+            )
+        ],
+    ),
+    Mutant(
+        name="a-missing-file-was-never-there",
+        path="node/config/data_directory.py",
+        function="Identity.decode",
+        before="return found",
+        after="return cls(node, cluster, found.directory_id, UNSAID)",
+        tests=("tests/unit/node/test_directory.py",),
+        runs=Runs("lost-files", 60),
+    ),
+    Mutant(
+        name="a-copied-file-passes-for-the-original",
+        path="storage/stamp.py",
+        function="Stamp.differs",
+        before="self != other",
+        after="False",
+        tests=("tests/unit/node/test_copies.py",),
+        runs=Runs("old-copies", 60),
+    ),
     # What peers know of a directory.
+    Mutant(
+        name="peers-forget-what-was-confirmed",
+        path="raft/maintenance/confirmations.py",
+        function="Record.why_stale",
+        before="_starts(identity.incarnation) <= _starts(self.incarnation)",
+        after="True",
+        tests=("tests/unit/raft/test_confirmations.py::TestRecords",),
+        runs=Runs("old-images", 60),
+    ),
+    Mutant(
+        name="peers-do-not-count-starts",
+        path="raft/maintenance/confirmations.py",
+        function="Record.is_copy",
+        before="return identity",
+        after="return False and identity",
+        tests=("tests/unit/raft/test_confirmations.py::TestRecords",),
+        runs=Runs("old-images", 60, first=11),
+    ),
     Mutant(
         name="what-is-not-committed-is-held-against-a-node",
         path="raft/leader.py",
@@ -523,8 +740,7 @@ OURS: Final[Sequence[Mutant]] = (
         before="if epoch == producer.epoch",
         after="if epoch <= producer.epoch",
         tests=("tests/unit/machine/test_producers.py", "tests/unit/machine/test_machine.py"),
-        runs=Runs("crashes"),
-        unseen={"runs": "a simulated client opens new producers, and no epoch twice"},
+        runs=Runs("calm", 40),
     ),
     Mutant(
         name="a-retry-is-refused-by-its-own-success",
@@ -533,7 +749,7 @@ OURS: Final[Sequence[Mutant]] = (
         before="(first := _first_results(steps, context)) is not None",
         after="isinstance(first := _first_results(steps, context), Refused)",
         tests=("tests/unit/machine/test_transactions.py",),
-        runs=Runs("crashes"),
+        runs=Runs("crashes", 80),
     ),
     Mutant(
         name="another-transaction-gets-a-used-result",
@@ -593,6 +809,133 @@ OURS: Final[Sequence[Mutant]] = (
             "tests/unit/node/test_topics_service.py",
         ),
         runs=Runs("retention"),
+    ),
+    Mutant(
+        name="a-retried-batch-is-appended-again",
+        path="node/machine/producer/producers.py",
+        function="Producers.check_append",
+        before="self.first_result(append) or",
+        after="None if self.first_result(append) else",
+        tests=("tests/unit/machine/test_producers.py",),
+        runs=Runs("crashes", 20),
+        also=[
+            Edit(
+                "node/machine/producer/producers.py",
+                "Producers.check_append",
+                "self._check_kafka_append(append)",
+                "None if isinstance(first := self._check_kafka_append(append), Appended) else first",
+            )
+        ],
+    ),
+    Mutant(
+        name="transaction-numbers-span-epochs",
+        path="node/machine/producer/transactions.py",
+        function="Transactions._first_result",
+        before=" or last.epoch != transaction.epoch",
+        after="",
+        tests=("tests/unit/machine/test_transactions.py",),
+        runs=Runs("crashes", 20),
+    ),
+    Mutant(
+        name="a-restarted-relay-forgets-its-mark",
+        path="node/machine/producer/producers.py",
+        function="Producers._open",
+        before="producer.mark",
+        after="0",
+        tests=("tests/unit/machine/test_transactions.py",),
+        runs=Runs("calm", 20),
+        also=[
+            Edit(
+                "node/machine/producer/transactions.py", "Transactions._check", "not transaction.mark", "True"
+            )
+        ],
+    ),
+    # Consumer groups and queues.
+    Mutant(
+        name="a-former-owner-commits-offsets",
+        path="node/machine/group/offsets.py",
+        function="_why_not_owner",
+        before="if owner == member_id",
+        after="if True or owner == member_id",
+        tests=("tests/unit/machine/test_groups.py",),
+        runs=Runs("calm", 40),
+    ),
+    Mutant(
+        name="an-assignment-survives-a-seek",
+        path="node/machine/group/ownership.py",
+        function="Ownership.grant",
+        before="self.owners[partition] = member_id",
+        after="if member_id and self.owners[partition] == member_id:\n"
+        "            stamp = self.granted_at[partition]\n"
+        "        self.owners[partition] = member_id",
+        tests=("tests/unit/machine/test_groups.py",),
+        runs=Runs("calm", 40),
+    ),
+    Mutant(
+        name="offsets-are-committed-after-the-results",
+        path="quorumlog/client/transaction/processor.py",
+        function="AsyncProcessor._finish",
+        before="await self._write(batch.transaction, batch._records)",
+        after="async with batch.transaction:\n"
+        "                    pass\n"
+        "                await self._consumer.commit()",
+        tests=("tests/unit/client/test_processing.py",),
+        runs=Runs("calm", 40),
+    ),
+    Mutant(
+        name="a-job-from-before-a-seek-is-acknowledged",
+        path="node/machine/group/job_acks.py",
+        function="JobAcks._check",
+        before="ownership.granted_at[settle.partition] != settle.granted_at",
+        after="False",
+        tests=("tests/unit/machine/test_queues.py",),
+        runs=Runs("calm", 80),
+    ),
+    Mutant(
+        name="two-workers-write-results-of-one-job",
+        path="node/machine/group/job_acks.py",
+        function="JobAcks._check",
+        before="context.staged[key] = True",
+        after="context.staged[key], settle.require_open = True, False",
+        tests=("tests/unit/machine/test_queues.py",),
+        runs=Runs("calm", 40, first=36),
+    ),
+    # Compaction and archive files.
+    Mutant(
+        name="a-tombstone-is-deleted-early",
+        path="node/cleaner/planner.py",
+        function="_compactions",
+        before="archived.alone_before if are_old else 0",
+        after="1 << 40",
+        tests=("tests/unit/node/test_planner.py", "tests/unit/node/test_compaction.py"),
+        runs=Runs("compact", 60, first=11),
+    ),
+    Mutant(
+        name="a-file-is-named-before-a-majority-has-it",
+        path="raft/maintenance/archive_replicator.py",
+        function="ArchiveReplicator._is_done",
+        before="holders = [",
+        after="return True\n        holders = [",
+        tests=("tests/explore/simulation/test_spreading.py",),
+        runs=Runs("compact", 60),
+    ),
+    Mutant(
+        name="a-file-is-deleted-before-its-entry-arrives",
+        path="raft/maintenance/archive_keeper.py",
+        function="ArchiveKeeper._may_be_named",
+        before="if archive_file(file)",
+        after="return False\n        if archive_file(file)",
+        tests=("tests/explore/simulation/test_spreading.py", "tests/explore/simulation/test_archives.py"),
+        runs=Runs("compact", 60),
+    ),
+    Mutant(
+        name="a-log-limit-deletes-a-compacted-topic",
+        path="node/cleaner/planner.py",
+        function="_protected",
+        before="in facts.runs_of(segment)",
+        after="in ()",
+        tests=("tests/unit/node/test_planner.py",),
+        runs=Runs("compact", 60),
     ),
     # Kafka transactions.
     Mutant(

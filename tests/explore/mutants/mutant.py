@@ -23,38 +23,23 @@ class Runs:
 
 
 @dataclass(frozen=True, slots=True)
-class Mutant:
-    """A bug by function and text, so that code may move around it.
+class Edit:
+    """A replacement by function and text, so that code may move around it."""
 
-    `before` stands exactly once in the function's source. A side that cannot notice has a reason in
-    `unseen`: "tests" or "runs" -> why.
-    """
-
-    name: str
     path: str  # of the file, in the repository
     function: str  # dotted: Class.method, or a function of the module
-    before: str
+    before: str  # occurs exactly once in the function's source
     after: str
-    tests: Sequence[str]  # arguments of pytest
-    runs: Runs = Runs()
-    unseen: dict[str, str] = field(default_factory=dict)
-
-    def plant(self, root: Path) -> str:
-        """Write the bug into the checkout at `root`; return the file's text before. Raises CannotPlant."""
-        file = root / self.path
-        source = file.read_text("utf-8")
-        file.write_text(self.planted(source), "utf-8")
-        return source
 
     def planted(self, source: str) -> str:
-        """Return a file's source with the bug in it. Raises CannotPlant."""
+        """Return a file's source with the edit in it. Raises CannotPlant."""
         start, end = self._extent(source)
         lines = source.splitlines(keepends=True)
         body = "".join(lines[start:end])
         if body.count(self.before) != 1:
             count = body.count(self.before)
             raise CannotPlant(
-                f"{self.name}: expected the text once in {self.function}, found it {count} times"
+                f"{self.path}: expected the text once in {self.function}, found it {count} times"
             )
         changed = body.replace(self.before, self.after)
         return "".join(lines[:start]) + changed + "".join(lines[end:])
@@ -70,10 +55,34 @@ class Mutant:
                 and child.name == name
             ]
             if len(found) != 1:
-                raise CannotPlant(
-                    f"{self.name}: expected one {self.function} in {self.path}, found {len(found)}"
-                )
+                raise CannotPlant(f"{self.path}: expected one {self.function}, found {len(found)}")
             node = found[0]
         assert isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef)
         assert node.end_lineno is not None
         return node.lineno - 1, node.end_lineno
+
+
+@dataclass(frozen=True, slots=True)
+class Mutant:
+    """A bug: one Edit, and `also` those that disable a second guard or an assertion against it.
+
+    A side that cannot notice has a reason in `unseen`: "tests" or "runs" -> why.
+    """
+
+    name: str
+    path: str
+    function: str
+    before: str
+    after: str
+    tests: Sequence[str]  # arguments of pytest
+    runs: Runs = Runs()
+    unseen: dict[str, str] = field(default_factory=dict)
+    also: Sequence[Edit] = ()
+
+    def planted(self, root: Path) -> dict[Path, str]:
+        """Return the files of the checkout at `root` that change, with their new text. Raises CannotPlant."""
+        sources: dict[Path, str] = {}
+        for edit in (Edit(self.path, self.function, self.before, self.after), *self.also):
+            file = root / edit.path
+            sources[file] = edit.planted(sources.get(file) or file.read_text("utf-8"))
+        return sources

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.explore.mutants.catalogue import MUTANTS
-from tests.explore.mutants.mutant import CannotPlant, Mutant
+from tests.explore.mutants.mutant import CannotPlant, Edit, Mutant, Runs
 from tests.explore.mutants.progress import Progress
 from tests.explore.mutants.workshop import Unsound, Workshop
 
@@ -18,11 +18,14 @@ ROOT = Path(__file__).resolve().parents[3]
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda each: each.name)
 def test_a_mutant_finds_its_place(mutant: Mutant) -> None:
-    source = (ROOT / mutant.path).read_text("utf-8")
-    planted = mutant.planted(source)
-    assert planted != source
-    ast.parse(planted)
-    assert all((ROOT / each).exists() for each in mutant.tests if each.startswith("tests/"))
+    for file, planted in mutant.planted(ROOT).items():
+        assert planted != file.read_text("utf-8")
+        ast.parse(planted)
+    assert mutant.tests or "tests" in mutant.unseen
+    for test in mutant.tests:
+        path, *names = test.split("::")
+        assert not path.startswith("tests/") or (ROOT / path).exists()
+        assert all(f" {name}" in (ROOT / path).read_text("utf-8") for name in names)
 
 
 def test_names_are_unique() -> None:
@@ -40,14 +43,23 @@ class Account:
 """
 
 
-def _mutant(function: str, before: str) -> Mutant:
-    return Mutant("toy", "toy.py", function, before, "True", ())
+def _edit(function: str, before: str) -> Edit:
+    return Edit("toy.py", function, before, "True")
 
 
 def test_only_the_named_function_changes() -> None:
-    planted = _mutant("Account.may_owe", "sum <= self.balance").planted(SOURCE)
+    planted = _edit("Account.may_owe", "sum <= self.balance").planted(SOURCE)
     assert planted.count("sum <= self.balance") == 1
     assert planted.index("return True") > planted.index("may_owe")
+
+
+def test_several_edits_of_one_file_add_up(tmp_path):
+    (tmp_path / "toy.py").write_text(SOURCE)
+    check = "sum <= self.balance"
+    mutant = Mutant(
+        "toy", "toy.py", "Account.may_pay", check, "True", (), also=[_edit("Account.may_owe", check)]
+    )
+    assert mutant.planted(tmp_path) == {tmp_path / "toy.py": SOURCE.replace(check, "True")}
 
 
 @pytest.mark.parametrize(
@@ -57,7 +69,7 @@ def test_only_the_named_function_changes() -> None:
 )
 def test_what_has_moved_is_said(function: str, before: str) -> None:
     with pytest.raises(CannotPlant, match="toy"):
-        _mutant(function, before).planted(SOURCE)
+        _edit(function, before).planted(SOURCE)
 
 
 def test_a_pass_resumes_after_the_mutants_that_were_noticed(tmp_path):
@@ -94,3 +106,27 @@ def test_a_workshop_runs_the_code_of_its_copy(tmp_path: Path) -> None:
             shop.noticed_by_tests(replace(canary, tests=("tests/missing",)))
     assert file.read_text("utf-8") == before
     assert not any(tmp_path.iterdir())
+
+
+@pytest.fixture(scope="module")
+def workshop(tmp_path_factory):
+    with Workshop(ROOT, tmp_path_factory.mktemp("workshop")) as shop:
+        yield shop
+
+
+@pytest.mark.long
+def test_a_transcript_that_changes_notices_nothing(workshop):
+    transcript = "tests/unit/raft/test_transcripts.py::test_read_index"
+    reworded = Mutant(
+        "reworded", "tests/unit/raft/story.py", "in_words", "still lead?", "lead?", (transcript,)
+    )
+    assert workshop.noticed_by_tests(reworded) is None
+    assert workshop.noticed_by_tests(replace(reworded, after='" + 1 + "')) == transcript
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "mutant", [each for each in MUTANTS if each.runs.seeds < Runs().seeds], ids=lambda each: each.name
+)
+def test_random_runs_notice_a_mutant_within_its_few_seeds(workshop, mutant):
+    assert workshop.noticed_by_runs(mutant)

@@ -9,12 +9,13 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
 from tests.explore.mutants.mutant import Mutant
+from tests.support.snapshots import RENEW
 from tests.unit.project.test_packages import FOLDERS
 
 PACKAGES: Final = [folder for folder in FOLDERS if folder != "quorumlog"]
@@ -90,20 +91,18 @@ class Workshop:
 
     def _failure(self, mutant: Mutant, command: Sequence[str]) -> str | None:
         """Return the output of a command that fails with the mutant planted; None if it passes."""
-        file = self._copy / mutant.path
-        # A bytecode file is matched by its source's size and time in seconds, which a mutant may keep.
-        bytecode = Path(importlib.util.cache_from_source(str(file)))
-        source = mutant.plant(self._copy)
+        planted = mutant.planted(self._copy)
+        originals = {file: file.read_text("utf-8") for file in planted}
         try:
-            bytecode.unlink(missing_ok=True)
+            _write(planted)
             code, output = self._run(command)
         finally:
-            file.write_text(source, "utf-8")
-            bytecode.unlink(missing_ok=True)
+            _write(originals)
         return None if code == 0 else output
 
     def _run(self, command: Sequence[str]) -> tuple[int, str]:
-        environment = {**os.environ, "PYTHONPATH": str(self._copy)}
+        # Transcripts and snapshots renew themselves: a diff that a developer could accept notices nothing.
+        environment = {**os.environ, "PYTHONPATH": str(self._copy), RENEW: "1"}
         with subprocess.Popen(
             [sys.executable, *command],
             cwd=self._copy,
@@ -122,6 +121,13 @@ class Workshop:
                 os.killpg(process.pid, signal.SIGKILL)
                 raise
         return process.returncode, output
+
+
+def _write(sources: Mapping[Path, str]) -> None:
+    for file, source in sources.items():
+        file.write_text(source, "utf-8")
+        # A bytecode file is matched by its source's size and time in seconds, which a mutant may keep.
+        Path(importlib.util.cache_from_source(str(file))).unlink(missing_ok=True)
 
 
 def _found(pattern: str, output: str) -> str:

@@ -18,6 +18,6 @@ unsynced bytes, page by page and sector by sector. TCP loses nothing within a co
 partition holds back arrive when it heals, unless an end has given the connection up by then. Threads are
 pieces of work that take effect at one moment between hand-over and result.
 
-`make simulate` runs many seeds (__main__.py), test_runs.py some hundred. corrections.py takes the corrections
-of the engine away, one at a time, and test_corrections.py asks that each be missed.
+`make simulate` runs many seeds (__main__.py), test_runs.py some hundred. tests/explore/mutants plants bugs, one
+at a time, and requires the runs to find each.
 """
