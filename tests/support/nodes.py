@@ -1,7 +1,6 @@
-"""Clusters of real node processes for tests; quorumlog.local starts each process.
+"""NodeCluster: a LocalCluster for tests that configure, start and inspect single nodes.
 
-A NodeCluster is a context manager that leaves no process behind: each node is killed when the block ends, and
-by the kernel if the test process itself dies. conftest.py adds the end of each node's log to a failure.
+conftest.py adds the end of each node's log to a failure.
 """
 
 from __future__ import annotations
@@ -9,16 +8,17 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
-import signal
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import asdict, replace
 from pathlib import Path
-from types import TracebackType
 
 from quorumlog.local import process
-from quorumlog.local.addresses import Addresses, free_ports
+from quorumlog.local.addresses import Addresses, free_addresses, free_ports, with_kafka
+from quorumlog.local.cluster import ProcessCluster
 from quorumlog.proto import service_pb2
+from quorumlog.testing.cluster import LocalCluster
 from tests.support.certificates import TestAuthority
 from tests.support.observer import Observer
 from tests.support.replica import Replica
@@ -97,12 +97,28 @@ class NodeProcess(process.NodeProcess):
         return f"--- {self.node_id}: the end of {self.log} ---\n{self.log_text()[-_LOG_TAIL_BYTES:]}"
 
 
-class NodeCluster:
-    """Some nodes of one cluster, on loopback.
+class _Processes(ProcessCluster):
+    start_timeout_s, stop_timeout_s = 30 * UNIT_S, 20 * UNIT_S
 
-    - A node's ports and data directory never change.
-    - `settings` are more settings by their dotted keys, the same for every node.
-    - With an `authority` nodes speak TLS; what looks at them shows a certificate that names no role.
+    def __init__(self, directory, addresses, settings, authority):
+        super().__init__(directory, addresses, settings=settings)
+        self._authority = authority
+        self.tls = authority and authority.client("observer")
+
+    def add(self, node_id, addresses):
+        self._nodes[node_id] = NodeProcess(node_id, self.directory / node_id, replace(addresses, http=""))
+
+    def settings_of(self, node_id):
+        files = asdict(self._authority.node(node_id)) if self._authority else {}
+        return super().settings_of(node_id) | {f"tls.{name}": str(file) for name, file in files.items()}
+
+
+class NodeCluster(LocalCluster):
+    """Nodes that are configured at once, but run only after start(). They have no HTTP port.
+
+    - They run the production entry point, which every release has, and dial each other directly. For network
+      and disk faults, use a LocalCluster. With `relays`, they dial a proxy that the caller runs.
+    - `settings` are not checked. With an `authority`, nodes speak TLS with its certificates.
     """
 
     def __init__(
@@ -113,80 +129,68 @@ class NodeCluster:
         *,
         name: str = "test",
         authority: TestAuthority | None = None,
+        kafka: bool = False,
+        relays: bool = False,
     ) -> None:
-        self._directory = directory
-        self._settings = {"cluster": name, **(settings or {})}
-        self.nodes: dict[str, NodeProcess] = {}
-        for number in range(1, count + 1):
-            self._add(f"n{number}")
-        for node in self:
-            node.configure(
-                {"peers": self._peers(), **self._settings, **_tls_settings(authority, node.node_id)}
-            )
-        self.tls = authority.client("observer") if authority is not None else None
-        self._observer = Observer({node.node_id: node.client_address for node in self}, self.tls)
+        self._authority, self._has_relays = authority, relays
+        defaults = {"cluster": name} | ({"kafka.auto_create_topics": False} if kafka else {})
+        super().__init__(directory, count, kafka=kafka, settings=defaults | dict(settings or {}))
+        self._nodes.configure()
+        self.observer = Observer({node.node_id: node.client_address for node in self}, self.tls)
+
+    def _new_nodes(self) -> ProcessCluster:
+        addresses = free_addresses(self._count, relays=self._has_relays)
+        addresses = with_kafka(addresses) if self._has_kafka else addresses
+        return _Processes(self._directory, addresses, self._settings, self._authority)
+
+    def _disk_faults(self, node_id: str) -> Path:
+        raise NotImplementedError("these nodes would ignore disk faults: use a LocalCluster")
 
     def __enter__(self) -> NodeCluster:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._observer.close()
-        for node in self:
-            if node.is_running:
-                node.kill()
+    def __exit__(self, *error) -> None:
+        self.observer.close()
+        super().__exit__(*error)
 
     def __getitem__(self, node_id: str) -> NodeProcess:
-        return self.nodes[node_id]
+        return self._nodes[node_id]
 
     def __iter__(self) -> Iterator[NodeProcess]:
-        return iter(self.nodes.values())
+        return iter(self._nodes)
+
+    @property
+    def nodes(self) -> dict[str, NodeProcess]:
+        """All nodes by id, running or not."""
+        return {node.node_id: node for node in self}
 
     @property
     def bootstrap_servers(self) -> list[str]:
         """The client addresses of all nodes, running or not."""
-        return [node.client_address for node in self]
-
-    def start(self, *node_ids: str) -> None:
-        """Start these nodes (all that do not run, when none is named) and wait until each serves."""
-        nodes = [self.nodes[name] for name in node_ids] or [node for node in self if not node.is_running]
-        for node in nodes:
-            node.start()
-        for node in nodes:
-            node.wait_until_serving()
+        return self._nodes.servers
 
     def another(self, node_id: str) -> NodeProcess:
         """Configure one more node, which knows the others and itself; it is not started, and no member."""
-        node = self._add(node_id)
-        node.configure({**self._settings, "peers": self._peers()})
-        self._observer.know(node_id, node.client_address)
-        return node
+        self._nodes.add(node_id, *free_addresses(1))
+        self[node_id].configure(self._nodes.settings_of(node_id))
+        self.observer.know(node_id, self.address(node_id))
+        return self[node_id]
 
-    def _add(self, node_id: str) -> NodeProcess:
-        client, peer, wire = free_ports(3)
-        addresses = Addresses(*(f"127.0.0.1:{port}" for port in (client, peer)), wire=f"127.0.0.1:{wire}")
-        self.nodes[node_id] = NodeProcess(node_id, self._directory / node_id, addresses)
-        return self.nodes[node_id]
+    def start(self, *node_ids: str) -> None:
+        """Start these nodes (all that do not run, when none is named) and wait until each serves."""
+        if names := node_ids or [node.node_id for node in self if not node.is_running]:
+            super().start(*names)
 
-    def _peers(self) -> list[str]:
-        return [f"{node.node_id}={node.peer_address}" for node in self]
+    def stop(self, *node_ids: str) -> None:
+        """SIGTERM to these nodes (default: all that run), at once; each must end with 0."""
+        names = node_ids or self.running
+        self._thread.run(self._nodes.stop(*names))
+        for name in names:
+            self[name].check_stopped()
 
-    def stop(self) -> None:
-        """SIGTERM to all that run, at once; each must end with 0."""
-        running = [node for node in self if node.is_running]
-        for node in running:
-            node.terminate()
-        for node in running:
-            node.check_stopped()
-
-    def kill_all(self) -> None:
-        """SIGKILL to all that run, before any of them is waited for."""
-        running = [node for node in self if node.is_running]
-        for node in running:
-            os.kill(node.pid, signal.SIGKILL)
-        for node in running:
-            node.wait_for_exit()
+    def kill_all(self, *node_ids: str) -> None:
+        """SIGKILL to these nodes (default: all that run), before any of them is waited for."""
+        self._thread.run(self._nodes.kill(*node_ids))
 
     @property
     def running(self) -> list[str]:
@@ -195,15 +199,15 @@ class NodeCluster:
 
     def replica(self, node_id: str) -> Replica:
         """Stubs to this node."""
-        return self._observer.replica(node_id)
+        return self.observer.replica(node_id)
 
     def status(self, node_id: str) -> service_pb2.NodeStatus | None:
         """What the node says of itself, or None while it does not answer."""
-        return self._observer.status(node_id)
+        return self.observer.status(node_id)
 
     def wait_for_leader(self, among: Iterable[str] | None = None, units: float = 30) -> str:
         """Return the node that leads and that all of `among` (default: all that run) follow."""
-        return self._observer.wait_for_leader(among or self.running, units)
+        return self.observer.wait_for_leader(among or self.running, units)
 
     def followers(self) -> list[str]:
         """The running followers, once all nodes agree on the leader."""
@@ -214,19 +218,8 @@ class NodeCluster:
         self, raft_index: int, among: Iterable[str] | None = None, units: float = 30
     ) -> None:
         """Wait until each of `among` (default: all that run) has applied the entry at `raft_index`."""
-        self._observer.wait_until_applied(raft_index, among or self.running, units)
+        self.observer.wait_until_applied(raft_index, among or self.running, units)
 
     def logs(self) -> str:
         """What every node says of itself and the end of its log: what a failing test shows."""
         return "\n".join(f"{self.status(node.node_id)}\n{node.log_tail()}" for node in self)
-
-
-def _tls_settings(authority: TestAuthority | None, node_id: str) -> dict[str, str]:
-    if authority is None:
-        return {}
-    files = authority.node(node_id)
-    return {
-        "tls.certificate": str(files.certificate),
-        "tls.key": str(files.key),
-        "tls.authority": str(files.authority),
-    }

@@ -1,13 +1,14 @@
-"""A cluster as seen from outside: the status of each node, and waiting for what they shall agree on."""
+"""Raw stubs to nodes of any kind and release: processes, containers or pods. No client routes or retries."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from contextlib import ExitStack
 
 import grpc
 
 from quorumlog.client.connection.tls import Tls
+from quorumlog.local.observer import followed_leader
 from quorumlog.proto import service_pb2
 from tests.support.replica import Replica, connected
 from tests.support.waiting import UNIT_S, eventually
@@ -41,37 +42,27 @@ class Observer:
             )
         return self._replicas[node_id]
 
-    def status(self, node_id: str) -> service_pb2.NodeStatus | None:
+    def status(self, node_id: str, units: float = 1) -> service_pb2.NodeStatus | None:
         """What the node says of itself, or None while it does not answer."""
         try:
-            return self.replica(node_id).status()
+            return self.replica(node_id).status(timeout_s=units * UNIT_S)
         except grpc.RpcError as error:
             if error.code() in _NOT_NOW:
                 return None
             raise
 
     def status_soon(self, node_id: str) -> service_pb2.NodeStatus | None:
-        """The same for a node that may be asleep: it has a fifth of a unit to answer."""
-        try:
-            return self.replica(node_id).status(timeout_s=UNIT_S / 5)
-        except grpc.RpcError as error:
-            if error.code() in _NOT_NOW:
-                return None
-            raise
+        """The same for a node that may be asleep."""
+        return self.status(node_id, units=0.2)
 
     def wait_for_leader(self, among: Iterable[str], units: float = 30) -> str:
         """Return the node of `among` that leads and that all of them follow, in one term."""
         names = sorted(among)
-        return eventually(lambda: self._agreed_leader(names), f"{names} agree on a leader", units)
 
-    def _agreed_leader(self, names: Sequence[str]) -> str | None:
-        statuses = [status for name in names if (status := self.status(name)) is not None]
-        views = {(status.leader_id, status.term) for status in statuses}
-        leaders = [status.node_id for status in statuses if status.role == "leader"]
-        if len(statuses) < len(names) or len(views) != 1 or len(leaders) != 1:
-            return None
-        leader_id, _ = views.pop()
-        return leaders[0] if leaders[0] == leader_id else None
+        def leader():
+            return followed_leader([status for name in names if (status := self.status(name))], len(names))
+
+        return eventually(leader, f"{names} agree on a leader", units).node_id
 
     def wait_until_applied(self, raft_index: int, among: Iterable[str], units: float = 30) -> None:
         """Wait until each of `among` has applied the entry at `raft_index`."""

@@ -12,7 +12,7 @@ from tests.cluster.kafka.wire import Wire, batch, creation, fetching
 from tests.cluster.tiering.conftest import value_of
 from tests.compat.previous.build import released_build
 from tests.conftest import SHOWN_ON_FAILURE
-from tests.support.nodes import NodeCluster, free_ports
+from tests.support.nodes import NodeCluster
 from tests.support.object_store import FaultyRelay
 from tests.support.smalldisk import SmallDisk
 from tests.support.waiting import UNIT_S, eventually
@@ -37,14 +37,8 @@ def relay(seaweed):
 
 @pytest.fixture
 def nodes(tmp_path, relay, request):
-    with NodeCluster(tmp_path, 3, SETTINGS) as cluster:
+    with NodeCluster(tmp_path, 3, SETTINGS, kafka=True) as cluster:
         request.node.stash[SHOWN_ON_FAILURE] = [cluster]
-        cluster.kafka = {}
-        for node, port in zip(cluster, free_ports(3), strict=True):
-            cluster.kafka[node.node_id] = f"127.0.0.1:{port}"
-            node.configure(
-                {"peers": cluster._peers(), **cluster._settings, "kafka.listen": f"127.0.0.1:{port}"}
-            )
         cluster.start()
         cluster.wait_for_leader()
         yield cluster
@@ -112,7 +106,7 @@ def test_an_outage_fails_remote_reads_and_delays_no_kafka_partition_beside_them(
     bucket = fill(client, seaweed)
     client.create_topic("tail")
     relay.fault = "silent"
-    with Wire(nodes.kafka[nodes.wait_for_leader()]) as wire:
+    with Wire(nodes[nodes.wait_for_leader()].addresses.kafka) as wire:
         assert wire.produce("tail", batch(b"new")).error_code == 0
         topics = fetching("events", {0: 0})["topics"] + fetching("tail", {0: 0})["topics"]
         request = fetching("tail", {0: 0}) | {"topics": topics, "max_wait": 60_000, "min_bytes": 1}
@@ -175,7 +169,7 @@ def test_disks_that_fill_up_during_an_outage_recover_under_load(tmp_path, seawee
 
 def test_kafka_configs_take_effect_only_when_set_with_a_bucket(nodes, client, seaweed):
     tiered = {"remote.storage.enable": "true", "local.retention.ms": "5000"}
-    with Wire(nodes.kafka[nodes.wait_for_leader()]) as wire:
+    with Wire(nodes[nodes.wait_for_leader()].addresses.kafka) as wire:
         wire.create("events", 1, tiered)
         assert set_configs(wire, "events") == tiered
         client.set_setting("tiering.bucket", f"s3://{seaweed.new_bucket()}")

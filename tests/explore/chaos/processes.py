@@ -14,8 +14,7 @@ from pathlib import Path
 from tests.explore.chaos import plan, store
 from tests.explore.chaos.proxy import Link, Proxy
 from tests.explore.chaos.target import Target, possible, settings
-from tests.support.nodes import NodeCluster, free_ports
-from tests.support.observer import Observer
+from tests.support.nodes import NodeCluster
 from tests.support.smalldisk import SmallDisk
 
 _IN_THIS_PROXY = (
@@ -38,24 +37,17 @@ class Processes(Target):
         missing: Iterable[str] = (),
         tiers: bool = False,
     ) -> None:
-        self.nodes = [f"n{number}" for number in range(1, count + 1)]
-        relays = {node: f"127.0.0.1:{port}" for node, port in zip(self.nodes, free_ports(count), strict=True)}
-        peers = [f"{node}={relay}" for node, relay in relays.items()]
-        own = {**settings(), **(store.SETTINGS if tiers else {}), "peers": peers}
-        self._cluster = NodeCluster(directory, count, own, name="chaos")
+        own = {**settings(), **(store.SETTINGS if tiers else {})}
+        self._cluster = NodeCluster(directory, count, own, name="chaos", kafka=True, relays=True)
         self._tiers = tiers
-        self._proxy = Proxy(
-            {node: (relays[node], self._cluster[node].peer_address) for node in self.nodes}, seed
-        )
         self._running = ExitStack()
-        self.servers = {node: self._cluster[node].client_address for node in self.nodes}
-        self.kafka = {
-            node: f"127.0.0.1:{port}" for node, port in zip(self.nodes, free_ports(count), strict=True)
-        }
-        for node, address in self.kafka.items():
-            self._cluster[node].environment["QUORUMLOG_KAFKA__LISTEN"] = address
-        self.peers = relays
-        self.observer = Observer(self.servers)
+        addresses = {node.node_id: node.addresses for node in self._cluster}
+        self._proxy = Proxy({node: (each.relay, each.peer) for node, each in addresses.items()}, seed)
+        self.nodes = list(addresses)
+        self.servers = {node: each.client for node, each in addresses.items()}
+        self.kafka = {node: each.kafka for node, each in addresses.items()}
+        self.peers = {node: each.relay for node, each in addresses.items()}
+        self.observer = self._cluster.observer
         self.missing = dict.fromkeys(plan.REORDERS, _IN_THIS_PROXY)
         if not tiers:
             self.missing |= dict.fromkeys(plan.STORES, "tiering is off: it needs SeaweedFS's `weed` on PATH")
@@ -76,7 +68,6 @@ class Processes(Target):
                 starting.enter_context(self._disk)
             starting.enter_context(self._cluster)
             starting.enter_context(self._proxy)
-            starting.callback(self.observer.close)
             self._cluster.start()
             self._running = starting.pop_all()
         return self
@@ -85,19 +76,12 @@ class Processes(Target):
         self._running.close()
 
     def kill(self, nodes: Iterable[str]) -> None:
-        names = [node for node in nodes if self._cluster[node].is_running]
-        for node in names:
-            os.kill(self._cluster[node].pid, 9)
-        for node in names:
-            self._cluster[node].wait_for_exit()
+        if names := [node for node in nodes if self._cluster[node].is_running]:
+            self._cluster.kill_all(*names)
 
     def stop(self, nodes: Iterable[str]) -> None:
-        names = [node for node in nodes if self._cluster[node].is_running]
-        for node in names:
-            os.kill(self._cluster[node].pid, 15)
-        for node in names:
-            code = self._cluster[node].wait_for_exit()
-            assert code == 0, f"{node} ended with {code} after SIGTERM\n{self._cluster[node].log_tail()}"
+        if names := [node for node in nodes if self._cluster[node].is_running]:
+            self._cluster.stop(*names)
 
     def start(self, nodes: Iterable[str]) -> None:
         names = [node for node in nodes if not self._cluster[node].is_running]
