@@ -8,16 +8,15 @@ import asyncio
 import json
 import os
 import shutil
-import socket
 import subprocess
-from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
-from threading import Thread
 from unittest.mock import patch
 
+from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.local.addresses import free_ports
+from quorumlog.testing.relay import Relay
 from tests.support.waiting import eventually
 
 WEED = shutil.which("weed")
@@ -128,7 +127,7 @@ class Seaweed:
         return False
 
 
-class FaultyRelay:
+class FaultyRelay(Relay):
     """Forwards to the store from a thread. `fault` applies to the requests whose method is in `methods`.
 
     down: the connection is reset; silent: nothing is forwarded until the fault ends; throttled: 503;
@@ -136,69 +135,42 @@ class FaultyRelay:
     """
 
     def __init__(self, target_port):
+        super().__init__()
         self.fault = None
         self.methods = (b"GET", b"PUT", b"DELETE")
         self.only = b""  # the fault applies only to requests that contain this
         self.requests = []  # the first line of each
-        self._target_port = target_port
+        self._target = f"127.0.0.1:{target_port}"
+        self._rejected, self._muted = set(), set()  # pipes
 
     def __enter__(self):
-        listening = socket.create_server(("127.0.0.1", 0))
-        self.port, self._stopped = listening.getsockname()[1], Future()
-        self._thread = Thread(target=asyncio.run, args=[self._run(listening)], daemon=True)
-        self._thread.start()
+        self._thread = LoopThread()
+        address = self._thread.run(self.serve("store", "127.0.0.1:0", self._target, dialler="node"))
+        self.port = int(address.rpartition(":")[2])
         return self
 
     def __exit__(self, *_):
-        self._stopped.set_result(None)
-        self._thread.join()
+        self._thread.run(self.close())
+        self._thread.stop()
 
-    async def _run(self, listening):
-        server = await asyncio.start_server(self._serve, sock=listening)
-        await asyncio.wrap_future(self._stopped)
-        server.close()
-
-    async def _serve(self, reader, writer):
-        store, is_muted = None, asyncio.Event()
-        try:
-            with suppress(OSError, asyncio.CancelledError):
-                from_store, store = await asyncio.open_connection("127.0.0.1", self._target_port)
-                responding = asyncio.create_task(_pipe(from_store, writer, is_muted))
-                try:
-                    await self._forward(reader, writer, store, is_muted)
-                finally:
-                    responding.cancel()
-        finally:
-            for each in filter(None, (writer, store)):
-                each.transport.abort()
+    async def intercept(self, pipe, link, chunk):
+        if link == ("store", "node"):
+            if pipe in self._muted and not chunk.startswith(b"HTTP/1.1 100"):
+                raise ConnectionResetError
+        elif (method := chunk[:8].partition(b" /")[0]) in (b"GET", b"PUT", b"DELETE"):
+            self.requests.append(chunk.partition(b"\r\n")[0].decode())
+            while (fault := self._fault_for(method, chunk)) == "silent":  # noqa: ASYNC110 - another thread sets it
+                await asyncio.sleep(0.02)
+            if fault in ("throttled", "denied"):
+                status, body = (503, THROTTLED) if fault == "throttled" else (403, DENIED)
+                head = f"HTTP/1.1 {status} No\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n"
+                pipe.writers[0].write(head.encode() + body)
+                self._rejected.add(pipe)
+            elif fault == "unanswered":
+                self._muted.add(pipe)
+            elif fault is not None:
+                raise ConnectionResetError
+        return b"" if pipe in self._rejected else chunk
 
     def _fault_for(self, method, request):
         return self.fault if method in self.methods and self.only in request else None
-
-    async def _forward(self, reader, writer, store, is_muted):
-        while chunk := await reader.read(1 << 20):
-            if (method := chunk[:8].partition(b" /")[0]) in (b"GET", b"PUT", b"DELETE"):
-                self.requests.append(chunk.partition(b"\r\n")[0].decode())
-                while (fault := self._fault_for(method, chunk)) == "silent":  # noqa: ASYNC110 - another thread sets it
-                    await asyncio.sleep(0.02)
-                if fault in ("throttled", "denied"):
-                    status, body = (503, THROTTLED) if fault == "throttled" else (403, DENIED)
-                    head = f"HTTP/1.1 {status} No\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n"
-                    writer.write(head.encode() + body)
-                    await reader.read()
-                if fault == "unanswered":
-                    is_muted.set()
-                elif fault is not None:
-                    return
-            store.write(chunk)
-            await store.drain()
-
-
-async def _pipe(source, sink, is_muted):
-    with suppress(OSError):
-        while chunk := await source.read(1 << 20):
-            if is_muted.is_set() and not chunk.startswith(b"HTTP/1.1 100"):
-                break
-            sink.write(chunk)
-            await sink.drain()
-    sink.transport.abort() if is_muted.is_set() else sink.close()

@@ -1,58 +1,42 @@
 """A connection between nodes that broke while idle does not make a healthy node look unreachable."""
 
 import asyncio
-from contextlib import suppress
 
 import pytest
 
 from quorumlog import AsyncClient
 from quorumlog.raft.base.status import PeerState
+from quorumlog.testing.relay import Relay
 
 
-class Proxy:
-    """Forwards connections. After `invalidate`, it resets each existing one when that next carries data."""
+class Proxy(Relay):
+    """After `invalidate`, it resets each existing connection when that next carries data."""
 
-    def __init__(self, address):
-        self._host, self._port = address.rsplit(":", 1)
-        self._generation = 0
-        self.connections = []
+    def __init__(self):
+        super().__init__()
+        self._invalid = set()
         self.was_reset = asyncio.Event()
 
     def invalidate(self):
-        self._generation += 1
+        self._invalid = set(self.pipes)
 
-    async def forward(self, reader, writer):
-        generation = self._generation
-        self.connections.append(writer)
-        node_reader, node_writer = await asyncio.open_connection(self._host, int(self._port))
-
-        async def pipe(source, sink):
-            with suppress(OSError):
-                while chunk := await source.read(65_536):
-                    if generation != self._generation:
-                        writer.transport.abort()
-                        self.was_reset.set()
-                        break
-                    sink.write(chunk)
-            sink.close()
-
-        await asyncio.gather(pipe(reader, node_writer), pipe(node_reader, writer))
+    async def intercept(self, pipe, link, chunk):
+        if pipe in self._invalid:
+            self.was_reset.set()
+            raise ConnectionResetError
+        return chunk
 
 
 @pytest.fixture
 async def proxied(pair):
     """Yield a client of n1, and the proxy through which n1 reaches n2. The connection is open and idle."""
     leader, follower = pair
-    proxy = Proxy(follower.address)
-    async with await asyncio.start_server(proxy.forward, "127.0.0.1", 0) as server:
-        address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    async with Proxy() as proxy:
+        address = await proxy.serve("n2", "127.0.0.1:0", follower.address, dialler="n1")
         leader.engine.peers["n2"] = PeerState("n2", "", True, address, "", 0)
         async with AsyncClient(leader.address) as client:
             assert (await client.status()).node("n2").reachable
             yield client, proxy
-        for connection in proxy.connections:
-            connection.transport.abort()
-        await asyncio.sleep(0.05)
 
 
 async def test_status_reconnects(proxied):

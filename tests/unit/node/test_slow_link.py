@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 
 import pytest
 
@@ -14,41 +14,21 @@ from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.grpc.link import GrpcLink
 from quorumlog.local.addresses import free_ports
 from quorumlog.proto import service_pb2
+from quorumlog.testing.relay import Relay
 from tests.support.local_node import batch_of
 
 BYTES_PER_S = 125_000  # 1 Mbit/s
 SEVEN_SECONDS = 7 * BYTES_PER_S  # longer than any silence that a client accepts
+LINKS = [("client", "node"), ("node", "client")]
 
 
 @asynccontextmanager
-async def slow_link(port, address, is_up):
-    """Pass the connections to a port on to an address, slowly, while the event is set."""
-    host, _, far_port = address.rpartition(":")
-    tasks = []
-
-    async def carry(reader, writer):
-        try:
-            with suppress(OSError):
-                while data := await reader.read(BYTES_PER_S // 20):
-                    await is_up.wait()
-                    writer.write(data)
-                    await asyncio.sleep(len(data) / BYTES_PER_S)
-        finally:
-            writer.close()
-
-    async def connect(near_reader, near_writer):
-        far_reader, far_writer = await asyncio.open_connection(host, int(far_port))
-        tasks.append(asyncio.create_task(carry(near_reader, far_writer)))
-        tasks.append(asyncio.create_task(carry(far_reader, near_writer)))
-
-    server = await asyncio.start_server(connect, "127.0.0.1", port)
-    try:
-        yield
-    finally:
-        server.close()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+async def slow_link(port, address):
+    """Yield a relay that passes the connections to a port on to an address, slowly."""
+    async with Relay() as relay:
+        await relay.obey({"links": LINKS, "shape": {"rate": BYTES_PER_S}})
+        await relay.serve("node", f"127.0.0.1:{port}", address, dialler="client")
+        yield relay
 
 
 async def read_to_the_end(stream):
@@ -56,16 +36,9 @@ async def read_to_the_end(stream):
         pass
 
 
-@pytest.fixture
-def is_up():
-    event = asyncio.Event()
-    event.set()
-    return event
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("wire", ["grpc", "fast"])
-async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, is_up, wire):
+async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, wire):
     port, wire_port, far_wire_port = free_ports(3)
     address, far_wire = f"127.0.0.1:{port}", f"127.0.0.1:{far_wire_port}"
     fast = {"wire__listen": far_wire, "wire__advertised": f"127.0.0.1:{wire_port}"} if wire == "fast" else {}
@@ -85,22 +58,22 @@ async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, 
         async with client, client.consumer("down", end="latest", from_node=address) as consumer:
             return [record.value async for record in consumer]
 
-    async with slow_link(port, node.address, is_up), slow_link(wire_port, far_wire, is_up):
+    async with slow_link(port, node.address), slow_link(wire_port, far_wire):
         _, values = await asyncio.gather(send(), read())
     assert values == [value]
 
 
 @pytest.mark.slow
-async def test_a_stream_ends_when_its_node_falls_silent(start_node, is_up, monkeypatch):
+async def test_a_stream_ends_when_its_node_falls_silent(start_node, monkeypatch):
     monkeypatch.setattr("quorumlog.client.grpc.channels._STREAM_OPTIONS", ())  # no pings of its own
     node, (port,) = await start_node(), free_ports(1)
     await node.create("quiet")
     link, target = GrpcLink("test"), Target(f"127.0.0.1:{port}")
-    async with slow_link(port, node.address, is_up):
+    async with slow_link(port, node.address) as relay:
         await link.call(target, service_pb2.StatusRequest(local=True), 30)
         stream = link.open_consume(target, service_pb2.ConsumeRequest(topic="quiet"))
         assert await stream.accepted()
-        is_up.clear()
+        await relay.obey({"links": LINKS, "shape": {"hold": True}})
         with pytest.raises(errors.Unavailable, match=causes.NO_PONG):
             await read_to_the_end(stream)
         await link.close()
