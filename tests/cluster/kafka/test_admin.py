@@ -8,6 +8,7 @@ from uuid import uuid4
 import pytest
 from kio.schema.errors import ErrorCode
 
+from quorumlog.node.kafka.topic_configs import CONFIGS
 from quorumlog.testing.kafka import KafkaCluster
 from tests.cluster.kafka.wire import (
     BROKER_RESOURCE,
@@ -289,6 +290,43 @@ def test_broker_configs_are_read_only(wire):
     )
 
 
+def test_every_config_has_a_value_and_a_source(wire):
+    wire.create("t", 3)
+    created = wire.create("new", configs={"retention.ms": "5000"}).configs
+    for entries in (created, wire.configs("new").values()):
+        assert {each.name: each.config_source for each in entries} == dict.fromkeys(CONFIGS, 5) | {
+            "retention.ms": 1
+        }
+        assert None not in [each.value for each in entries]
+    assert [wire.configs("t")[each].value for each in ("cleanup.policy", "retention.ms")] == ["delete", "-1"]
+
+
+def test_incremental_alter_configs(wire):
+    wire.create("t", 3)
+
+    def alter(*changes, validate_only=False):
+        resources = [
+            {
+                "resource_type": TOPIC_RESOURCE,
+                "resource_name": topic,
+                "configs": [{"name": name, "config_operation": operation, "value": value}],
+            }
+            for topic, name, operation, value in changes
+        ]
+        response = wire.call("IncrementalAlterConfigs", 1, resources=resources, validate_only=validate_only)
+        return [each.error_code.name for each in response.responses], wire.configs("t")[policy].value
+
+    policy, (delete, append, subtract) = "cleanup.policy", (1, 2, 3)
+    assert alter(("t", policy, append, "compact"), validate_only=True) == (["none"], "delete")
+    assert alter(("absent", policy, append, "compact"), ("t", policy, append, "compact,delete")) == (
+        ["unknown_topic_or_partition", "none"],
+        "delete,compact",
+    )
+    assert alter(("t", policy, subtract, "delete")) == (["none"], "compact")
+    assert alter(("t", "retention.ms", append, "1")) == (["invalid_config"], "compact")
+    assert alter(("t", policy, delete, None)) == (["none"], "delete")
+
+
 # The cluster.
 
 
@@ -345,3 +383,16 @@ def test_configs_report_the_retention_in_effect(tmp_path):
             ):
                 assert [entries["retention.ms"].value, entries["retention.bytes"].value] == expected
         assert wire.configs("1", BROKER_RESOURCE)["log.retention.ms"].value == "60000"
+
+
+def test_every_node_has_one_log_directory(quorumlog_kafka_cluster):
+    cluster = quorumlog_kafka_cluster
+    name = cluster.topic(partitions=2)
+    with Wire(cluster.kafka_address(cluster.wait_leader())) as wire:
+        wire.produce(name, batch(bytes(1_000)))
+    cluster.wait_caught_up()
+    for node_id in cluster.node_ids:
+        with Wire(cluster.kafka_address(node_id)) as wire:
+            assert len(wire.call("DescribeLogDirs", 4, topics=[]).results) == 1
+            (directory,) = wire.call("DescribeLogDirs", 4, topics=None).results
+        assert [each.partition_size >= 1_000 for each in directory.topics[0].partitions] == [True, False]

@@ -15,7 +15,7 @@ def kafka_checks(cluster, capfd):
     return {each["subject"]: each for each in printed["checks"] if each["name"] == "kafka"}
 
 
-def test_pitfall_24_a_node_without_a_listener_or_with_a_wrong_address(tmp_path, capfd):
+def test_a_node_without_a_listener_or_with_a_wrong_address(tmp_path, capfd):
     first, second, closed = (f"127.0.0.1:{port}" for port in free_ports(3))
     with NodeCluster(tmp_path, 3) as cluster:
         cluster["n1"].environment = {"QUORUMLOG_KAFKA__LISTEN": first}
@@ -26,7 +26,7 @@ def test_pitfall_24_a_node_without_a_listener_or_with_a_wrong_address(tmp_path, 
     assert outcomes == {"n1": "ok", "n2": "warning", "n3": "failed"}
 
 
-def test_pitfall_6_the_log_of_a_release_serves_kafka_clients_only_after_the_upgrade(tmp_path, capfd):
+def test_the_log_of_a_release_serves_kafka_clients_only_after_the_upgrade(tmp_path, capfd):
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with NodeCluster(tmp_path, 1) as cluster:
         cluster["n1"].environment = dict(released_build("35a39b7").environment)

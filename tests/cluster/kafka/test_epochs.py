@@ -16,7 +16,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.testing.kafka import KafkaCluster
 from tests.cluster.kafka.test_restore import cli, send
-from tests.cluster.kafka.wire import Wire, batch, batches_of, eventually, fetching, roles
+from tests.cluster.kafka.wire import LATEST, Wire, batch, batches_of, errors_of, eventually, fetching, roles
 from tests.unit.node.conftest import start_node  # noqa: F401
 from tests.unit.node.test_merged_batches import archive
 
@@ -138,3 +138,20 @@ def test_a_restore_raises_the_epoch_within_31_bits_whatever_the_clock_says(time_
     epochs.record(5, 70, 0)
     epochs.record(index := 6 + RESTORE_INDEX_GAP, 1, time_ms)
     assert 65_536 < epochs.of_term(1, index) == epochs.of_term(2, index) - 1 < 2**31 - 10**8
+
+
+def test_leader_epochs_rise_and_that_of_metadata_is_never_fenced(quorumlog_kafka_cluster):
+    """A fenced client refreshes its metadata, and would retry forever if that epoch were refused too."""
+    cluster = quorumlog_kafka_cluster
+    name = cluster.topic()
+    _, follower = roles(cluster)
+    with Wire(cluster.kafka_address(follower)) as wire:
+        before = wire.describe(name).partitions[0].leader_epoch
+        cluster.client().transfer_leadership(follower)
+        after = wire.describe(name).partitions[0].leader_epoch
+        assert after > before
+        for epoch, errors in (before, {"fenced_leader_epoch"}), (after, set()), (0, set()), (-1, set()):
+            partition = {"current_leader_epoch": epoch, "last_fetched_epoch": epoch, "timestamp": LATEST}
+            topics = [{"topic": name, "name": name, "partitions": [partition]}]
+            assert errors_of(wire.call("Fetch", 12, topics=topics)) == errors
+            assert errors_of(wire.call("ListOffsets", 7, topics=topics)) == errors

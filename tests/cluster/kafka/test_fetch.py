@@ -179,6 +179,13 @@ def test_max_bytes_is_shared_by_the_partitions_in_their_order(wire):
         assert [each.high_watermark for each in topic.partitions] == [1, 1, 1]
 
 
+def test_the_whole_batch_that_holds_the_offset_is_sent_whatever_its_size(wire):
+    values = [b"a" * 5_000, b"b", b"c"]
+    wire.produce("t", batch(*values), partition=1)
+    (topic,) = wire.call("Fetch", 12, **fetching("t", {0: 0, 1: 2}, 1), max_bytes=1).responses
+    assert values_of(topic.partitions[1]) == values
+
+
 # Gaps.
 
 
@@ -222,6 +229,18 @@ def test_trimmed_records_are_out_of_range(wire, client, kind):
     fetched = wire.fetch("t", 3)
     assert (fetched.log_start_offset, fetched.high_watermark, fetched.records) == (3, 3, b"")
     assert wire.list_offset("t", 0).offset == wire.list_offset("t", LARGEST).offset == -1
+
+
+def test_a_gap_at_the_end_is_a_control_batch(quorumlog_kafka, wire):
+    for value in (b"a", b"b", b"c"):
+        wire.produce("t", batch(value))
+    for offset in (1, 2):
+        quorumlog_kafka.client().redact("t", 0, offset)
+    (marker,) = batches_of(wire.fetch("t", 1))
+    assert (marker.is_control, marker.base_offset, marker.next_offset, marker.producer_id) == (True, 2, 3, 0)
+    assert marker.records[0].key == b"\0\0\0\1"  # a commit
+    wire.produce("t", batch(b"d"))
+    assert [(each.is_control, each.base_offset) for each in batches_of(wire.fetch("t", 1))] == [(False, 3)]
 
 
 # Native records.
@@ -296,6 +315,12 @@ def test_a_lookup_among_thousands_of_batches(wire, client):
     client.trim_topic("t", 8, partition=0)
     assert [found(wire, each)[0] for each in (0, 2_047, 2_048, 4_100, 4_200)] == [8, 2_047, 2_048, 4_100, -1]
     assert found(wire, LARGEST) == (4_199, 4_199)
+
+
+def test_a_lookup_by_time_gives_the_exact_record_or_none(wire):
+    wire.produce("t", batch(*(Record(b"v", timestamp=each) for each in (100, 200, 300)), codec=1))
+    found = [wire.list_offset("t", each) for each in (100, 101, 300, 301)]
+    assert [(each.offset, each.timestamp) for each in found] == [(0, 100), (1, 200), (2, 300), (-1, -1)]
 
 
 # Followers.

@@ -256,7 +256,7 @@ def test_only_a_member_of_the_current_generation_commits(scene):
     assert scene.offsets() == {0: 2}
 
 
-def test_pitfall_16_a_static_member_restarts_without_a_rebalance(scene):
+def test_a_static_member_restarts_without_a_rebalance(scene):
     members = {name: scene.member(group_instance_id=name) for name in ("a", "b")}
     scene.split(*members.values())
     for name, other in (("a", "b"), ("b", "a")):  # one of them is the group's leader
@@ -269,7 +269,7 @@ def test_pitfall_16_a_static_member_restarts_without_a_rebalance(scene):
     assert {each.group_instance_id for each in scene.described().members} == {"a", "b"}
 
 
-def test_pitfall_16_a_second_process_with_the_instance_id_fences_the_first(scene):
+def test_a_second_process_with_the_instance_id_fences_the_first(scene):
     first = scene.member(group_instance_id="a")
     scene.split(first)
     second = scene.member(group_instance_id="a")
@@ -280,7 +280,7 @@ def test_pitfall_16_a_second_process_with_the_instance_id_fences_the_first(scene
     assert scene.offsets() == {0: 2}
 
 
-def test_pitfall_16_a_fenced_static_member_stays_fenced_after_a_failover(three):
+def test_a_fenced_static_member_stays_fenced_after_a_failover(three):
     with three.wire() as wire:
         old, new = (join_alone(wire, instance_id="a") for _ in range(2))
     assert old["generation_id"] == new["generation_id"]
@@ -294,7 +294,7 @@ def test_pitfall_16_a_fenced_static_member_stays_fenced_after_a_failover(three):
     assert not three.client.describe_group(GROUP, consistency="linearizable").members
 
 
-def test_pitfall_19_an_offset_that_was_never_committed_is_minus_1_without_an_error(scene):
+def test_an_offset_that_was_never_committed_is_minus_1_without_an_error(scene):
     member, topic = scene.member(subscribes=False), scene.topic
     assert member.committed() == OFFSET_INVALID
     member.commit(3, 1)
@@ -310,7 +310,7 @@ def test_pitfall_19_an_offset_that_was_never_committed_is_minus_1_without_an_err
     assert [each.name for each in scene.client.list_groups()] == [GROUP]
 
 
-def test_pitfall_20_a_node_that_cannot_know_an_offset_says_so(three):
+def test_a_node_that_cannot_know_an_offset_says_so(three):
     cluster, asked = three.cluster, {three.topic: [0]}
     old = cluster.wait_leader()
     with three.wire(next(each for each in cluster.node_ids if each != old)) as follower:
@@ -329,7 +329,7 @@ def test_pitfall_20_a_node_that_cannot_know_an_offset_says_so(three):
     assert three.member(subscribes=False).committed() == 3
 
 
-def test_pitfall_21_only_the_leader_lists_groups(three):
+def test_only_the_leader_lists_groups(three):
     three.member(subscribes=False).commit(1)
     three.cluster.wait_caught_up()
     for node_id in three.cluster.node_ids:

@@ -207,7 +207,7 @@ def test_a_repeated_join_starts_a_rebalance_only_for_the_leader_or_with_new_meta
     assert stable("a", "b").join("a") == []
 
 
-def test_pitfall_16_a_restarted_static_member_keeps_its_assignment_and_fences_its_predecessor():
+def test_a_restarted_static_member_keeps_its_assignment_and_fences_its_predecessor():
     driver = stable("a", b="static")
     joined = driver.join("b2", "static", {"range": subscription("t", extra=b"other user data")})
     assert joined == []
