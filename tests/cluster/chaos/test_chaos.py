@@ -1,9 +1,8 @@
-"""Short rounds of chaos with a fixed seed; `make chaos` has the long ones."""
+"""Short rounds of chaos with the run's seed; `make chaos` has the long ones."""
 
 from __future__ import annotations
 
 import json
-import os
 from pathlib import Path
 
 import docker
@@ -14,8 +13,9 @@ from tests.explore.chaos.containers import Containers
 from tests.explore.chaos.processes import Processes
 from tests.explore.chaos.run import Options, Report, Run
 from tests.explore.chaos.target import Target
+from tests.support.seeds import seed_for
 
-SEED = int(os.environ.get("QUORUMLOG_TEST_SEED", "20"))
+SEED = seed_for("chaos")
 HOLD_S_MAX = 1.2  # longer than an election takes
 QUIET_S_MAX = 0.3
 
@@ -32,6 +32,16 @@ ON_PROCESSES = (
     "transfer_leadership",
     "remove_and_add_follower",
 )
+CRASHES = (
+    "kill_leader",
+    "kill_follower",
+    "kill_majority",
+    "kill_all",
+    "stop_leader",
+    "rolling_restart",
+    "pause_leader",
+    "pause_leader_kill_follower",
+)
 ON_CONTAINERS = (
     "kill_leader",
     "pause_leader",
@@ -43,11 +53,17 @@ ON_CONTAINERS = (
 
 
 @pytest.mark.timeout(300)
-def test_a_short_round_on_processes_breaks_no_promise(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+@pytest.mark.parametrize(
+    "kinds",
+    [pytest.param(ON_PROCESSES, id="mixed"), pytest.param(CRASHES, id="crashes", marks=pytest.mark.long)],
+)
+def test_a_short_round_on_processes_breaks_no_promise(
+    kinds: tuple[str, ...], tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
     """Each fault once, under load."""
     with Processes(tmp_path / "nodes", SEED) as target:
         request.node.stash[SHOWN_ON_FAILURE] = [target]
-        target.kinds = ON_PROCESSES
+        target.kinds = kinds
         judge(Run(target, each_once(target), tmp_path)(), target)
 
 

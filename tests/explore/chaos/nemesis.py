@@ -137,6 +137,17 @@ class Nemesis:
     def pause_majority(self) -> AbstractContextManager[None]:
         return self._paused(self._majority())
 
+    @contextmanager
+    def pause_leader_kill_follower(self) -> Iterator[None]:
+        """When the leader resumes, its uncommitted entries meet the log of the only other running node."""
+        leader = self._leader()
+        follower = self._dice.choice([node for node in self._target.nodes if node != leader])
+        self._detail.append(follower)
+        with self._paused([leader]):
+            self._target.kill([follower])
+            yield
+        self._target.start([follower])
+
     def stop_leader(self) -> AbstractContextManager[None]:
         return self._stopped([self._leader()])
 

@@ -21,6 +21,7 @@ ALWAYS: Final = (
     "pause_leader",
     "pause_follower",
     "pause_majority",
+    "pause_leader_kill_follower",
     "stop_leader",
     "rolling_restart",
     "restart_all",
