@@ -21,6 +21,7 @@ from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import batch_of
 from tests.support.nodes import NodeCluster
+from tests.support.seeds import seed_for
 from tests.support.waiting import UNIT_S, eventually
 
 # These tests are not about elections, and the machine may be busy. A leader that strangers keep from its work
@@ -165,8 +166,6 @@ def plain(request: pytest.FixtureRequest, running_plain: Abused) -> Abused:
 
 
 @pytest.fixture
-def dice() -> random.Random:
-    """Randomness from a seed that a failing test shows."""
-    seed = int(os.environ.get("QUORUMLOG_TEST_SEED", random.randrange(2**32)))
-    print(f"QUORUMLOG_TEST_SEED={seed}")
-    return random.Random(seed)
+def dice(request: pytest.FixtureRequest) -> random.Random:
+    """Randomness of this test's own, from the run's seed."""
+    return random.Random(seed_for(request.node.nodeid))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import random
 import signal
 from collections.abc import Callable, Iterator
@@ -20,6 +19,7 @@ from quorumlog.client.consumer.handover import Handover
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import crc32c
 from tests.support.fake_node import FakeCluster, Stored
+from tests.support.seeds import seed_for
 from tests.unit.client.conftest import addresses, fill
 
 RECORDS = 3000
@@ -67,7 +67,7 @@ def test_a_signal_loses_and_repeats_no_record(
     distant: FakeCluster, interrupting: None, take: Callable[[Consumer], list[int]]
 ) -> None:
     """The handler raises anywhere before the call returns; the position counts only returned records."""
-    seed = int(os.environ.get("QUORUMLOG_TEST_SEED", "1"))
+    seed = seed_for("signals while taking records")
     rng = random.Random(seed)
     with Client(addresses(distant)) as client:
         with client.producer(max_batch_size=700) as producer:
