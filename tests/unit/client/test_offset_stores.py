@@ -2,29 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
-import os
-import shutil
 import sqlite3
-import subprocess
-import sys
-import tempfile
-import threading
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable
 from contextlib import closing, contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 import pytest
 
 import quorumlog
-from quorumlog.client import AsyncpgOffsets, GroupFenced, Record, SqlOffsets, TopicPartition, UnknownOption
+from quorumlog.client import GroupFenced, Record, SqlOffsets, TopicPartition, UnknownOption
 from quorumlog.client.consumer.group.options import Claim
 from quorumlog.client.consumer.group.partitions import DetailedClaim
-from quorumlog.local.addresses import free_ports
 
 PLACE = TopicPartition("one", 0)
 Connect = Callable[[], Any]
@@ -38,49 +27,15 @@ def claim(fence: int, source: str = "log/1") -> Claim:
     return Claim(fence, 0, source)
 
 
-@pytest.fixture(scope="module")
-def postgres() -> Iterator[str]:
-    """A PostgreSQL server of our own; its address."""
-    found = [*Path("/usr/lib/postgresql").glob("*/bin"), Path(shutil.which("postgres") or "/none").parent]
-    programs = next((path for path in found if (path / "initdb").exists()), None)
-    if programs is None:
-        pytest.skip("PostgreSQL is not installed here")
-    # Not under pytest's directory: each start of pytest makes that private again.
-    directory = Path(tempfile.mkdtemp(prefix="quorumlog-postgres-"))
-    (port,) = free_ports(1)
-    as_user = []
-    if os.getuid() == 0:  # it refuses to run as root
-        shutil.chown(directory, "postgres")
-        for parent in directory.parents:  # TMPDIR may be private
-            if parent.stat().st_uid == 0 and parent != parent.parent:
-                parent.chmod(parent.stat().st_mode | 0o011)
-        as_user = ["runuser", "-u", "postgres", "--"]
-    subprocess.run(
-        [*as_user, programs / "initdb", "-D", directory / "data", "-U", "test", "--no-sync"],
-        check=True,
-        stdout=subprocess.DEVNULL,
-    )
-    options = f"-p {port} -c listen_addresses=127.0.0.1 -c unix_socket_directories={directory} -c fsync=off"
-    control = [*as_user, programs / "pg_ctl", "-D", directory / "data", "-w"]
-    subprocess.run(
-        [*control, "start", "-o", options, "-l", directory / "log"], check=True, stdout=subprocess.DEVNULL
-    )
-    yield f"postgresql://test@127.0.0.1:{port}/postgres"
-    subprocess.run([*control, "stop", "-m", "immediate"], check=True, stdout=subprocess.DEVNULL)
-    shutil.rmtree(directory)
+@pytest.fixture
+def connect(tmp_path: Path) -> Connect:
+    """How to connect to an empty database. tests/system/postgres overrides this fixture and the next."""
+    return lambda: sqlite3.connect(tmp_path / "bar.db", timeout=0.2)
 
 
-@pytest.fixture(params=["sqlite3", pytest.param("psycopg", marks=pytest.mark.slow)])
-def connect(request: pytest.FixtureRequest, tmp_path: Path) -> Connect:
-    """How to connect to an empty database."""
-    if request.param == "sqlite3":
-        return lambda: sqlite3.connect(tmp_path / "bar.db", timeout=0.2)
-    psycopg = pytest.importorskip("psycopg")
-    address = request.getfixturevalue("postgres")
-    with closing(psycopg.connect(address, autocommit=True)) as database:
-        database.execute("drop schema public cascade")
-        database.execute("create schema public")
-    return lambda: psycopg.connect(address)
+@pytest.fixture
+def sqlalchemy_url(tmp_path):
+    return f"sqlite:///{tmp_path}/db"
 
 
 @pytest.mark.slow
@@ -177,38 +132,6 @@ def insert(database: Any, each: Record[bytes, bytes]) -> None:
     database.cursor().execute(f"insert into drinks values ({each.offset})")
 
 
-async def test_the_same_with_asyncpg(postgres: str) -> None:
-    asyncpg = pytest.importorskip("asyncpg")
-
-    async def connect() -> Any:
-        return await asyncpg.connect(postgres)
-
-    old, new = (AsyncpgOffsets(connect, "offsets_of_asyncpg") for _ in range(2))
-    await old.create_table()
-    assert await old.claim("billing", {PLACE: claim(5)}) == {PLACE: 0}
-    database = await connect()
-    try:
-        await old.save(database, record(0))
-        assert await new.claim("billing", {PLACE: claim(6)}) == {PLACE: 1}
-        with pytest.raises(GroupFenced):
-            await old.save(database, record(1))
-        with pytest.raises(GroupFenced):
-            await old.claim("billing", {PLACE: claim(5)})
-        await new.save(database, record(1), record(2))
-        assert await new.claim("billing", {PLACE: claim(6)}) == {PLACE: 3}
-        await new.save(database, record(5))
-        on_seek = DetailedClaim(8, 1, "log/1")
-        on_seek.sought_at = 7
-        assert await new.claim("billing", {PLACE: on_seek}) == {PLACE: 1}
-        await new.save(database, record(9))
-        restored = DetailedClaim(20, 1, "log/1")
-        restored.restored_ends = ((10, 4),)
-        assert await new.claim("billing", {PLACE: restored}) == {PLACE: 4}
-        await asyncio.gather(*(AsyncpgOffsets(connect, "made_together").create_table() for _ in range(6)))
-    finally:
-        await database.close()
-
-
 def check_two_starts(connect, transaction):
     """`transaction` is a context manager that gives what save() takes."""
     store = SqlOffsets(connect)
@@ -224,31 +147,11 @@ def check_two_starts(connect, transaction):
         store.claim("billing", {PLACE: claim(5)})
 
 
-@pytest.fixture
-def empty_postgres(postgres):
-    with pytest.importorskip("psycopg").connect(postgres) as database:
-        database.execute("drop table if exists quorumlog_offsets")
-    return postgres
-
-
 @pytest.mark.slow
-def test_rows_may_be_dictionaries_and_connections_a_subclass(empty_postgres):
-    psycopg = pytest.importorskip("psycopg")
-
-    class Own(psycopg.Connection):
-        pass
-
-    connect = partial(Own.connect, empty_postgres, row_factory=psycopg.rows.dict_row)
-    check_two_starts(connect, connect)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("database", ["sqlite", "postgresql"])
 @pytest.mark.parametrize("way", ["connection", "session", "raw_connection"])
-def test_connections_of_sqlalchemy(empty_postgres, tmp_path, database, way):
+def test_connections_of_sqlalchemy(sqlalchemy_url, way):
     sqlalchemy, orm = pytest.importorskip("sqlalchemy"), pytest.importorskip("sqlalchemy.orm")
-    urls = {"sqlite": f"sqlite:///{tmp_path}/db", "postgresql": empty_postgres.replace(":", "+psycopg:", 1)}
-    engine = sqlalchemy.create_engine(urls[database], poolclass=sqlalchemy.NullPool)
+    engine = sqlalchemy.create_engine(sqlalchemy_url, poolclass=sqlalchemy.NullPool)
     ways = {"connection": engine.connect, "session": orm.sessionmaker(engine)}
     connect = ways.get(way, engine.raw_connection)
 
@@ -259,47 +162,6 @@ def test_connections_of_sqlalchemy(empty_postgres, tmp_path, database, way):
             connection.commit()
 
     check_two_starts(connect, transaction)
-
-
-DJANGO = """
-import sys, django.conf, django.db.transaction
-from quorumlog.client import Record, SqlOffsets, TopicPartition
-from quorumlog.client.consumer.group.options import Claim
-
-postgres = dict(ENGINE="django.db.backends.postgresql", NAME="postgres", USER="test", HOST="127.0.0.1")
-sqlite = dict(ENGINE="django.db.backends.sqlite3", NAME="db")
-django.conf.settings.configure(DATABASES={"default": dict(postgres, PORT=sys.argv[1]), "file": sqlite})
-for name, database in ("default", django.db.connection), ("file", django.db.connections["file"]):
-    store, place = SqlOffsets(lambda: database), TopicPartition("one", 0)
-    store.create_table()
-    store.claim("billing", {place: Claim(5, 0, "log")})
-    for offset in 1, 2:
-        with django.db.transaction.atomic(name):
-            store.save(database, Record("one", 0, offset, 0, 0, None, b"", ()))
-            django.db.transaction.set_rollback(offset == 2, name)
-    assert store.claim("billing", {place: Claim(6, 0, "log")}) == {place: 2}
-"""
-
-
-@pytest.mark.slow
-def test_connections_of_django(empty_postgres, tmp_path):
-    pytest.importorskip("django")  # its settings are global, so it gets a process of its own
-    port = str(urlsplit(empty_postgres).port)
-    subprocess.run([sys.executable, "-c", DJANGO, port], cwd=tmp_path, check=True)
-
-
-@pytest.mark.slow
-def test_workers_may_create_the_table_together(empty_postgres):
-    psycopg, gate = pytest.importorskip("psycopg"), threading.Barrier(4)
-
-    def connect():
-        connection = psycopg.connect(empty_postgres)
-        gate.wait()
-        return connection
-
-    with ThreadPoolExecutor(4) as pool:
-        for number in range(3):
-            list(pool.map(SqlOffsets.create_table, [SqlOffsets(connect, f"together_{number}")] * 4))
 
 
 @pytest.fixture

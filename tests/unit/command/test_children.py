@@ -3,16 +3,12 @@
 import os
 import subprocess
 import sys
-import tomllib
-from pathlib import Path
 
 import pytest
 
-from tests.cluster.command.test_dev import _four_in_a_row
 from tests.support.waiting import UNIT_S
 from tests.unit.project.test_packages import FOLDERS, ROOT
 
-QUORUMLOG = str(Path(sys.executable).with_name("quorumlog"))
 TRAPS = ("quorumlog/__init__.py", "secrets.py", "json.py", "asyncio.py")
 
 
@@ -38,23 +34,6 @@ def output_of(*command, cwd):
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
-
-
-@pytest.mark.slow
-def test_every_command_with_a_child_works_beside_a_projects_modules(project):
-    def run(*arguments):
-        return output_of(QUORUMLOG, *arguments, cwd=project)
-
-    assert "n1" in run("serve", "--node-id", "n1", "--data", "unused", "--print-config")
-    run("dev", "start", "--directory", "dev", "--nodes", "1", "--port", _four_in_a_row())
-    try:
-        address = tomllib.loads((project / "dev" / "n1.toml").read_text())["client"]["listen"]
-        run("topic", "create", "orders", "-s", address)
-        run("backup", "create", "./backups", "-s", address)
-    finally:
-        run("dev", "stop", "--directory", "dev")
-    run("verify", "dev/n1")
-    run("accept-directory", "dev/n1", "--because", "a test")
 
 
 def test_a_child_finds_packages_that_the_program_added_to_its_path(project, tmp_path):

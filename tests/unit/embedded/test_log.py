@@ -15,7 +15,6 @@ import pytest
 
 import quorumlog
 from quorumlog.client import (
-    AsyncClient,
     ClientClosed,
     DataDamaged,
     DirectoryLocked,
@@ -24,11 +23,9 @@ from quorumlog.client import (
     UnknownOption,
     UnknownTopic,
 )
-from quorumlog.local.addresses import free_ports
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.raft import membership
 from quorumlog.raft.membership import Member, decode, encode
-from tests.support.waiting import UNIT_S
 from tests.unit.embedded.conftest import Open
 
 _WRITER = """
@@ -225,34 +222,6 @@ def test_what_was_acknowledged_survives_the_process(path: Path) -> None:
         read = [record.value for record in consumer]
     assert read[: len(offsets)] == [b"%d" % number for number in offsets]
     assert len(read) - len(offsets) in (0, 1)  # one may have been written and not acknowledged
-
-
-@pytest.mark.slow
-async def test_a_node_serves_the_same_directory_later(open_log: Open, path: Path) -> None:
-    async with open_log(path) as log:
-        await log.ensure_topic("orders")
-        async with log.producer() as producer:
-            await producer.send("orders", b"embedded")
-    client, peer = (f"127.0.0.1:{port}" for port in free_ports(2))
-    node = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "quorumlog.command.main", "serve", "--data", str(path), "--node-id", "n1"),
-        *("--client-listen", client, "--peer-listen", peer),
-        stdout=subprocess.PIPE,
-    )
-    try:
-        async with AsyncClient(client, connect_timeout_ms=int(30_000 * UNIT_S)) as served:
-            assert await values(served) == [b"embedded"]
-            async with served.producer() as producer:
-                await producer.send("orders", b"served")
-        with pytest.raises(DirectoryLocked):
-            async with open_log(path):
-                pass
-    finally:
-        node.terminate()
-        await node.communicate()
-    assert node.returncode == 0
-    async with open_log(path) as log:
-        assert await values(log) == [b"embedded", b"served"]
 
 
 def test_the_identity_of_a_new_directory_is_that_of_serve(path: Path) -> None:

@@ -6,7 +6,6 @@ import ast
 import io
 import json
 import logging
-import os
 import re
 import select
 import subprocess
@@ -15,11 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.client import Client
-from quorumlog.local.addresses import free_addresses
-from quorumlog.local.process import NodeProcess
 from quorumlog.node.logs import output
-from quorumlog.proto.child import python_child
 
 
 def record(message: str, *args: object, **extra: object) -> logging.LogRecord:
@@ -127,22 +122,3 @@ def test_a_stuck_log_collector_does_not_block_the_process(reader: str) -> None:
         dropped = 200 - before.count(b"x" * 10_000 + b"\n")
         assert re.fullmatch(rf"\S+ \S+ WARNING n1 \S+ dropped {dropped} log lines: .*", notice)
         assert last.endswith("last line")
-
-
-@pytest.mark.slow
-def test_a_node_starts_and_stops_while_its_output_is_full(tmp_path: Path) -> None:
-    node = NodeProcess("n1", tmp_path, free_addresses(1)[0])
-    node.configure({"cluster": "c", "peers": [f"n1={node.peer_address}"]})
-    child = python_child("quorumlog.node", "--config", str(node.config))
-    reading, writing = os.pipe()
-    with open(reading, "rb"), open(writing, "wb", buffering=0) as pipe:
-        while select.select([], [pipe], [], 0)[1]:
-            pipe.write(bytes(select.PIPE_BUF))
-        with subprocess.Popen(child.command, env=child.environment, stdout=pipe, stderr=pipe) as process:
-            try:
-                with Client(node.client_address, connect_timeout_ms=30_000) as client:
-                    client.create_topic("orders")
-                process.terminate()
-                assert process.wait(30) == 0
-            finally:
-                process.kill()

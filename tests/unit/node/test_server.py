@@ -3,12 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import signal
-import subprocess
-import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import grpc
@@ -17,7 +11,7 @@ from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from quorumlog.node.config.data_directory import DirectoryRefused
-from quorumlog.proto import service_pb2, service_pb2_grpc
+from quorumlog.proto import service_pb2
 from quorumlog.storage.errors import Locked
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for, error_info, until
 from tests.unit.node.conftest import StartNode
@@ -118,61 +112,6 @@ async def test_a_directory_in_use_or_of_another_is_refused(node: LocalNode, tmp_
 async def test_a_client_port_in_use_is_an_error(node: LocalNode, tmp_path: Path) -> None:
     with pytest.raises(OSError, match=r"client\.listen: .* cannot be bound"):
         await LocalNode.start(config_for(tmp_path / "other", client__listen=node.address))
-
-
-@contextmanager
-def process(directory: Path, *flags: str) -> Iterator[subprocess.Popen[str]]:
-    """A node process of a cluster of one, killed in the end."""
-    command = [sys.executable, "-m", "quorumlog.node", "--node-id", "n1", "--data", str(directory)]
-    command += ["--client-listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", *flags]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as node:
-        try:
-            yield node
-        finally:
-            node.kill()
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_process_says_where_it_serves_and_ends_with_zero(tmp_path: Path, number: signal.Signals) -> None:
-    with process(tmp_path / "data") as node:
-        assert node.stdout is not None
-        ready = json.loads(node.stdout.readline())
-        assert ready["node_id"] == "n1"
-        assert ready["data"] == str(tmp_path / "data")
-        with grpc.insecure_channel(ready["client_address"]) as channel:
-            topics = service_pb2_grpc.TopicsStub(channel)
-            created = topics.CreateTopic(
-                service_pb2.CreateTopicRequest(name="a", partitions=1), timeout=TIMEOUT_S
-            )
-            assert created.topic.name == "a"
-        node.send_signal(number)
-        assert node.wait(TIMEOUT_S) == 0
-        assert node.stdout.read() == "", "one line, and nothing else"
-
-
-@pytest.mark.slow
-def test_a_peer_port_in_use_ends_the_process_with_one(tmp_path: Path) -> None:
-    with process(tmp_path / "first") as first:
-        assert first.stdout is not None
-        taken = json.loads(first.stdout.readline())["peer_address"]
-        with process(tmp_path / "second", "--peer-listen", taken) as second:
-            assert second.wait(TIMEOUT_S) == 1
-            assert second.stderr is not None
-            assert "cannot start" in second.stderr.read()
-
-
-@pytest.mark.slow
-def test_a_process_that_cannot_start_says_why_and_ends_with_one(tmp_path: Path) -> None:
-    with process(tmp_path / "data", "--cluster", "first") as node:
-        assert node.stdout is not None
-        node.stdout.readline()
-        node.terminate()
-        assert node.wait(TIMEOUT_S) == 0
-    with process(tmp_path / "data", "--cluster", "second") as node:
-        assert node.wait(TIMEOUT_S) == 1
-        assert node.stderr is not None
-        assert "the directory belongs to first" in node.stderr.read()
 
 
 async def test_health_says_whether_the_stored_files_are_intact(tmp_path: Path) -> None:
