@@ -20,6 +20,11 @@ from tests.support.waiting import UNIT_S, eventually
 TOPIC = "events"
 
 
+@pytest.fixture
+def cluster(shared: NodeCluster) -> NodeCluster:
+    return shared
+
+
 def test_any_node_shows_all_records_that_were_just_acknowledged(cluster: NodeCluster) -> None:
     """Without a token: the reader knows nothing of the writer."""
     cluster.replica("n1").create_topic(TOPIC)

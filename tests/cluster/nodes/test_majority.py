@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import grpc
+import pytest
 
 from tests.support.load import Load, check_replica
 from tests.support.nodes import NodeCluster
@@ -11,6 +12,11 @@ from tests.support.tokens import raft_index_of
 from tests.support.waiting import UNIT_S, eventually
 
 TOPIC = "events"
+
+
+@pytest.fixture
+def cluster(shared: NodeCluster) -> NodeCluster:
+    return shared
 
 
 def test_a_minority_cannot_acknowledge(cluster: NodeCluster) -> None:

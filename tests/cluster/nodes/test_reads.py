@@ -15,6 +15,11 @@ from tests.support.waiting import UNIT_S, eventually
 TOPIC = "events"
 
 
+@pytest.fixture
+def cluster(shared: NodeCluster) -> NodeCluster:
+    return shared
+
+
 def test_every_node_serves_all_produced_records(cluster: NodeCluster) -> None:
     cluster.replica("n1").create_topic(TOPIC)
     values = [b"value-%d" % number for number in range(100)]

@@ -13,6 +13,11 @@ from tests.support.tokens import raft_index_of
 TOPIC = "events"
 
 
+@pytest.fixture
+def cluster(shared: NodeCluster) -> NodeCluster:
+    return shared
+
+
 @pytest.mark.quick
 def test_records_produced_at_each_node_end_up_on_all_nodes_in_one_order(cluster: NodeCluster) -> None:
     cluster.replica("n1").create_topic(TOPIC)
