@@ -152,9 +152,9 @@ def caplog(caplog: pytest.LogCaptureFixture) -> RelayedLogCapture:
     return RelayedLogCapture(caplog)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def seaweed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seaweed]:
-    """A real S3-compatible store."""
+    """A real S3-compatible store, one per worker. Each test creates its own buckets."""
     if WEED is None:
         pytest.skip("no weed on PATH: see tests/support/object_store.py")
     with Seaweed(tmp_path_factory.mktemp("weed")) as store:

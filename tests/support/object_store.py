@@ -53,7 +53,7 @@ class Seaweed:
             "-ip=127.0.0.1",
             "-ip.bind=127.0.0.1",
             "-master.volumeSizeLimitMB=1000",
-            "-volume.max=500",
+            "-volume.max=2000",  # each bucket takes seven
         ]
         options += ["-master.telemetry=false", "-s3.port.iceberg=0", "-master.peers=none"]
         options += [f"-{name}.localSocket={directory / name}.sock" for name in ("filer", "s3")]
