@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.proto.entry_pb2 import Member
 from quorumlog.proto.peer_pb2 import PeerMessage
 from quorumlog.raft.base.errors import EXIT_BUG, EXIT_DAMAGED, StaleDirectory
@@ -22,6 +23,7 @@ from quorumlog.raft.maintenance import confirmation_file as recorder
 from quorumlog.raft.maintenance.confirmations import Confirmations, Record, encode
 from quorumlog.raft.replica import Replica
 from quorumlog.storage.log import LogOptions
+from quorumlog.storage.stamp import Stamp
 from tests.explore.simulation.node import GROUP
 from tests.explore.simulation.script import Cluster, Node
 from tests.support.simulated_disk import SimulatedDisk
@@ -523,3 +525,20 @@ def test_a_refusal_is_heard_from_peers_only() -> None:
     with pytest.raises(Exception, match="refuses this node"):
         up(shelf.old).handshake.forget("n9", "because")
     assert not up(shelf.old).context.hard_state.voter
+
+
+def test_a_file_that_is_longer_than_its_header_says_is_refused_despite_its_checksum(known):
+    body = recorder.encode(known.to_wire())[:-4] + b"\0"
+    with pytest.raises(ValueError, match="body"):
+        recorder.decode(body + masked(crc32c(body)).to_bytes(4, "little"))
+
+
+def test_accepting_a_copy_restamps_the_file_and_creates_none(known):
+    disk, path = SimulatedDisk(), Path("/confirmed")
+    recorder.restamp(disk, path)
+    assert not disk.exists(path)
+    disk.open(path, create=True).pwritev([recorder.encode(known.to_wire(), Stamp(99, 1))], 0)
+    assert recorder.why_copied(disk, path)
+    recorder.restamp(disk, path)
+    assert not recorder.why_copied(disk, path)
+    assert recorder.load(disk, path) == known.to_wire()

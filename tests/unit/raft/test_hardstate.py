@@ -118,3 +118,21 @@ def test_the_term_never_falls_and_a_vote_is_given_once(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match="second vote"):
         state.save(5, "n2")
     state.save(5, "n1")
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda body: b"QLOTHER\0" + body[8:],
+        lambda body: body[:8] + struct.pack("<H", 4) + body[10:],
+        lambda body: body + b"\1",
+    ],
+    ids=["magic", "newer version", "size"],
+)
+def test_a_file_of_another_format_is_refused_despite_its_checksum(tmp_path, change):
+    path = tmp_path / "term"
+    opened(path, is_new=True)
+    body = change(path.read_bytes()[:-4])
+    path.write_bytes(body + struct.pack("<I", masked(crc32c(body))))
+    with pytest.raises(CorruptHardState):
+        opened(path)

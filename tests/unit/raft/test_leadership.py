@@ -4,13 +4,22 @@ from __future__ import annotations
 
 import pytest
 
-from quorumlog.proto.peer_pb2 import PeerMessage, PreVote, ReadIndex, RequestVote, TimeoutNow
+from quorumlog.proto.peer_pb2 import (
+    AppendEntries,
+    PeerMessage,
+    PreVote,
+    ReadIndex,
+    RequestVote,
+    SnapshotReply,
+    TimeoutNow,
+)
 from quorumlog.raft import read_index
 from quorumlog.raft.base.errors import NotConfirmed, NotLeader, RaftError, TransferFailed
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.read_index import ReadOutcome
 from quorumlog.raft.replica import Replica
 from quorumlog.raft.transfer import TransferOutcome
+from quorumlog.storage.frame import BadFrame
 from tests.explore.simulation.script import Cluster, Node
 
 
@@ -44,6 +53,25 @@ def commit(cluster: Cluster, leader: Node, count: int = 1) -> int:
         cluster.run_until(lambda: bool(outcomes))  # noqa: B023
         assert isinstance(outcomes[0], Committed), outcomes
     return outcomes[0].index
+
+
+def deliver(cluster, sender, receiver, **fields):
+    """Hand a node a message of its current term, as if a peer had sent it."""
+    message = PeerMessage(term=up(receiver).engine.term, **fields)
+    up(receiver).step(sender.name, cluster.session(receiver.name, sender.name), message, None)
+
+
+def sent_by(cluster, node, kind):
+    """Return a list that collects the node's messages of one kind from now on."""
+    sent = []
+
+    def collect(sender, receiver, message):
+        if sender == node.name and message.HasField(kind):
+            sent.append(getattr(message, kind))
+        return False
+
+    cluster.intercept = collect
+    return sent
 
 
 class TestPreVote:
@@ -476,3 +504,57 @@ class TestReadIndex:
         cluster.run_until(lambda: bool(outcomes))
         assert isinstance(outcomes[0], int)
         assert outcomes[0] >= written
+
+    def test_a_follower_asks_again_when_its_request_was_never_answered(self, cluster: Cluster) -> None:
+        """One request is in flight at a time, so a lost one must not hold up later reads for ever."""
+        leader = settled(cluster)
+        follower = others(cluster, leader)[0]
+        cluster.intercept = lambda sender, receiver, message: message.HasField("read_index")
+        lost = self.ask(follower, timeout_s=0.2)
+        cluster.run(0.05)
+        cluster.intercept = None
+        later = self.ask(follower)
+        cluster.run_until(lambda: bool(later))
+        assert [type(each) for each in lost] == [NotConfirmed]
+        assert later == [up(leader).raft_log.commit_index]
+
+    def test_a_follower_gives_no_read_index_to_a_peer(self, cluster: Cluster) -> None:
+        leader = settled(cluster)
+        node, other = others(cluster, leader)
+        sent = sent_by(cluster, node, "read_index_reply")
+        deliver(cluster, other, node, read_index=ReadIndex(request=7))
+        assert [(reply.request, reply.index) for reply in sent] == [(7, 0)]
+
+
+class TestLateMessages:
+    def test_a_pre_vote_of_a_closed_session_gets_no_reply_in_the_next(self, cluster: Cluster) -> None:
+        leader = settled(cluster)
+        node, other = others(cluster, leader)
+        session = cluster.session(node.name, other.name)
+        sent = sent_by(cluster, node, "pre_vote_reply")
+        up(node).election.on_request(other.name, session - 1, PreVote(next_term=8))
+        up(node).election.on_request(other.name, session, PreVote(next_term=9))
+        up(node).election.answer_requests()
+        assert [reply.next_term for reply in sent] == [9]
+
+    def test_the_end_of_an_older_session_leaves_the_current_one(self, cluster: Cluster) -> None:
+        leader = settled(cluster)
+        node = others(cluster, leader)[0]
+        session = cluster.session(node.name, leader.name)
+        up(node).peer_disconnected(leader.name, session - 1)
+        assert up(node).peers.sessions[leader.name] == session
+        assert up(node).election.hears_leader
+
+    def test_a_follower_ignores_a_reply_to_a_snapshot(self, cluster: Cluster) -> None:
+        node, other = others(cluster, settled(cluster))
+        deliver(cluster, other, node, snapshot_reply=SnapshotReply(base=9, installed=True))
+        assert up(node).leader.progress == {}
+
+    def test_append_entries_with_fewer_entries_than_it_announces_is_refused(self, cluster: Cluster) -> None:
+        leader = settled(cluster)
+        node = others(cluster, leader)[0]
+        log = up(node).raft_log
+        append = AppendEntries(previous_index=log.last_index, previous_term=log.last_term, count=1)
+        with pytest.raises(BadFrame):
+            deliver(cluster, leader, node, append_entries=append)
+        assert log.last_index == append.previous_index

@@ -722,3 +722,60 @@ def test_nodes_that_join_later_found_nothing_with_the_first(seed: int) -> None:
         cluster.run_until(lambda: bool(outcomes))  # noqa: B023
         cluster.run_until(lambda: up(cluster.await_leader()).members.is_voter(name))  # noqa: B023
     cluster.check()
+
+
+def test_a_full_cluster_takes_no_further_member(cluster, monkeypatch):
+    monkeypatch.setattr("quorumlog.raft.member_changes.MEMBERS_MAX", 3)
+    leader = settled(cluster)
+    with pytest.raises(MembershipRefused):
+        add(cluster, leader, "n4")
+    assert len(up(leader).members.current.members) == 3
+
+
+def test_no_change_during_a_leadership_transfer(cluster):
+    leader = settled(cluster)
+    up(leader).transfer.begin(None, 5.0, lambda outcome: None)
+    with pytest.raises(MembershipRefused):
+        add(cluster, leader, "n4")
+    assert "n4" not in up(leader).members.current.members
+
+
+def test_only_a_member_s_address_can_change(cluster):
+    leader, outcomes = settled(cluster), []
+    with pytest.raises(MembershipRefused):
+        up(leader).changes.move("n9", "n9:1", 5.0, outcomes.append)
+    name = others(cluster, leader)[0].name
+    up(leader).changes.move(name, f"{name}:2", 5.0, outcomes.append)
+    cluster.run_until(lambda: bool(outcomes))
+    assert isinstance(outcomes[0], Committed)
+    assert up(leader).members.current.members[name].peer_address == f"{name}:2"
+
+
+def test_a_learner_can_always_stop(cluster):
+    leader = settled(cluster)
+    add(cluster, leader, "n4")
+    others(cluster, leader)[0].kill()
+    assert up(leader).changes.check_stop("n4")[0]
+
+
+def test_adding_fails_if_the_learner_is_removed_before_its_promotion(cluster):
+    leader = settled(cluster)
+    errors = []
+
+    async def call():
+        try:
+            await leader.consensus.add_member("n4", "n4:1", 5.0)
+        except RaftError as error:
+            errors.append(type(error))
+
+    leader.loop.spawn(call())
+    cluster.run_until(lambda: up(leader).members.is_learner("n4") and not up(leader).changes.is_pending)
+    remove(cluster, leader, "n4")
+    cluster.run_until(lambda: bool(errors))
+    assert errors == [MembershipRefused]
+
+
+def test_a_stranger_is_refused_before_the_restored_membership_is_known_as_committed():
+    members = Members({"n1": "n1:1"})
+    members.restore(100, encode([member("n1")]))
+    assert members.why_not("n9", PeerIdentity(b"9" * 16, 1), commit_index=0) is not None

@@ -14,7 +14,7 @@ import pytest
 import uvloop
 
 from quorumlog.proto.entry_pb2 import SYNC_ALWAYS
-from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, Hello, PeerMessage
+from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, Hello, HelloRefused, PeerMessage
 from quorumlog.raft.base.peer_identity import PeerIdentity
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.network import transport as module
@@ -492,3 +492,51 @@ async def test_stop_does_not_wait_for_ever(
     assert len(pair.listeners[0].closed) == 1
     assert real is not None
     real.abort()
+
+
+def hello_of(pair, **changes):
+    """Return a Hello that n2 accepts, unless it is changed."""
+    config = pair.configs[1]
+    fields = {
+        "protocol": module.PROTOCOL,
+        "cluster_id": config.cluster_id,
+        "group": config.group,
+        "node_id": "n1",
+    }
+    return PeerMessage(term=7, hello=Hello(**fields | changes))
+
+
+def on_the_wire(*messages):
+    return b"".join(part for message in messages for part in encode(message))
+
+
+@pytest.mark.parametrize("change", [{"protocol": 99}, {"node_id": "n2"}, {"dialled": "n3"}], ids=str)
+async def test_after_a_refused_hello_nothing_on_that_connection_counts(pair, change):
+    await pair.start(1, {})
+    await closed_by(pair.configs[1].listen, on_the_wire(hello_of(pair, **change), hello_of(pair)))
+    assert pair.listeners[1].opened == []
+
+
+async def test_a_refusal_from_a_stranger_is_ignored(pair):
+    """It could otherwise make the node mark its directory as stale."""
+    await pair.start(1, {})
+    refusal = PeerMessage(hello_refused=HelloRefused(reason="forged", forgotten=True))
+    await closed_by(pair.configs[1].listen, on_the_wire(refusal))
+    assert pair.listeners[1].refused == []
+
+
+async def test_the_reasons_of_refusals_are_bounded(pair, monkeypatch):
+    monkeypatch.setattr(module, "UNIDENTIFIED_MAX", 2)
+    transport = await pair.start(1, {})
+    for name in ("a", "b", "c"):
+        await closed_by(pair.configs[1].listen, on_the_wire(hello_of(pair, node_id=name)))
+    assert [name for name in "abc" if transport.why_refused(name)] == ["c"]
+
+
+async def test_a_node_at_another_member_s_address_refuses_without_condemning_the_dialler(pair):
+    await pair.start(1, {})
+    first = await pair.start(0, {"n3": pair.configs[1].listen})
+    async with asyncio.timeout(20):
+        while not first.why_refused("n3"):  # noqa: ASYNC110
+            await asyncio.sleep(0)
+    assert pair.listeners[0].refused == pair.listeners[0].opened == pair.listeners[1].opened == []

@@ -7,13 +7,28 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.base.alarms import Alarm
-from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, NoSpace, OutcomeUnknown, RaftError, Stopping
+from quorumlog.raft.base.errors import (
+    EXIT_BUG,
+    EXIT_DAMAGED,
+    EXIT_SYNC_FAILED,
+    Busy,
+    Fatal,
+    NoSpace,
+    OutcomeUnknown,
+    RaftError,
+    Stopping,
+    fail,
+)
 from quorumlog.raft.base.proposal import Proposal
 from quorumlog.raft.consensus import Consensus
+from quorumlog.storage.errors import Corrupt, SyncFailed
 from tests.explore.simulation.network import ProcessExit
 from tests.explore.simulation.script import Cluster
+from tests.unit.raft.test_leadership import others
 from tests.unit.raft.test_membership import settled, up
+from tests.unit.raft.test_snapshots import left_behind, write
 
 
 @pytest.fixture
@@ -152,3 +167,64 @@ def test_a_winner_without_room_for_its_first_entry_stays_a_follower(cluster: Clu
     assert not isinstance(outcomes[0], RaftError)
     assert all(node.running for node in others)
     cluster.check()
+
+
+@pytest.mark.parametrize(
+    ("operation", "name"),
+    [
+        ("fsync", ".state"),
+        ("rename", "confirmed"),
+        ("fsync", "next"),
+        ("rename", "manifest"),
+        ("unlink", ".log"),
+    ],
+    ids=["seal", "confirmations", "preallocate", "record a drop", "delete a segment"],
+)
+def test_an_io_error_in_background_work_ends_the_node(operation, name):
+    cluster = Cluster(3, seed=1)
+    cluster.retention = RetentionLimits(size_bytes=70_000)
+    cluster.start()
+    leader = settled(cluster)
+    victim = others(cluster, leader)[0]
+    victim.disk.fail(operation, errno.EIO, name=name)
+    write(cluster, 8, 20_000)
+    cluster.run_until(lambda: not victim.running, seconds=10.0)
+    assert victim.exit_code == EXIT_SYNC_FAILED
+    write(cluster, 1)
+    cluster.check()
+
+
+def test_an_io_error_after_an_install_replaced_the_log_ends_the_node(cluster):
+    """The next process completes the installation."""
+    leader, _, away = left_behind(cluster, 30)
+    away.disk.fail("unlink", errno.EIO, name=f"{1:020}.log")
+    cluster.heal()
+    cluster.run_until(lambda: not away.running)
+    assert away.exit_code == EXIT_SYNC_FAILED
+    away.start()
+    assert up(away).log.first_index == up(leader).log.first_index
+
+
+@pytest.mark.parametrize(
+    ("error", "exit_code"),
+    [
+        (SyncFailed("fsync"), EXIT_SYNC_FAILED),
+        (Corrupt("1.log", 0, None, "checksum"), EXIT_DAMAGED),
+        (KeyError(), EXIT_BUG),
+    ],
+)
+def test_a_worker_s_error_decides_the_exit_code(error, exit_code):
+    with pytest.raises(Fatal) as raised:
+        fail(error)
+    assert (raised.value.exit_code, raised.value.__cause__) == (exit_code, error)
+
+
+def test_a_leader_without_file_descriptors_is_busy_and_not_full(cluster):
+    leader = settled(cluster)
+    leader.disk.fail("create", errno.EMFILE, times=1000)
+    outcomes = [cluster.propose(leader, 40_000) for _ in range(4)]
+    cluster.run_until(lambda: all(outcomes))
+    assert isinstance(outcomes[-1][0], Busy)
+    assert Alarm.DISK_FULL not in up(leader).alarms.raised
+    leader.disk.faults.clear()
+    write(cluster, 2, 40_000)
