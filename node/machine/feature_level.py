@@ -13,7 +13,7 @@ is raised by a dedicated entry, and only after every member supports it.
               offset indexes; higher group limits and group expiry; recently used producers are not evicted;
               Kafka leader epochs and LogAppendTime; the role `describe`; Kafka transactions; tiered storage
 
-A released level never changes. Even a new field of an existing operation needs a new level.
+Levels 1 to 4 are released, and never change. Even a new field of an existing operation needs a new level.
 """
 
 from __future__ import annotations

@@ -21,19 +21,19 @@ SETTINGS = {"log.segment_bytes": "64KiB", "log.segment_entries": 4}
 LATER = bytes(40_000)  # three of them seal the segments before
 
 
-async def make(directory: Path) -> None:
+async def make(directory: Path, topic: str = "orders") -> None:
     """Write three transactions, each named as its record, and then plain records."""
     async with quorumlog.open_async(directory, settings=SETTINGS) as log, log.producer() as producer:
-        await log.create_topic("orders")
+        await log.create_topic(topic)
         for name in ("abort", "commit", "open"):
-            await add_partitions(log, name, "orders", [0])
+            await add_partitions(log, name, topic, [0])
             await send_as_kafka(
-                log, "orders", [ProducerRecord(name.encode(), headers=(), partition=0)], 1_000, name
+                log, topic, [ProducerRecord(name.encode(), headers=(), partition=0)], 1_000, name
             )
             if name != "open":
                 await end_transaction(log, name, name)
         for _ in range(3):
-            await producer.send("orders", LATER)
+            await producer.send(topic, LATER)
 
 
 if __name__ == "__main__":

@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import shutil
 import tarfile
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 import quorumlog
 from quorumlog.node import verify
+from quorumlog.node.raft_group import object_store
 from quorumlog.proto.batch import decode_batch
 from quorumlog.proto.entry import parse_entry
 from quorumlog.storage.archive.batch_file import BatchFile
@@ -18,8 +20,9 @@ from quorumlog.storage.files import OsFiles
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.log import Log
 from quorumlog.storage.offset_index import ActiveOffsetIndex
-from tests.compat.golden import make, make_archive, make_cleaned, make_transactions
+from tests.compat.golden import make, make_archive, make_cleaned, make_tiered, make_transactions
 from tests.compat.previous import records
+from tests.explore.model.store import Store, StoreClient
 
 HERE = Path(__file__).parent
 VERSIONS = sorted(path for path in HERE.iterdir() if path.name.startswith("version-"))
@@ -144,7 +147,31 @@ def test_a_directory_with_kafka_transactions_opens(tmp_path: Path) -> None:
     unpack("transactions.tar.gz", tmp_path)
     assert verify.main([str(tmp_path / "data")]) == 0
     with quorumlog.open(tmp_path / "data", settings=make_transactions.SETTINGS) as log:
-        log.forget_producer("open")  # aborts its transaction
-        with log.consumer("orders", end="latest") as consumer:
-            found = {record.offset: record.value for record in consumer}
-        assert found == {2: b"commit"} | dict.fromkeys((5, 6, 7), make_transactions.LATER)
+        check_transactions(log, "orders")
+
+
+def check_transactions(log: quorumlog.Client, topic: str) -> None:
+    log.forget_producer("open")  # aborts its transaction
+    with log.consumer(topic, end="latest") as consumer:
+        found = {record.offset: record.value for record in consumer}
+    assert found == {2: b"commit"} | dict.fromkeys((5, 6, 7), make_transactions.LATER)
+
+
+def test_a_directory_of_format_version_4_opens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    unpack("format-4.tar.gz", tmp_path)
+    store, bucket = Store(tmp_path / "store"), tmp_path / "bucket"
+    for path in bucket.rglob("*.data"):
+        store.add(path.relative_to(bucket).as_posix(), path.read_bytes())
+    monkeypatch.setattr(object_store, "Bucket", partial(StoreClient, store, "read"))
+    assert verify.main([str(tmp_path / "data")]) == 0
+    with quorumlog.open(tmp_path / "data") as log:
+        assert log.status().feature_level == 4
+        records.resume(log)
+        check_transactions(log, "payments")
+        assert ("relay", 41) in [(each.name, each.mark) for each in log.list_producers()]
+        with log.consumer("history", end="latest") as consumer:
+            found = {2 * record.offset + record.partition: record.value for record in consumer}
+        assert found == dict(enumerate(make_tiered.VALUES))
+        downloaded = log._client._node._parts.raft_group.reader.store.downloaded_bytes
+        assert downloaded > sum(map(len, found.values())) / 2
+    assert verify.main([str(tmp_path / "data")]) == 0

@@ -14,26 +14,36 @@ from tests.compat.previous.build import CHECKOUT, Build, patched_build, released
 pytestmark = pytest.mark.slow
 
 
+def example_tests(release: Build) -> Path:
+    """Return the folder with the tests of a release's examples. It moved after 0.3.0."""
+    (file,) = release.source.glob("tests/**/examples/test_examples.py")
+    return file.parent
+
+
 def run_examples(release: Build, package: Build, directory: Path, *options: str) -> str:
     """The source of a release has no `quorumlog`; on the path it supplies only the helpers of its tests."""
     (directory / "pytest.ini").write_text(
-        "[pytest]\naddopts = -p no:hypothesispytest\nmarkers =\n  cluster\n  integration\n"
+        "[pytest]\naddopts = -p no:hypothesispytest\nfilterwarnings = ignore::pytest.PytestUnknownMarkWarning"
     )
     own = ["-c", str(directory / "pytest.ini"), f"--basetemp={directory / 'tmp'}", "--noconftest", "-q"]
     build = replace(package, path=(*package.path, release.source))
-    return build.python("-m", "pytest", *own, *options, str(release.source / "tests" / "examples"), units=280)
+    return build.python("-m", "pytest", *own, *options, str(example_tests(release)), units=280)
 
 
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_examples_of_a_release_run(commit: str, tmp_path: Path) -> None:
     release = released_build(commit)
-    tests = "".join(file.read_text() for file in (release.source / "tests" / "examples").glob("*.py"))
+    tests = "".join(file.read_text() for file in example_tests(release).glob("*.py"))
     assert [
         file.name for file in (release.source / "examples").glob("*.py") if f'"{file.stem}"' not in tests
     ] == []
     assert re.search(
         r"^\d+ passed(, \d+ warnings?)? in ", run_examples(release, CHECKOUT, tmp_path), re.MULTILINE
     )
+
+
+def test_the_next_release_has_example_tests() -> None:
+    assert example_tests(CHECKOUT) == CHECKOUT.source / "tests" / "cluster" / "examples"
 
 
 def test_a_break_is_found(tmp_path: Path) -> None:

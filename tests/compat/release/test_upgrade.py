@@ -1,4 +1,4 @@
-"""The newest release and this checkout as processes: in one cluster, and on the same directories."""
+"""A release from 0.2.0 on, and this checkout as processes: in one cluster, and on the same directories."""
 
 from __future__ import annotations
 
@@ -20,9 +20,12 @@ pytestmark = pytest.mark.slow
 TOPIC = "events"
 
 
-@pytest.fixture(scope="module")
-def old() -> Build:
-    return released_build(COMMITS[-1])
+@pytest.fixture(
+    scope="module",
+    params=[*(pytest.param(each, marks=pytest.mark.long) for each in COMMITS[2:-1]), COMMITS[-1]],
+)
+def old(request: pytest.FixtureRequest) -> Build:
+    return released_build(request.param)
 
 
 @pytest.fixture(scope="module")
