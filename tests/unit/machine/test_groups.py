@@ -390,3 +390,41 @@ def test_members_with_many_topics_have_a_common_bound(side: Side, monkeypatch: p
 def test_patterns_know_only_the_star(side: Side) -> None:
     assert reason(side.join("a", (), globs=["logs.[!x]*"])) is Reason.BAD_REQUEST
     side.join("a", (), globs=["logs.*"])
+
+
+def test_a_restarted_static_member_still_gets_the_partition_that_it_waited_for(side: Side) -> None:
+    owner, waiting = side.join("a"), side.join("b", instance_id="static")
+    side.assign({0: owner})
+    side.assign({0: waiting})
+    restarted = side.join("c", instance_id="static")
+    side.commit(owner, 0, 4, release=True)
+    assert (side.owners()[0], side.offset(0)) == (restarted, 4)
+
+
+def test_a_release_can_keep_the_committed_offset(side: Side) -> None:
+    member = side.join("a")
+    side.assign({0: member})
+    side.commit(member, 0, 4)
+    side.commit(member, 0, 0, release=True, keep=True)
+    assert (side.owners()[0], side.offset(0)) == (0, 4)
+
+
+def test_long_metadata_of_one_commit_is_stored_while_it_fits(
+    side: Side, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    text = "x" * 1_000
+    monkeypatch.setattr(groups_module, "MAX_ALL_METADATA", 2 * len(text))
+    offsets = {"topic_id": 1, "partitions": [0, 1, 2], "offsets": [0] * 3, "metadata": [text] * 3}
+    for _ in range(2):  # the second commit replaces the first one's
+        side.result(one(commit_offsets={"group_id": side.group_id, "topics": [offsets]}))
+        assert side.group.topics[1].metadata == {0: text, 1: text}
+
+
+def test_a_kafka_generation_beyond_the_limit_of_partitions_has_no_owners(
+    side: Side, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    side.result(one(set_feature_level={"level": 4}))
+    monkeypatch.setattr(groups_module, "MAX_PARTITIONS", 2)
+    owners = [{"topic_id": 1, "partitions": [0], "members": [0]}]
+    side.result(one(sync_group={"group_id": side.group_id, "members": [{"kafka_id": "a"}], "owners": owners}))
+    assert (len(side.group.members), side.group.topics) == (1, {})

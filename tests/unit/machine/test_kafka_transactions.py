@@ -18,7 +18,7 @@ from quorumlog.proto.entry import entry_parts
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.format import KIND_COMMANDS, STARTS_SEGMENT
 from quorumlog.storage.frame import Frame
-from tests.support.commands import append, create, delete, machine_on_log, open_producer
+from tests.support.commands import append, create, delete, machine_on_log, open_producer, transaction
 from tests.unit.machine.test_key_guards import switch, unchanged, verdict, write
 
 TOPIC = 1
@@ -390,3 +390,54 @@ def test_a_machine_that_is_restored_at_any_entry_stays_identical(tmp_path, limit
 
 def stable_offsets(machine):
     return [each.stable_offset for topic in machine.topics for each in topic.partitions]
+
+
+def test_a_request_that_a_later_one_has_overtaken_is_refused(cluster):
+    producer = Instance(cluster)
+    delayed = producer.sender
+    producer.write(0, commits=True)
+    producer.write(1)
+    assert cluster.run(end_transaction={"sender": delayed}) is Reason.STALE_EPOCH
+    assert producer.end() == OK
+
+
+def test_a_transaction_takes_only_partitions_and_groups_that_exist(cluster):
+    producer, group = Instance(cluster), cluster.group("billing")
+    assert producer.add(4) is Reason.UNKNOWN_PARTITION
+    assert producer.add(0, topic=99) is Reason.UNKNOWN_TOPIC
+    assert cluster.run(delete_group={"group_id": group.group_id}) == OK
+    assert producer.stage(group, 0) is Reason.UNKNOWN_GROUP
+
+
+def test_a_timeout_does_not_abort_a_later_transaction(cluster):
+    producer = Instance(cluster)
+    producer.write(0)
+    timeout = {"name": "tx", "stamp": producer.state.transaction.stamp}
+    assert producer.end() == OK
+    producer.write(0)
+    assert cluster.run(abort_transaction=timeout) is Reason.STALE_EPOCH
+    assert producer.end() == OK
+
+
+def test_a_transactional_producer_cannot_write_outside_a_transaction(cluster):
+    command = append(TOPIC, producer=(*Instance(cluster).ids, 0))
+    command[0][0].append.batch.encoding = ENCODING_KAFKA
+    assert cluster.run(command) is Reason.BAD_REQUEST
+    assert cluster.first.next_offset == 0
+
+
+def test_another_client_takes_over_a_transactional_id_only_with_a_grant(cluster):
+    assert cluster.run(init_transactions={"name": "tx", "identity": "shop"}) == OK
+    assert cluster.run(init_transactions={"name": "tx", "identity": "bank"}) is Reason.PERMISSION_DENIED
+    assert cluster.run(init_transactions={"name": "tx", "identity": "bank", "granted": True}) == OK
+
+
+def test_a_rewind_of_the_clock_reaches_the_last_transaction_of_a_native_producer(cluster):
+    for number, cluster.time_ms in ((1, 1_000), (2, 9_000)):
+        cluster.run(open_producer(name=f"relay-{number}"))
+        assert cluster.run(transaction(1, producer=(number, 0))) == OK
+    cluster.rewind(5_000)
+    assert [(each.used_ms, each.last.time_ms) for each in cluster.machine.producers.named()] == [
+        (1_000, 1_000),
+        (5_000, 5_000),
+    ]

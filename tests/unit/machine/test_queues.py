@@ -18,7 +18,7 @@ from quorumlog.node.machine.group.settled import Settled, lengths_of, runs_of
 from quorumlog.node.machine.result import RecordsSettled, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
-from tests.support.commands import MachineOnLog, append, create, delete, machine_on_log
+from tests.support.commands import MachineOnLog, append, create, delete, machine_on_log, together
 from tests.unit.machine.test_groups import move_start, one, reason
 
 pb = entry_pb2
@@ -208,3 +208,16 @@ def test_settled_is_a_set(steps: list[tuple[int, int] | int]) -> None:
             assert settled.next_done(each) == min((one for one in done if one > each), default=None) or (
                 settled.is_done(each)
             )
+
+
+def test_a_command_settles_a_partition_only_once(side: Side) -> None:
+    place = {"group_id": side.group_id, "topic_id": 1, "granted_at": side.ownership.granted_at[0]}
+    first, second = (one(settle={**place, "first": offset, "runs": [1]}) for offset in (0, 1))
+    assert reason(side.node.one(together(first, second))) is Reason.BAD_REQUEST
+    assert side.ownership.offset(0) == 0
+
+
+def test_a_late_failure_of_a_finished_job_is_ignored(side: Side) -> None:
+    side.settle(0, (2,))
+    assert isinstance(side.settle(failed=((1, 1), (3, 1))), RecordsSettled)
+    assert (side.ownership.offset(0), failures(side)) == (2, {3: 1})

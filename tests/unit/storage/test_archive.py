@@ -25,12 +25,13 @@ from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.comparison import RewriteMismatch
 from quorumlog.storage.archive.newest import NewestRecords
 from quorumlog.storage.archive.request import (
+    RewriteFailed,
     RewriteRequest,
     RewriteResult,
     outcome_from_json,
     outcome_to_json,
 )
-from quorumlog.storage.archive.rewrite import TopicRewriter
+from quorumlog.storage.archive.rewrite import TopicRewriter, rewrite_all
 from quorumlog.storage.archive.source import OpenFiles, TopicSource
 from quorumlog.storage.archive.writer import ArchiveWriter, name_files
 from quorumlog.storage.errors import Corrupt, NotReplicated
@@ -323,6 +324,38 @@ def test_a_mistake_is_found_before_anyone_relies_on_the_result(bug: str) -> None
     with patch.object(owner, name, value), pytest.raises(RewriteMismatch):
         shelf.rewrite(request)
     shelf.rewrite(request)
+
+
+def test_the_comparison_notices_a_lost_record_without_a_key() -> None:
+    shelf = Shelf()
+    request = replace(shelf.write([[[Record(b"v", b"a"), Record(b"keyless")]]]), newest_only=True)
+    with patch.object(*_kept(lambda kept: kept[:1])), pytest.raises(RewriteMismatch):
+        shelf.rewrite(request)
+
+
+@pytest.mark.parametrize(
+    "claimed",
+    [{"redacted": ((0, 1),)}, {"extents": ((0, 2),)}],
+    ids=["kept a redacted record", "added a batch"],
+)
+def test_the_comparison_notices_records_that_must_not_be_there(claimed: dict[str, Any]) -> None:
+    shelf, batch = Shelf(), [Record(b"a"), Record(b"b")]
+    original, product = shelf.write([[batch]]), shelf.write([[batch, batch]])
+    opened = OpenFiles(shelf.directory, shelf.directory)
+    result = shelf.rewrite(product)
+    request = replace(product, files=original.files) if "extents" in claimed else replace(product, **claimed)
+    sources = TopicSource(opened, request.files, ()), TopicSource(opened, result.files, ())
+    with pytest.raises(RewriteMismatch):
+        list(comparison.Comparison(request, sources[0], result, sources[1]).steps())
+
+
+def test_each_request_of_a_run_has_its_own_outcome() -> None:
+    shelf = Shelf()
+    good = shelf.write([[[Record(b"value")]]])
+    requests = replace(good, files=(1,)), replace(good, keep_free_bytes=1 << 62), good
+    steps = rewrite_all(requests, OpenFiles(shelf.directory, shelf.directory), "m")
+    outcomes = [outcome_from_json(outcome_to_json(each)) for each in steps if not isinstance(each, int)]
+    assert [type(each) for each in outcomes] == [Corrupt, RewriteFailed, RewriteResult]
 
 
 def test_a_corrupt_source_is_noticed() -> None:

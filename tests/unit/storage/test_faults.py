@@ -49,11 +49,15 @@ def work(model: Model) -> list[Callable[[], object]]:
 @pytest.mark.slow
 @pytest.mark.parametrize("operation", ["pwritev", "allocate", "rename", "create"])
 def test_no_space_at_any_call_changes_nothing_and_passes(operation: str) -> None:
-    for after in range(40):
+    undisturbed = Model(disk := SimulatedDisk())
+    disk.calls.clear()
+    for step in work(undisturbed):
+        step()
+    failed = 0
+    for after in range(disk.calls[operation]):
         disk = SimulatedDisk()
         model = Model(disk)
         disk.fail(operation, errno.ENOSPC, after=after)
-        failed = 0
         for step in work(model):
             before = same(contents(model.log))
             first = model.log.first_index
@@ -73,8 +77,9 @@ def test_no_space_at_any_call_changes_nothing_and_passes(operation: str) -> None
                 model.check()
         else:
             model.check()
-            assert failed == (after < disk.calls[operation] and failed)
             model.check_recovered(disk.after_power_loss(random.Random(after)))
+        assert [fault.times for fault in disk.faults] == [0], f"call {after} did not fail"
+    assert failed
 
 
 def test_short_writes_are_continued() -> None:

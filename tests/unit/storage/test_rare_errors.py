@@ -1,0 +1,166 @@
+"""Corruption and I/O errors that the sweeps do not produce: each has its class, and names its file."""
+
+import errno
+import os
+from dataclasses import replace
+
+import pytest
+
+from quorumlog.proto.batch import Record
+from quorumlog.storage import copy, stamp
+from quorumlog.storage.archive.batch_file import check_body, read_origin
+from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed
+from quorumlog.storage.files import OsFiles, read_exactly
+from quorumlog.storage.format import (
+    ARCHIVE_FOOTER_BYTES,
+    ARCHIVE_HEADER_BYTES,
+    ARCHIVE_MAGIC,
+    STUB_MAGIC,
+    SYNCED_SLOT_POSITIONS,
+)
+from quorumlog.storage.log import Log
+from quorumlog.storage.memory_file import MemoryFile
+from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.segment_directory import SegmentDirectory
+from tests.support.simulated_disk import SimulatedDisk
+from tests.unit.storage.model import GROUP, IDENTITY, OPTIONS, Model, open_log, row_of
+from tests.unit.storage.test_archive import TOPIC, Shelf
+
+
+@pytest.fixture
+def disk():
+    return SimulatedDisk()
+
+
+@pytest.fixture
+def model(disk):
+    """A log with the segments 1, 2 and 3, of one entry each."""
+    made = Model(disk)
+    for _ in range(3):
+        made.append(100, rolls=True)
+    made.sync()
+    return made
+
+
+def path_of(base, suffix):
+    return GROUP / "log" / SealedFile(base, suffix).name
+
+
+def test_an_io_error_while_sealing_is_no_lack_of_space(disk, model):
+    disk.fail("pwritev", errno.EIO, name=".view")
+    with pytest.raises(SyncFailed):
+        model.seal()
+    assert not model.log.has_offset_index(1)
+
+
+def test_an_io_error_while_rolling_loses_nothing(disk, model):
+    disk.fail("rename", errno.EIO)
+    with pytest.raises(SyncFailed):
+        model.append(100, rolls=True)
+    model.check_recovered(disk.after_kill())
+
+
+@pytest.mark.parametrize(("error", "raised"), [(errno.ENOSPC, NoSpace), (errno.EIO, SyncFailed)])
+def test_a_manifest_that_cannot_be_written_keeps_the_log_and_its_id(disk, model, error, raised):
+    model.seal()
+    before = bytes(disk.names[GROUP / "manifest"].cached)
+    disk.fail("pwritev", error, name="manifest", times=2)
+    with pytest.raises(raised):
+        model.log.begin_drop(2).record()
+    with pytest.raises(raised):
+        model.log.adopt(b"i" * 16)
+    assert (model.log.first_index, disk.names[GROUP / "manifest"].cached) == (1, before)
+
+
+def test_a_log_takes_the_first_directory_id_and_refuses_another(disk, model):
+    model.log.close()
+    Log.open(GROUP, replace(IDENTITY, directory_id=b"a" * 16), disk, OPTIONS).close()
+    with pytest.raises(Corrupt) as raised:
+        Log.open(GROUP, replace(IDENTITY, directory_id=b"b" * 16), disk, OPTIONS)
+    assert raised.value.file == "manifest"
+
+
+def test_an_offset_index_of_the_last_segment_shows_that_a_segment_is_missing(disk, model):
+    model.seal()
+    model.log.close()
+    disk.lose(path_of(3, suffix) for suffix in ("log", "index", "state"))
+    with pytest.raises(Corrupt) as raised:
+        open_log(disk)
+    assert raised.value.file == path_of(2, "view").name
+
+
+@pytest.mark.parametrize("position", SYNCED_SLOT_POSITIONS)
+def test_one_corrupt_copy_of_the_synced_position_is_only_noted(disk, model, position):
+    model.log.close()
+    disk.flip(path_of(3, "log"), position + 1, 0)
+    model.log = open_log(disk)
+    assert [note for note in model.log.recovery.notes if path_of(3, "log").name in note]
+    model.check()
+
+
+def test_a_dropped_or_active_segment_is_out_of_the_log_and_not_corrupt(model):
+    model.seal()
+    model.drop(1)
+    with pytest.raises(OutOfLog):
+        model.log.open_offset_index(1)
+    with pytest.raises(OutOfLog):
+        model.log.neighbours_of(3)
+    assert not model.log.corruptions
+
+
+def test_a_body_beyond_the_end_of_its_segment_is_corrupt(model):
+    with pytest.raises(Corrupt) as raised:
+        model.log.read_body(1, 4096, 1 << 20)
+    assert raised.value.file == path_of(1, "log").name
+
+
+def test_a_short_read_is_corruption(model):
+    row = row_of(model.maybe[0], 5000)
+    check_body("file", row, bytes(model.maybe[0].payload()))
+    with pytest.raises(Corrupt) as raised:
+        check_body("file", row, b"short")
+    assert (raised.value.position, raised.value.entry) == (5000, 1)
+    with pytest.raises(Corrupt):
+        read_exactly(MemoryFile(bytearray(b"short")), "file", 1, 5)
+
+
+def test_the_header_of_an_archive_file_is_verified():
+    shelf = Shelf()
+    (name,) = shelf.write([[[Record(b"value")]]]).files
+    content = bytes(shelf.directory.files.names[shelf.directory.file(name, "data")].cached)
+    assert read_origin(MemoryFile(bytearray(content)), "file", ARCHIVE_MAGIC) == (TOPIC, 0)
+    for changed, magic in (
+        (content[: ARCHIVE_HEADER_BYTES + ARCHIVE_FOOTER_BYTES - 1], ARCHIVE_MAGIC),
+        (content[:16] + b"\xff" + content[17:], ARCHIVE_MAGIC),
+        (content, STUB_MAGIC),
+    ):
+        with pytest.raises(Corrupt):
+            read_origin(MemoryFile(bytearray(changed)), "file", magic)
+
+
+def test_a_long_copy_is_synced_on_the_way(disk, model, monkeypatch):
+    monkeypatch.setattr(copy, "SYNC_BYTES", 10)
+    made, synced = copy.Copy(SegmentDirectory(disk, GROUP / "log"), SealedFile(1, "view")), []
+    disk.calls.clear()
+    for _ in range(4):
+        made.write(bytes(6))
+        synced.append(disk.calls["fdatasync"])
+    assert synced == [0, 1, 1, 2]
+
+
+def test_a_file_has_no_stamp_where_the_system_cannot_tell(tmp_path, monkeypatch):
+    assert (stamp.file_system_of(-1), stamp.stamp_of(-1)) == (None, stamp.NO_STAMP)
+    monkeypatch.setattr(stamp.sys, "platform", "darwin")
+    monkeypatch.setattr(stamp, "_libc", stamp._load())
+    with (tmp_path / "file").open("w") as file:
+        assert (stamp.file_system_of(file.fileno()), stamp.stamp_of(file.fileno())) == (None, stamp.NO_STAMP)
+        assert stamp.inode_at(os.fsencode(file.name)) is None
+
+
+def test_a_log_without_stamps_opens_with_them(tmp_path):
+    log = Log.open(tmp_path, IDENTITY, OsFiles(stamps=False), OPTIONS)
+    log.restamp()
+    log.close()
+    log = Log.open(tmp_path, IDENTITY, OsFiles(), OPTIONS)
+    assert log.recovery.is_clean
+    log.close()
