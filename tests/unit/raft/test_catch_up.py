@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
+from quorumlog.raft.base.errors import EXIT_SYNC_FAILED
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.storage.errors import OutOfLog
+from quorumlog.storage.errors import OutOfLog, SyncFailed
 from quorumlog.storage.log import Log
 from tests.explore.simulation.process import Worker
 from tests.explore.simulation.script import Cluster
@@ -110,3 +113,15 @@ def test_a_read_from_an_earlier_leadership_is_discarded():
     cluster.write(1)
     cluster.run_until(cluster.has_caught_up)
     cluster.check()
+
+
+@pytest.mark.slow
+def test_an_unexpected_error_of_a_read_ends_the_leader():
+    def fail():
+        raise SyncFailed("the disk is gone")
+
+    cluster = Lagging()
+    cluster.hold_next_read()
+    cluster.release(fail)
+    cluster.run_until(lambda: not cluster.source.running)
+    assert cluster.source.exit_code == EXIT_SYNC_FAILED

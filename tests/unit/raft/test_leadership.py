@@ -8,6 +8,7 @@ from quorumlog.proto.peer_pb2 import (
     AppendEntries,
     PeerMessage,
     PreVote,
+    PreVoteReply,
     ReadIndex,
     RequestVote,
     SnapshotReply,
@@ -558,3 +559,14 @@ class TestLateMessages:
         with pytest.raises(BadFrame):
             deliver(cluster, leader, node, append_entries=append)
         assert log.last_index == append.previous_index
+
+    def test_pre_votes_for_a_term_that_has_passed_start_no_election(self, cluster: Cluster) -> None:
+        leader = settled(cluster)
+        node, other = others(cluster, leader)
+        cluster.blocked.add((leader.name, node.name))
+        cluster.run_until(lambda: up(node).election.asking > 0, step_s=0.001)
+        asked = up(node).election.asking
+        up(node).engine.adopt_term(asked, other.name)
+        deliver(cluster, other, node, pre_vote_reply=PreVoteReply(next_term=asked, granted=True))
+        assert not up(node).engine.wants_to_campaign
+        assert up(node).election.asking == 0

@@ -13,10 +13,12 @@ import pytest
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.raft.base.errors import Busy
 from quorumlog.raft.base.proposal import Proposal
+from quorumlog.raft.callers import settle
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
 from quorumlog.raft.hard_state import HardState
 from quorumlog.raft.proposals import Outcome
+from quorumlog.raft.read_index import Read
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.log import Log, LogIdentity
 
@@ -63,3 +65,18 @@ async def test_an_outcome_that_is_awaited_is_raised(
     resolvers.pop()(Busy("too much"))
     with pytest.raises(Busy, match="too much"):
         await waiting
+
+
+async def test_an_outcome_for_a_caller_that_stopped_waiting_is_dropped():
+    future = asyncio.get_running_loop().create_future()
+    future.cancel()
+    settle(future, 7)
+    assert future.cancelled()
+
+
+def test_only_the_first_outcome_of_a_read_counts():
+    outcomes = []
+    read = Read(1.0, outcomes.append)
+    read.resolve(7)
+    read.resolve(8)
+    assert outcomes == [7]

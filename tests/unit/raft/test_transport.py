@@ -540,3 +540,22 @@ async def test_a_node_at_another_member_s_address_refuses_without_condemning_the
         while not first.why_refused("n3"):  # noqa: ASYNC110
             await asyncio.sleep(0)
     assert pair.listeners[0].refused == pair.listeners[0].opened == pair.listeners[1].opened == []
+
+
+async def test_an_older_release_at_another_member_s_address_gets_no_session(pair):
+    """It does not check whom the dialler wanted, so the dialler has to."""
+
+    def greet(reader, writer):
+        writer.write(on_the_wire(hello_of(pair, node_id="n2")))
+        writers.append(writer)
+
+    writers = []
+    host, port = pair.configs[1].listen.split(":")
+    async with await asyncio.start_server(greet, host, int(port)):
+        first = await pair.start(0, {"n3": pair.configs[1].listen})
+        async with asyncio.timeout(20):
+            while not first.why_refused("n3"):  # noqa: ASYNC110
+                await asyncio.sleep(0)
+        for writer in writers:
+            writer.close()
+    assert pair.listeners[0].opened == []

@@ -8,11 +8,15 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from quorumlog.node.config.retention_limits import RetentionLimits
+from quorumlog.node.machine.feature_level import UnknownEntry
+from quorumlog.proto.entry import command_fragment
+from quorumlog.proto.entry_pb2 import Command, Operation
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import (
     EXIT_BUG,
     EXIT_DAMAGED,
     EXIT_SYNC_FAILED,
+    EXIT_TOO_OLD,
     Busy,
     Fatal,
     NoSpace,
@@ -21,7 +25,7 @@ from quorumlog.raft.base.errors import (
     Stopping,
     fail,
 )
-from quorumlog.raft.base.proposal import Proposal
+from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.errors import Corrupt, SyncFailed
 from tests.explore.simulation.network import ProcessExit
@@ -228,3 +232,37 @@ def test_a_leader_without_file_descriptors_is_busy_and_not_full(cluster):
     assert Alarm.DISK_FULL not in up(leader).alarms.raised
     leader.disk.faults.clear()
     write(cluster, 2, 40_000)
+
+
+@pytest.mark.parametrize(
+    ("error", "exit_code"),
+    [
+        (OSError(errno.EMFILE, "too many open files"), EXIT_SYNC_FAILED),
+        (Corrupt("1.log", 0, None, "checksum"), EXIT_DAMAGED),
+        (UnknownEntry("a newer feature level"), EXIT_TOO_OLD),
+    ],
+)
+def test_an_error_of_the_state_machine_decides_the_exit_code(cluster, error, exit_code):
+    leader = settled(cluster)
+    victim = others(cluster, leader)[0]
+
+    def apply(frame):
+        raise error
+
+    victim.machine.apply = apply
+    write(cluster, 1)
+    cluster.run_until(lambda: not victim.running)
+    assert victim.exit_code == exit_code
+
+
+def test_an_urgent_command_may_use_the_reserved_space(cluster):
+    leader = settled(cluster)
+    write(cluster, 1, 40_000)
+    cluster.run(1.0)
+    leader.disk.capacity = leader.disk.used() + cluster.log_options.reserve_bytes // 2
+    fragment = command_fragment(Command(operations=[Operation()]))
+    outcomes = []
+    for is_urgent in (False, True):
+        up(leader).propose(Proposal(fragment, (bytes(200_000),), is_urgent=is_urgent), 5.0, outcomes.append)
+    cluster.run_until(lambda: len(outcomes) == 2)
+    assert [type(each) for each in outcomes] == [NoSpace, Committed]
