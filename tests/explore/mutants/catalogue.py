@@ -282,6 +282,7 @@ OURS: Final[Sequence[Mutant]] = (
         after="",
         tests=("tests/unit/raft/test_scenarios.py::TestCommit",),
         runs=Runs("elections"),
+        unseen={"runs": "no seed is known to show it"},
     ),
     Mutant(
         name="an-append-truncates-entries-that-match",
@@ -381,6 +382,7 @@ OURS: Final[Sequence[Mutant]] = (
         after="if False:",
         tests=("tests/unit/raft/test_membership.py::TestAdding",),
         runs=Runs("changes"),
+        unseen={"runs": "no seed is known to show it"},
     ),
     Mutant(
         name="an-automatic-change-before-the-no-op",
@@ -390,6 +392,7 @@ OURS: Final[Sequence[Mutant]] = (
         after="is_leader",
         tests=("tests/unit/raft/test_membership.py::TestAdding",),
         runs=Runs("changes"),
+        unseen={"runs": "no seed is known to show it"},
     ),
     Mutant(
         name="a-wiped-node-votes-and-counts",
@@ -421,6 +424,7 @@ OURS: Final[Sequence[Mutant]] = (
         "        elif self._waiting:",
         tests=("tests/unit/raft/test_leadership.py::TestReadIndex",),
         runs=Runs("late"),
+        unseen={"runs": "no seed is known to show it"},
     ),
     Mutant(
         name="a-read-joins-a-round-in-flight",
@@ -430,6 +434,7 @@ OURS: Final[Sequence[Mutant]] = (
         after="current.reads += self._take()\n        if self._leader.has_majority(",
         tests=("tests/unit/raft/test_leadership.py::TestReadIndex",),
         runs=Runs("late"),
+        unseen={"runs": "no seed is known to show it"},
     ),
     Mutant(
         name="a-read-without-a-round",
