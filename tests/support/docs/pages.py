@@ -2,7 +2,7 @@
 
 A block is fenced and has a language. A comment on the line above says more, if needed:
 
-    <!-- not run: why -->     it needs what a test cannot have; test_pages.py keeps these few
+    <!-- not run: why -->     it needs what a test cannot have; test_blocks.py keeps these few
     <!-- follows -->          it ends with Ctrl-C only: in Python it reads to the current end; a command is
                               stopped when all that the page shows has been printed
     <!-- background -->       a command that stays until the page ends

@@ -1,4 +1,4 @@
-"""Every code block of README.md and docs/: run, against three real nodes, or read by what reads it.
+"""Runs the code blocks of README.md and docs/ against three real nodes. tests/unit/docs checks the rest.
 
 A page's blocks run in their order, in a directory of the page's own: Python in this process, with names that
 later blocks see; commands as typed in a shell, their output compared where the page shows it. pages.py says
@@ -7,9 +7,7 @@ what may stand above a block, printed.py what may differ from run to run. The qu
 
 from __future__ import annotations
 
-import json
 import os
-import re
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
@@ -21,37 +19,16 @@ import pytest
 import yaml
 
 from quorumlog.client import AsyncClient, Client, UnknownOption
-from quorumlog.command.shell import profiles
-from quorumlog.node.security import grants
 from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.compose import compose_command
 from tests.support.docs.page_run import SHELL, PageRun
-from tests.support.docs.pages import DOCS, Block, blocks, indented_blocks, name_of, pages
+from tests.support.docs.pages import DOCS, blocks, name_of, pages
 from tests.support.docs.shell import Shell
 from tests.support.monitoring import program
 from tests.support.nodes import NodeCluster, usual_ports
 
-READ = ("toml", "yaml", "json")
-SHOWN = ("text",)  # drawings, bytes, protocols: there is nothing to run
-LANGUAGES = ("python", *SHELL, *READ, *SHOWN)
-
 QUICKSTART = DOCS / "quickstart.md"
 TIERED_STORAGE = DOCS / "how-to" / "tiered-storage.md"  # tests/cluster/tiering runs it, with a store
-
-# Blocks that are not run, by page; each says why. Keep them few.
-NOT_RUN: Mapping[str, int] = {
-    "README.md": 2,
-    "docs/cli.md": 2,
-    "docs/how-to/backup.md": 3,
-    "docs/how-to/compose.md": 5,
-    "docs/how-to/hosts.md": 7,  # tests/system/systemd/test_hosts.py runs all of them
-    "docs/how-to/kubernetes.md": 7,  # tests/system/kubernetes/test_pods.py runs most of them
-    "docs/how-to/languages.md": 4,  # tests/system/languages/test_languages.py runs all of them
-    "docs/operations.md": 5,
-    "docs/performance.md": 1,
-    "docs/security.md": 4,
-    "docs/testing.md": 1,
-}
 
 # Pages that need more than this project installs.
 PROGRAMS: Mapping[Path, tuple[str, ...]] = {
@@ -70,26 +47,6 @@ def pages_with(*languages: str) -> list[Any]:
         if page not in (QUICKSTART, TIERED_STORAGE)
         and any(block.language in languages and block.kind != "not run" for block in blocks(page))
     ]
-
-
-# What all pages keep to.
-
-
-@pytest.mark.parametrize("page", [pytest.param(page, id=name_of(page)) for page in pages()])
-def test_every_block_says_what_it_is(page: Path) -> None:
-    assert not indented_blocks(page), "fence these blocks, so that they have a language"
-    for block in blocks(page):
-        assert block.language in LANGUAGES, f"{block.where}: one of {LANGUAGES}, please"
-
-
-def test_what_is_not_run_stays_few_and_says_why() -> None:
-    left: dict[str, int] = {}
-    for page in pages():
-        for block in blocks(page):
-            if block.kind == "not run":
-                assert len(block.argument) > 10, f"{block.where}: say why"
-                left[name_of(page)] = left.get(name_of(page), 0) + 1
-    assert left == NOT_RUN
 
 
 # Blocks that run.
@@ -152,49 +109,17 @@ def shell_environment(servers: str, home: Path) -> dict[str, str]:
 # Blocks that are only parsed.
 
 
-@pytest.mark.parametrize("page", pages_with("toml", "yaml", "json"))
-def test_a_page_shows_files_that_can_be_read(page: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("page", pages_with("yaml"))
+def test_compose_accepts_the_compose_files_of_a_page(page: Path, tmp_path: Path) -> None:
+    command, file = compose_command(), tmp_path / "compose.yaml"
     for block in blocks(page):
-        if block.kind != "not run" and block.language in READ:
-            file = tmp_path / f"{block.line}.{block.language}"
+        is_read = block.language == "yaml" and block.kind != "not run"
+        if is_read and "services" in yaml.safe_load(block.text) and command is not None:
             file.write_text(block.text)
-            READERS[block.language](block, file)
-
-
-def read_toml(block: Block, file: Path) -> None:
-    if "[[grant]]" in block.text:
-        assert grants.load(file), block.where
-        return
-    for name in re.findall(r"/etc/quorumlog/([\w.-]+)", block.text):  # such files have to exist
-        (file.parent / name).touch()
-    file.write_text(block.text.replace("/etc/quorumlog", str(file.parent)))
-    if "[profile." in block.text:
-        assert profiles.parse_profiles(block.text.encode()).by_name, block.where
-        return
-    done = subprocess.run(
-        [sys.executable, "-m", "quorumlog.node", "--config", str(file), "--print-config"],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, f"{block.where}: {done.stderr}"
-
-
-def read_yaml(block: Block, file: Path) -> None:
-    content = yaml.safe_load(block.text)
-    command = compose_command()
-    if "services" in content and command is not None:
-        done = subprocess.run(
-            [*command, "-f", str(file), "config", "--quiet"], capture_output=True, text=True, check=False
-        )
-        assert done.returncode == 0, f"{block.where}: {done.stderr}"
-
-
-def read_json(block: Block, _: Path) -> None:
-    assert json.loads(block.text.replace(", ...", "")), block.where
-
-
-READERS = {"toml": read_toml, "yaml": read_yaml, "json": read_json}
+            done = subprocess.run(
+                [*command, "-f", str(file), "config", "--quiet"], capture_output=True, text=True, check=False
+            )
+            assert done.returncode == 0, f"{block.where}: {done.stderr}"
 
 
 # What the pages say in words.

@@ -4,27 +4,22 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 import subprocess
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
-from click.exceptions import NoArgsIsHelpError
 
-from quorumlog.command.generate.alerts import ALERTS, RECORDINGS, anchor_of, rule_file
+from quorumlog.command.generate.alerts import ALERTS, RECORDINGS, rule_file
 from quorumlog.command.generate.dashboards import DASHBOARDS
 from tests.support.monitoring import program
 from tests.support.waiting import UNIT_S
-from tests.unit.command.test_examples import parsed
 
 TOP = Path(__file__).parents[3]
 FILES = TOP / "deploy" / "prometheus"
 TESTS = FILES / "quorumlog.test.yml"
-RUNBOOKS = TOP / "docs" / "runbooks.md"
 
 
 def promtool(*arguments: str | Path) -> str:
@@ -54,23 +49,6 @@ def test_each_alert_waits_fires_and_clears() -> None:
 def test_each_alert_has_such_a_test() -> None:
     tested = {test["name"].split(",")[0] for test in yaml.safe_load(TESTS.read_text())["tests"]}
     assert tested == {alert.name for alert in ALERTS}
-
-
-def test_each_alert_has_a_runbook_with_advice_and_no_runbook_is_left_over() -> None:
-    sections = re.split(r"^## ", RUNBOOKS.read_text(), flags=re.MULTILINE)[1:]
-    found = {section.partition("\n")[0]: section for section in sections}
-    alerts = {name: text for name, text in found.items() if name.startswith("Quorumlog")}
-    assert list(alerts) == [alert.name for alert in ALERTS], "in the order of the rules"
-    assert {anchor_of(alert) for alert in ALERTS} == {name.lower() for name in alerts}
-    for name, text in alerts.items():
-        for part in ("**For your data:**", "**Look at:**", "**Do:**"):
-            assert part in text, f"{name}: {part}"
-
-
-@pytest.mark.parametrize("call", sorted(set(re.findall(r"`quorumlog ([^`]+)`", RUNBOOKS.read_text()))))
-def test_a_runbook_names_commands_that_exist(call: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    with suppress(NoArgsIsHelpError):  # it names the command alone
-        parsed(shlex.split(call), monkeypatch)
 
 
 # Dashboards. Grafana itself is not here: these are the fields of its published schema that we use.
