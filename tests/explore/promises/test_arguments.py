@@ -143,6 +143,12 @@ def methods(kind: type) -> list[str]:
     return [name for name, _ in found if not name.startswith("_") and name not in LEFT_OUT]
 
 
+@pytest.mark.parametrize("kind", [AsyncClient, AsyncProducer, AsyncConsumer])
+def test_the_table_has_a_usual_value_for_every_argument(kind: type) -> None:
+    arguments = {each for name in methods(kind) for each in inspect.signature(getattr(kind, name)).parameters}
+    assert arguments - set(USUAL) == {"self"}
+
+
 def odd_call(kind: type, name: str, dice: random.Random) -> tuple[list[Any], dict[str, Any]]:
     """Return the arguments of a call, with one or two odd ones."""
     parameters = list(inspect.signature(getattr(kind, name)).parameters.values())[1:]
