@@ -20,7 +20,6 @@ def story() -> Story:
     return Story()
 
 
-@pytest.mark.slow
 def test_commit_by_majority(story: Story) -> None:
     """An entry is committed when a majority has it on disk. The third node gets it when it is back.
 
@@ -40,7 +39,6 @@ def test_commit_by_majority(story: Story) -> None:
     story.check_as(test_commit_by_majority)
 
 
-@pytest.mark.slow
 def test_held_acknowledgement(story: Story) -> None:
     """A follower confirms only what is on its disk. Here both have slow disks, and the client waits.
 
@@ -59,7 +57,6 @@ def test_held_acknowledgement(story: Story) -> None:
     story.check_as(test_held_acknowledgement)
 
 
-@pytest.mark.slow
 def test_election(story: Story) -> None:
     """The leader dies, and another node takes over. Each vote is on disk before it is sent.
 
@@ -76,7 +73,6 @@ def test_election(story: Story) -> None:
     story.check_as(test_election, leader="n2")
 
 
-@pytest.mark.slow
 def test_pre_vote_refused(story: Story) -> None:
     """A follower that does not hear the leader asks for votes. The others do hear it, and say no.
 
@@ -164,7 +160,6 @@ def test_read_index(story: Story) -> None:
     story.check_as(test_read_index)
 
 
-@pytest.mark.slow
 def test_read_index_without_majority(story: Story) -> None:
     """A leader that is cut off cannot confirm a read, and refuses it.
 
@@ -323,7 +318,6 @@ def test_failed_sync(story: Story) -> None:
     story.check_as(test_failed_sync)
 
 
-@pytest.mark.slow
 def test_power_loss_of_all(story: Story) -> None:
     """All nodes lose power at once, right after an answer to a client. The entry is there afterwards.
 
@@ -364,7 +358,6 @@ def test_old_image_refused(story: Story) -> None:
     story.check_as(test_old_image_refused)
 
 
-@pytest.mark.slow
 def test_wiped_disk_refused(story: Story) -> None:
     """n3 comes back with an empty disk, under its old name. It gets no connection.
 
@@ -383,7 +376,6 @@ def test_wiped_disk_refused(story: Story) -> None:
     story.check_as(test_wiped_disk_refused)
 
 
-@pytest.mark.slow
 def test_session_replaced(story: Story) -> None:
     """A connection breaks while an entry is on its way. The next one begins with a question, not a guess.
 
