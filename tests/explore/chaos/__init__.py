@@ -28,4 +28,15 @@ The parts, from the ground up; those without I/O take randomness and time as arg
     nemesis.py    does the faults and undoes them
     run.py        a whole run: start, load, faults, heal, read all, judge, report
     failover.py   a run of kill -9 of the leader, one after the other
+
+Every kind of fault occurs once, and the seed chooses the further ones; a network fault may overlap with
+another. A run lists at startup the faults that this machine cannot inject. With SeaweedFS's `weed` on PATH, a
+run on processes also tiers the checked topics, and fails unless the uploads caught up; CI's rounds and KILLS
+run without tiering. Beside the checker's rules, writes must resume within 15 s after each fault, no node may
+exit by itself, and a compacted topic and its table must have the last value of each key.
+
+The first output line is the command that repeats the faults, though not their timing. In the last line,
+`operations` counts calls, `write_gap_ms` is the pause of writes by kind of fault, including any restart, and
+the other counts are records. After a violation, the history and the logs stay in var/chaos. With KILLS, each
+failover above 1.5 s is explained from the logs.
 """

@@ -1,6 +1,6 @@
 """Any bytes give a value or the documented error, within a bound of memory.
 
-`make fuzz SECONDS=600` goes on for longer; what it finds it leaves in corpus/, which every later run replays.
+`make explore ONLY=fuzz` runs for longer, and leaves what it finds in corpus/, which every later run replays.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Samples of the model's runs. `make model` draws new ones."""
+"""Samples of the model's runs. `make explore ONLY=model` draws more."""
 
 from unittest.mock import patch
 
@@ -10,14 +10,21 @@ from tests.explore.model.machine import CAUSES, COMPACTED, MOMENTS, TIERED, LogM
 from tests.explore.model.readers import READERS
 from tests.explore.model.runs import Runs
 from tests.explore.model.store import OUTAGES
+from tests.support.seeds import seed_for
 
 
-@pytest.mark.parametrize("count", [8, pytest.param(50, marks=pytest.mark.slow)])
-def test_only_what_may_go_is_missing_and_what_must_go_is_gone(count):
+def test_the_drawn_runs_include_uploads():
     runs = Runs()
-    runs.run(count, from_seed=count, shrinks=False)
-    assert runs.passed >= count
-    assert runs.uploaded >= count // 8
+    runs.run(8, from_seed=8, shrinks=False)
+    assert runs.passed >= 8
+    assert runs.uploaded >= 1
+
+
+@pytest.mark.slow
+def test_only_what_may_go_is_missing_and_what_must_go_is_gone():
+    runs = Runs()
+    runs.run(25, from_seed=seed_for("model"), shrinks=False)
+    assert runs.passed >= 25
 
 
 # Runs with Kafka transactions that are rarely drawn.

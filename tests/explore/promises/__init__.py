@@ -4,5 +4,5 @@
 - An accepted record is delivered, or reported as not delivered. An interrupted read loses no record.
 
 Each test draws its rounds from a seed until its share of the time is over. A failure names the seed of its
-round: `make promises SEED=that ONLY=test` begins with the same round. CI runs a minute of them.
+round: `make explore ONLY=promises SEED=that CASES=test` begins with the same round. CI runs a few of each.
 """

@@ -11,10 +11,11 @@ from contextlib import contextmanager
 from typing import Any, TypeVar
 
 from quorumlog.client.base.loop_thread import LoopThread
+from tests.support.seeds import SEED
 from tests.support.waiting import UNIT_S
 
-SECONDS = float(os.environ.get("QUORUMLOG_PROMISES_SECONDS", "60"))
-SEED = int(os.environ.get("QUORUMLOG_PROMISES_SEED", "1"))
+SECONDS_VARIABLE = "QUORUMLOG_TEST_SECONDS"
+SECONDS = float(os.environ.get(SECONDS_VARIABLE, "0"))  # without it, each test has its minimum of rounds
 _SHARES = 20  # tests that draw rounds
 
 # Far above what any call may take with the timeouts that the tests give: a call that takes so long hangs.
@@ -42,7 +43,7 @@ def reported(seed: int) -> Iterator[None]:
     try:
         yield
     except BaseException as error:
-        error.add_note(f"repeat with: make promises SEED={seed}")
+        error.add_note(f"repeat with: make explore ONLY=promises SEED={seed}")
         raise
 
 

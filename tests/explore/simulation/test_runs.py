@@ -1,6 +1,8 @@
-"""Random runs from seeds, split so that they share the cores."""
+"""Random runs: new seeds for each change of the product, and seeds that once found a bug."""
 
 from __future__ import annotations
+
+import itertools
 
 import pytest
 
@@ -8,46 +10,40 @@ from tests.explore.simulation.keys import is_encrypted
 from tests.explore.simulation.many import replay_command
 from tests.explore.simulation.nemesis import MIXES
 from tests.explore.simulation.run import SECONDS, run
+from tests.support.seeds import seed_for
 
-CHUNK = 10
-# These guard every change; `make simulate` runs the many seeds that a change of the core needs.
-THREE_NODES = 50
-FIVE_NODES = 10
+# The range of a seed decides whether its run has encryption, bit rot or Kafka clients. All occur below this.
+SEEDS = 50_000_000
 
 
-def check(seed: int, nodes: int, mix: str | None = None) -> int:
-    """Run one seed; return how many records were acknowledged."""
+def check(seed: int, nodes: int, mix: str | None = None) -> None:
     outcome = run(seed, nodes, SECONDS, mix)
     assert outcome.violation is None, f"{outcome.violation}\nreplay: {replay_command(outcome, SECONDS, mix)}"
-    return outcome.acknowledged
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("nodes", "first"),
-    [(3, first) for first in range(0, THREE_NODES, CHUNK)]
-    + [(5, first) for first in range(0, FIVE_NODES, CHUNK)],
-)
-@pytest.mark.sample(6)
-def test_whatever_goes_wrong_nothing_that_was_promised_breaks(nodes: int, first: int) -> None:
-    acknowledged = sum(check(seed, nodes) for seed in range(first, first + CHUNK))
-    assert acknowledged > 0
+    assert outcome.faults or outcome.acknowledged
 
 
 @pytest.mark.parametrize("mix", sorted(MIXES))
-@pytest.mark.sample(5)
-def test_every_mix_of_faults(mix: str) -> None:
-    """No mix is left out."""
-    for seed in (1, 2):
-        check(seed, 3, mix)
+@pytest.mark.sample(2)
+def test_three_nodes_under_each_mix_of_faults(mix: str) -> None:
+    check(seed_for(f"three nodes {mix}") % SEEDS, 3, mix)
+
+
+@pytest.mark.parametrize("mix", sorted(MIXES))
+@pytest.mark.sample(10)
+def test_five_nodes_under_each_mix_of_faults(mix: str) -> None:
+    check(seed_for(f"five nodes {mix}") % SEEDS, 5, mix)
+
+
+@pytest.mark.parametrize("number", range(20))
+@pytest.mark.sample(10)
+def test_the_mix_that_the_seed_chooses(number: int) -> None:
+    check(seed_for(f"any mix {number}") % SEEDS, 3)
 
 
 @pytest.mark.parametrize("mix", ["compact", "power"])
 @pytest.mark.sample(2)
 def test_keys_change_during_faults(mix: str) -> None:
-    for seed in (12_000_000, 12_000_003):
-        assert is_encrypted(seed)
-        check(seed, 3, mix)
+    check(next(filter(is_encrypted, itertools.count(seed_for(f"keys {mix}")))), 3, mix)
 
 
 def test_bits_flip_in_archive_files_during_faults() -> None:

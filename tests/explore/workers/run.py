@@ -84,7 +84,7 @@ class Stage:
         return (
             f"seed {program.seed}: {problem}\n  program: {program}\n"
             f"  calls (worker, rival, follower; ! did not finish): {calls}\n"
-            f"  again: make workers FROM={program.seed} PROGRAMS=1"
+            f"  again: make explore ONLY=workers SEED={program.seed} RUNS=1"
         )
 
 

@@ -1,14 +1,18 @@
-"""A sample of the generated worker programs; `make workers` runs 2,000."""
+"""A sample of the generated worker programs; `make explore ONLY=workers` runs more."""
 
 from __future__ import annotations
 
 import itertools
 
+import pytest
+
 from tests.explore.workers.program import draw
 from tests.explore.workers.run import stage
+from tests.support.seeds import seed_for
 
-FIRST_SEEDS = 16
-# Shapes that have lost or repeated records, and are too rare for the first seeds; and how many of each.
+FIRST = seed_for("workers")
+SEEDS = range(FIRST, FIRST + 16)
+# Shapes that have lost or repeated records, and are too rare for so few seeds; and how many of each.
 SHAPES = [
     (1, lambda p: p.kind == "processor" and (p.stop, p.closing, p.size) == ("return", "with", 50)),
     (
@@ -45,8 +49,9 @@ def rare_programs():
         yield from itertools.islice(filter(has_shape, map(draw, itertools.count())), count)
 
 
+@pytest.mark.slow
 def test_generated_workers_never_lose_repeat_or_stall(tmp_path):
-    programs = dict.fromkeys([*rare_programs(), *map(draw, range(FIRST_SEEDS))])
+    programs = dict.fromkeys([*rare_programs(), *map(draw, SEEDS)])
     with stage(tmp_path) as started:
         failures = list(started.failures(programs))
     assert not failures, "\n".join(failures)

@@ -1,8 +1,9 @@
-"""make sick-nodes: run the scenarios, and print the longest pauses in seconds as a Markdown table."""
+"""Runs the scenarios, and prints the longest pauses in seconds as a Markdown table."""
 
 from __future__ import annotations
 
-import argparse
+import math
+import random
 import shutil
 import sys
 import tempfile
@@ -14,25 +15,23 @@ from tests.system.sick_nodes.probe import Result
 from tests.system.sick_nodes.programs import PROGRAMS
 from tests.system.sick_nodes.scenario import SCENARIOS, failures, run
 
+MINUTES = math.inf  # all scenarios
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.system.sick_nodes", description=__doc__)
-    parser.add_argument("--only", default=",".join(SCENARIOS), help="scenarios, separated by commas")
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--max-pause", type=float, default=10 * UNIT_S, metavar="SECONDS")
-    options = parser.parse_args()
-    scenarios = options.only.split(",")
-    if unknown := set(scenarios) - set(SCENARIOS):
-        parser.error(f"unknown scenario {', '.join(sorted(unknown))}; choose from {', '.join(SCENARIOS)}")
-    runs = [(each, _report(each, options.seed, options.max_pause)) for each in scenarios]
+
+def explore(options):
+    scenarios = options.chosen(SCENARIOS)
+    if options.minutes < math.inf:  # or a short exploration would never get to the last ones
+        random.Random(options.seed).shuffle(scenarios)
+    runs = [(each, _report(each, options.seed, 10 * UNIT_S)) for each in scenarios if not options.is_time_up]
     print(f"| fault | node | {' | '.join(PROGRAMS)} |\n|---|---|{'--:|' * len(PROGRAMS)}")
     for scenario, results in runs:
         fault, _, role = scenario.rpartition("-")
         cells = [_cell([each for each in results if each.kind == kind]) for kind in PROGRAMS]
         print(f"| {fault.replace('-', ' ')} | {role} | {' | '.join(cells)} |")
     if failed := [scenario for scenario, results in runs if failures(results)]:
-        print(f"to repeat: make sick-nodes SEED={options.seed} ONLY={','.join(failed)}", file=sys.stderr)
-    return 1 if failed else 0
+        again = f"make explore ONLY=sick-nodes SEED={options.seed} CASES={','.join(failed)}"
+        print(f"to repeat: {again}", file=sys.stderr)
+    return {"scenarios": len(runs), "failures": len(failed)}
 
 
 def _report(scenario: str, seed: int, pause_s_max: float) -> list[Result]:
@@ -50,7 +49,3 @@ def _cell(results: list[Result]) -> str:
     if any(each.problems for each in results):
         return "FAILED"
     return f"{max(each.pause_s for each in results):.1f}" if results else ""
-
-
-if __name__ == "__main__":
-    sys.exit(main())
