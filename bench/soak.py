@@ -1,4 +1,4 @@
-"""`make soak [MINUTES=60]`: the same load for a long time, and what grows meanwhile.
+"""`make bench ONLY=soak [MINUTES=60]`: the same load for a long time, and what grows meanwhile.
 
 Three nodes with small segments. One topic is compacted and gets the same keys again and again; another keeps
 its records for a minute. Clients read both, come and go. Every half a minute the memory, threads, open files

@@ -5,9 +5,11 @@ slow     what CI adds: all others, but only one case in N of a `sample(N)`, and 
 rest     what `.ci/run all` adds to both
 """
 
+import gc
 from collections import Counter
 
 import pytest
+from xdist.scheduler import LoadFileScheduling
 
 from tests.support.seeds import seed_for
 
@@ -31,6 +33,24 @@ def pytest_collection_modifyitems(config, items):
         tiers = dict(_tiers_of(items))
         config.hook.pytest_deselected(items=[item for item in items if tiers[item] not in wanted])
         items[:] = [item for item in items if tiers[item] in wanted]
+
+
+def pytest_collection_finish():
+    """Keep the collected tests out of later garbage collections, which some tests force."""
+    gc.collect()
+    gc.freeze()
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config, log):
+    return _ByFile(config, log) if config.getoption("dist") == "loadfile" else None
+
+
+class _ByFile(LoadFileScheduling):
+    """One worker runs all tests of compose, so that it builds the image once."""
+
+    def _split_scope(self, nodeid):
+        return "compose" if nodeid.startswith("tests/cluster/compose/") else super()._split_scope(nodeid)
 
 
 def _tiers_of(items):

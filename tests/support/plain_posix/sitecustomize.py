@@ -2,7 +2,7 @@
 
 Every process with this folder on its PYTHONPATH imports this when it starts: the calls that macOS lacks are
 not there, F_FULLFSYNC is (the kernel refuses it, as some file systems of a Mac do), and /proc cannot be read.
-`make test-plain` runs the tests of storage, embedded log, client and fixtures so.
+The CI step `plain-posix` runs the tests of storage, embedded log, client and fixtures so.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""docs/how-to/languages.md as printed, and its programs against the Python client: `make test-languages`."""
+"""docs/how-to/languages.md as printed, and its programs against the Python client."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """What goes wrong in the life of a cluster, done to a real one: each alert fires, and clears when it is over.
 
-All durations are sixty times shorter than in production. `make operate` runs these tests.
+All durations are sixty times shorter than in production.
 """
 
 from __future__ import annotations

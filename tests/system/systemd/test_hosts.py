@@ -1,4 +1,4 @@
-"""docs/how-to/hosts.md as printed, on hosts with systemd and sshd. It takes minutes: `make test-hosts`."""
+"""docs/how-to/hosts.md as printed, on hosts with systemd and sshd."""
 
 from __future__ import annotations
 

@@ -1,0 +1,201 @@
+"""What steps need, and its installation. Installations run in the background, beside the first steps."""
+
+from __future__ import annotations
+
+import glob
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from tools.ci.seed import TOP
+
+CONSTRAINTS: Final = Path(__file__).with_name("constraints.txt")
+
+# Debian packages, each with the program or the path pattern that shows that it is installed.
+_DEBIAN: Final = {
+    "chromium": "chromium",
+    "containernetworking-plugins": "/usr/lib/cni/bridge",
+    "debootstrap": "debootstrap",
+    "docker-compose": "docker-compose",
+    "fish": "fish",
+    "gcc": "cc",
+    "golang-github-golang-protobuf-1-5-dev": "/usr/share/doc/golang-github-golang-protobuf-1-5-dev",
+    "golang-go": "go",
+    "golang-google-grpc-dev": "/usr/share/gocode/src/google.golang.org/grpc",
+    "iproute2": "ip",
+    "iptables": "iptables",
+    "kcat": "kcat",
+    "libc6-dev": "/usr/include/stdio.h",
+    "make": "make",
+    "nodejs": "node",
+    "postgresql": "/usr/lib/postgresql/*/bin/initdb",
+    "prometheus": "prometheus",
+    "prometheus-alertmanager": "prometheus-alertmanager",
+    "protobuf-compiler": "protoc",
+    "protoc-gen-go": "protoc-gen-go",
+    "protoc-gen-go-grpc": "protoc-gen-go-grpc",
+    "python3-venv": "/usr/lib/python3*/ensurepip",
+    "systemd": "systemd-analyze",
+    "zsh": "zsh",
+}
+# Environments from conda-forge, for programs of which Debian has no recent version.
+_CONDA: Final = {
+    "compose": ("docker-compose=5.5",),
+    "grpcurl": ("grpcurl",),
+    "kubernetes": (
+        "kubernetes-client=1.34",
+        "kubernetes-server=1.34",
+        "kubernetes-helm=4.2",
+        "etcd=3.4",
+        "coredns",
+    ),
+    "seaweedfs": ("seaweedfs=4.18",),
+}
+_OLDEST_PYTHON: Final = "3.11"  # in .venv
+PYTHONS: Final = ("3.12", "3.13", "3.14")  # the others, each in .venv-VERSION
+
+
+class InstallFailed(Exception):
+    """A step cannot run. The message has the installer's output."""
+
+
+@dataclass(frozen=True, slots=True)
+class Provided:
+    """How a step finds what was installed."""
+
+    path: tuple[Path, ...] = ()
+    variables: tuple[tuple[str, str], ...] = ()
+
+
+class Installer:
+    """Installs each need once, in the order of their first mention. `_begin` knows their names."""
+
+    def __init__(self, needs: Iterable[str]) -> None:
+        wanted = dict.fromkeys(needs)
+        # One queue for each package manager, because both lock their caches.
+        self._apt, self._conda = ThreadPoolExecutor(1), ThreadPoolExecutor(1)
+        self._debian = self._apt.submit(_install_debian, [name for name in wanted if name in _DEBIAN])
+        self._jobs = {name: self._begin(name) for name in wanted}
+
+    def environment(self, needs: Iterable[str]) -> Mapping[str, str]:
+        """Wait for these needs, and return the variables that lead to them. Raises InstallFailed."""
+        provided = [job.result() for name in needs if (job := self._jobs[name])]
+        path = [*(str(each) for one in provided for each in one.path), os.environ["PATH"]]
+        return {"PATH": os.pathsep.join(path), **dict(each for one in provided for each in one.variables)}
+
+    def close(self) -> None:
+        """Wait for the installations that have begun, and drop the others."""
+        self._apt.shutdown(cancel_futures=True)
+        self._conda.shutdown(cancel_futures=True)
+
+    def _begin(self, name: str) -> Future[Provided] | None:
+        if name in _DEBIAN:
+            return self._debian if _lacks(name) else None
+        if name in _CONDA:
+            return self._conda.submit(_install_conda, name, *_CONDA[name])
+        if (version := name.removeprefix("python")) in PYTHONS:
+            return self._conda.submit(_install_python, version, TOP / f".venv-{version}", "dev")
+        if name == "venv":
+            return self._conda.submit(_install_python, _OLDEST_PYTHON, TOP / ".venv", "dev,integration")
+        if name == "compose-plugin":
+            return self._conda.submit(_install_compose_plugin)
+        return self._apt.submit({"base-image": _make_base_image, "history": _fetch_history}[name])
+
+
+def _run(*command: str | Path, **variables: str) -> str:
+    try:
+        done = subprocess.run(
+            command,
+            cwd=TOP,
+            env={**os.environ, **variables},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            check=False,
+        )
+    except OSError as error:
+        raise InstallFailed(f"cannot run {command[0]}: {error}") from error
+    if done.returncode:
+        raise InstallFailed(f"{' '.join(map(str, command))} failed:\n{done.stdout}")
+    return done.stdout
+
+
+def _lacks(package: str) -> bool:
+    sign = _DEBIAN[package]
+    return not (glob.glob(sign) if sign.startswith("/") else shutil.which(sign))
+
+
+def _install_debian(packages: Iterable[str]) -> Provided:
+    missing = list(filter(_lacks, packages))
+    if not missing:
+        return Provided()
+    if os.getuid():
+        raise InstallFailed(f"install these Debian packages first: {' '.join(missing)}")
+    if "postgresql" in missing:  # the tests start their own server
+        settings = Path("/etc/postgresql-common/createcluster.conf")
+        settings.parent.mkdir(exist_ok=True)
+        settings.write_text("create_main_cluster = false\n")
+    _run("apt-get", "update", "-qq")
+    _run("apt-get", "install", "-yqq", "--no-install-recommends", *missing, DEBIAN_FRONTEND="noninteractive")
+    return Provided()
+
+
+def _install_conda(name: str, *packages: str) -> Provided:
+    prefix = TOP / f".venv-{name}"
+    stamp = prefix / ".installed"
+    if not stamp.exists() or stamp.read_text() != repr(packages):
+        shutil.rmtree(prefix, ignore_errors=True)
+        _run("micromamba", "create", "--yes", "--prefix", prefix, "--channel", "conda-forge", *packages)
+        stamp.write_text(repr(packages))
+    return Provided(path=(prefix / "bin",))
+
+
+def _install_compose_plugin() -> Provided:
+    """Debian 12 has only docker-compose 1.29, and the README's commands need `docker compose`."""
+    (programs,) = _install_conda("compose", *_CONDA["compose"]).path
+    plugin = programs.parent / "docker" / "cli-plugins" / "docker-compose"
+    plugin.parent.mkdir(parents=True, exist_ok=True)
+    plugin.unlink(missing_ok=True)
+    plugin.symlink_to(programs / "docker-compose")
+    return Provided(variables=(("DOCKER_CONFIG", str(plugin.parents[1])),))
+
+
+@cache
+def _uv() -> Path:
+    venv = TOP / ".venv-uv"
+    if not (venv / "bin" / "pip").exists():
+        _run(sys.executable, "tools/make_venv.py", venv)
+    _run(venv / "bin" / "pip", "install", "--constraint", CONSTRAINTS, "uv")
+    return venv / "bin" / "uv"
+
+
+def _install_python(version: str, venv: Path, extras: str) -> Provided:
+    """The interpreters of conda-forge are optimized builds, which those of pyenv are not."""
+    if not (venv / "bin" / "python").exists():
+        (programs,) = _install_conda(f"python{version}", f"python={version}").path
+        _run(_uv(), "venv", "--clear", "--python", programs / "python", venv)
+    pinned = "--python", venv, "--constraint", CONSTRAINTS, "--build-constraint", CONSTRAINTS
+    _run(_uv(), "pip", "install", *pinned, "pip", "setuptools", "wheel", "--editable", f".[{extras}]")
+    for stamp in (".runs", ".installed"):  # the Makefile's
+        (venv / stamp).touch()
+    return Provided()
+
+
+def _make_base_image() -> Provided:
+    _run(TOP / "deploy" / "make_base_image.sh")
+    return Provided()
+
+
+def _fetch_history() -> Provided:
+    """The releases are built from their commits."""
+    if _run("git", "rev-parse", "--is-shallow-repository").strip() == "true":
+        _run("git", "fetch", "--quiet", "--unshallow")
+    return Provided()

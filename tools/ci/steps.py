@@ -1,0 +1,154 @@
+"""The steps of a CI run, cheapest first."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from tools.ci.needs import CONSTRAINTS, PYTHONS
+
+_COMPILER: Final = ("gcc", "libc6-dev")
+_DOCKER: Final = ("debootstrap", "base-image", "docker-compose", "compose-plugin", "iptables", "iproute2")
+_PROMETHEUS: Final = ("prometheus", "prometheus-alertmanager")
+_GO: Final = (
+    "golang-go",
+    "golang-google-grpc-dev",
+    "golang-github-golang-protobuf-1-5-dev",
+    "protoc-gen-go",
+    "protoc-gen-go-grpc",
+)
+
+# The folders of tests/system, and what each needs.
+SUITES: Final = {
+    "abuse": (),
+    "aged": (),
+    "browser": ("chromium",),
+    "docs": ("python3-venv", "docker-compose", *_PROMETHEUS),
+    "install": ("python3-venv",),
+    "kafka_suites": ("python3-venv",),
+    "kubernetes": (*_DOCKER, "kubernetes", "containernetworking-plugins"),
+    "languages": (*_GO, "protobuf-compiler", "nodejs", "grpcurl"),
+    "monitoring": (*_COMPILER, *_PROMETHEUS),
+    "postgres": ("postgresql",),
+    "shells": ("zsh", "fish"),
+    "sick_nodes": (),
+    "systemd": (*_DOCKER, "systemd"),
+    "typing": (),
+}
+# The seed chooses one of these turns, which take about equally long. A suite in none runs only in `all`.
+ROTATION: Final = (
+    ("abuse", "shells"),
+    ("aged", "postgres"),
+    ("browser", "monitoring", "typing"),
+    ("docs",),
+    ("install", "systemd"),
+    ("kubernetes",),
+    ("sick_nodes",),
+)
+# What depends on the version of Python most, and what else does.
+_CORE: Final = "unit/proto unit/machine unit/embedded unit/project/test_packages.py"
+_PLATFORM: Final = (
+    "unit/client unit/embedded cluster/testing unit/storage/test_files.py unit/storage/test_parts.py "
+    "unit/storage/test_deleted.py unit/storage/test_threads.py unit/storage/test_platform.py"
+)
+_RUNTIME: Final = (
+    f"{_CORE} {_PLATFORM} unit/node unit/storage/test_log.py unit/storage/test_offset_index.py "
+    "unit/raft/test_transport.py unit/raft/test_transport_tls.py unit/raft/test_recent.py "
+    "unit/raft/test_outcomes.py unit/raft/test_hardstate.py unit/raft/test_accepting.py"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """A command. If it runs pytest, `options_as` says how it takes further options."""
+
+    name: str
+    program: tuple[str, ...]
+    needs: tuple[str, ...] = ("venv",)
+    options_as: str | None = None  # "arguments", or the name of a make variable
+    variables: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def may_be_empty(self) -> bool:
+        """The other tiers may have left no test of a folder."""
+        return self.name.endswith("-rest")
+
+    def command(self, pytest_options: Sequence[str]) -> list[str]:
+        """Return the command line."""
+        if self.options_as is None:
+            return list(self.program)
+        if self.options_as == "arguments":
+            return [*self.program, *pytest_options]
+        return [*self.program, f"{self.options_as}={shlex.join(pytest_options)}"]
+
+
+def _pytest(
+    name: str,
+    folders: str,
+    tiers: str,
+    *needs: str,
+    workers: str = "auto",
+    by: str = "loadfile",
+    venv: str = ".venv",
+    variables: tuple[tuple[str, str], ...] = (),
+) -> Step:
+    program = (
+        *(f"{venv}/bin/python", "-m", "pytest", "--quiet", f"--numprocesses={workers}", f"--dist={by}"),
+        *(f"--tier={tier}" for tier in tiers.split()),
+        *(f"tests/{folder}" for folder in dict.fromkeys(folders.split())),
+    )
+    return Step(name, program, ("venv", *needs), "arguments", variables)
+
+
+def _python(name: str, version: str, folders: str) -> Step:
+    return _pytest(name, folders, "quick", f"python{version}", by="worksteal", venv=f".venv-{version}")
+
+
+def _cluster(name: str, tier: str) -> Step:
+    needs = *_COMPILER, *_DOCKER, "history", "kcat", "seaweedfs"
+    pinned = (("PIP_CONSTRAINT", str(CONSTRAINTS)),)  # for the image
+    return _pytest(name, "cluster", tier, *needs, workers="3", variables=pinned)
+
+
+def _suite(suite: str, tiers: str, suffix: str = "") -> Step:
+    return _pytest(f"{suite}{suffix}", f"system/{suite}", tiers, *SUITES[suite], workers="2")
+
+
+LEFTOVERS: Final = Step("leftovers", (sys.executable, "-m", "tools.ci.leftovers"), ())
+
+
+def _always() -> Iterator[Step]:
+    yield Step("check", ("make", "check"), ("venv", "make"))
+    yield Step("run", ("make", "run", "ONCE=1"), ("venv", "make"))
+    yield Step("test", ("make", "test"), ("venv", "make", "history", *_COMPILER), "PYTEST_ARGS")
+    yield _python("newest-python", PYTHONS[-1], _CORE)
+    yield _pytest("compat", "compat", "slow", "history", *_COMPILER, by="worksteal")
+    yield _pytest("unit", "unit explore", "slow", *_COMPILER, by="worksteal")
+    yield _cluster("cluster", "slow")
+
+
+def usual_steps(seed: int) -> list[Step]:
+    """Return the steps of `.ci/run`."""
+    return [*_always(), *(_suite(each, "quick slow") for each in ROTATION[seed % len(ROTATION)]), LEFTOVERS]
+
+
+def all_steps() -> list[Step]:
+    """Return the steps of `.ci/run all`. They include the usual ones, under the same names."""
+    in_rotation = [suite for turn in ROTATION for suite in turn]
+    plain = (("PYTHONPATH", "tests/support/plain_posix"),)
+    return [
+        *_always(),
+        *(_suite(suite, "quick slow") for suite in in_rotation),
+        _pytest("compat-rest", "compat", "rest", "history", *_COMPILER, by="worksteal"),
+        _pytest("unit-rest", "unit", "rest", *_COMPILER, by="worksteal"),
+        _pytest("explore-rest", "explore", "rest", by="worksteal"),
+        _cluster("cluster-rest", "rest"),
+        _pytest("plain-posix", _PLATFORM, "quick", by="worksteal", variables=plain),
+        *(_python(f"python{version}", version, _RUNTIME) for version in PYTHONS),
+        *(_suite(suite, "rest", "-rest") for suite in in_rotation),
+        *(_suite(suite, "quick slow rest") for suite in SUITES if suite not in in_rotation),
+        LEFTOVERS,
+    ]
