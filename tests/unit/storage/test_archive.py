@@ -334,19 +334,15 @@ def test_the_comparison_notices_a_lost_record_without_a_key() -> None:
 
 
 @pytest.mark.parametrize(
-    "claimed",
-    [{"redacted": ((0, 1),)}, {"extents": ((0, 2),)}],
-    ids=["kept a redacted record", "added a batch"],
+    ("batches", "redacted"), [(2, ((0, 1),)), (1, ())], ids=["a redacted record", "an invented batch"]
 )
-def test_the_comparison_notices_records_that_must_not_be_there(claimed: dict[str, Any]) -> None:
+def test_the_comparison_notices_records_that_must_not_be_there(batches: int, redacted: Any) -> None:
     shelf, batch = Shelf(), [Record(b"a"), Record(b"b")]
-    original, product = shelf.write([[batch]]), shelf.write([[batch, batch]])
-    opened = OpenFiles(shelf.directory, shelf.directory)
-    result = shelf.rewrite(product)
-    request = replace(product, files=original.files) if "extents" in claimed else replace(product, **claimed)
-    sources = TopicSource(opened, request.files, ()), TopicSource(opened, result.files, ())
+    original, request = shelf.write([[batch] * batches]), shelf.write([[batch] * 2])
+    result, opened = shelf.rewrite(request), OpenFiles(shelf.directory, shelf.directory)
+    source, product = (TopicSource(opened, each.files, ()) for each in (original, result))
     with pytest.raises(RewriteMismatch):
-        list(comparison.Comparison(request, sources[0], result, sources[1]).steps())
+        list(comparison.Comparison(replace(request, redacted=redacted), source, result, product).steps())
 
 
 def test_each_request_of_a_run_has_its_own_outcome() -> None:
