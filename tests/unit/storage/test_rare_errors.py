@@ -8,7 +8,7 @@ import pytest
 
 from quorumlog.proto.batch import Record
 from quorumlog.storage import copy, stamp
-from quorumlog.storage.archive.batch_file import check_body, read_origin
+from quorumlog.storage.archive.batch_file import check_body, read_origin, runs
 from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed
 from quorumlog.storage.files import OsFiles, read_exactly
 from quorumlog.storage.format import (
@@ -164,3 +164,35 @@ def test_a_log_without_stamps_opens_with_them(tmp_path):
     log = Log.open(tmp_path, IDENTITY, OsFiles(), OPTIONS)
     assert log.recovery.is_clean
     log.close()
+
+
+def test_a_used_directory_without_a_manifest_is_not_made_anew(disk):
+    with pytest.raises(Corrupt) as raised:
+        Log.open(GROUP, IDENTITY, disk, OPTIONS, create=False)
+    assert raised.value.file == "manifest"
+
+
+def test_a_missing_next_segment_leaves_the_end_of_a_segment_unknown(disk, model):
+    model.seal()
+    model.reopen(disk)
+    disk.lose([path_of(2, "log")])
+    with pytest.raises(Corrupt) as raised:
+        model.log.neighbours_of(1)
+    assert raised.value.file == path_of(2, "log").name
+    assert model.log.neighbours_of(1, whole=False).end is None
+
+
+def test_a_released_lock_does_not_miss_its_directory(tmp_path):
+    (tmp_path / "group").mkdir()
+    lock = OsFiles().lock(tmp_path / "group" / "lock")
+    (tmp_path / "group").rename(tmp_path / "moved")
+    assert not lock.is_in_place()
+    lock.release()
+    assert lock.is_in_place()
+
+
+def test_one_read_covers_only_ascending_batches_of_one_file(model):
+    first, second = (row_of(model.maybe[0], position) for position in (1_000, 1_100))
+    located = [("a", first), ("a", second), ("a", first), ("b", second)]
+    assert list(runs(located)) == [("a", [first, second]), ("a", [first]), ("b", [second])]
+    assert list(runs([])) == []
