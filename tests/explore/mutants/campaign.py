@@ -1,20 +1,11 @@
-"""`make mutants`: plant every bug of the catalogue, one at a time, and see which tests notice.
+"""Plants the bugs of the catalogue, one at a time. The next call resumes after the last one that was judged.
 
-    python -m tests.explore.mutants                     all of them, by tests and by random runs
-    python -m tests.explore.mutants --only name,name    some
-    python -m tests.explore.mutants --by tests          one side alone
-    python -m tests.explore.mutants --minutes 20        one slice; the next call resumes after it
-
-Each line names the test or seed that noticed. Exit code 1: a mutant escaped a side that should notice it.
+Each line names the test or seed that noticed. It is a failure if a mutant escapes a side that should notice.
 """
 
 from __future__ import annotations
 
-import argparse
-import json
 import math
-import os
-import sys
 import tempfile
 import time
 from collections.abc import Sequence
@@ -27,6 +18,7 @@ from tests.explore.mutants.mutant import Mutant
 from tests.explore.mutants.progress import Progress
 from tests.explore.mutants.workshop import Unsound, Workshop
 
+MINUTES = math.inf  # all mutants
 ROOT = Path(__file__).resolve().parents[3]
 SIDES = ("tests", "runs")
 
@@ -65,18 +57,8 @@ def judge(cases: Sequence[Case], progress: Progress, workers: int, minutes: floa
             pool.shutdown(cancel_futures=True)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="make mutants", description=__doc__)
-    parser.add_argument("--only", default="", help="names of mutants, separated by commas")
-    parser.add_argument("--by", choices=SIDES, help="use only the tests, or only the random runs")
-    parser.add_argument("--minutes", type=float, default=math.inf, help="start no mutant after this time")
-    parser.add_argument("--workers", type=int, default=os.cpu_count() or 1)
-    options = parser.parse_args()
-    names = set(filter(None, options.only.split(",")))
-    unknown = names - {mutant.name for mutant in MUTANTS}
-    if unknown:
-        parser.error(f"no such mutant: {', '.join(sorted(unknown))}")
-
+def explore(options):
+    names = options.cases and options.chosen([mutant.name for mutant in MUTANTS])
     progress = Progress(ROOT / "var" / "mutants")
     every = [(mutant, side) for mutant in MUTANTS for side in SIDES if side not in mutant.unseen]
     chosen = [
@@ -88,9 +70,4 @@ def main() -> int:
     left = sum(not progress.has(*case) for case in every)
     if not left:
         progress.clear()
-    print(json.dumps({"mutants": len(MUTANTS), "cases": len(every), "failed": failed, "left": left}))
-    return 1 if failed else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    return {"mutants": len(MUTANTS), "cases": len(every), "left": left, "failures": failed}

@@ -68,13 +68,20 @@ class Workshop:
     def noticed_by_runs(self, mutant: Mutant) -> str | None:
         """Run the mutant's seeds with it planted; return what noticed. Raises Unsound."""
         runs = mutant.runs
-        command = ["-m", "tests.explore.simulation", "--stop", "--workers", "1", "--nodes", str(runs.nodes)]
+        command = [
+            "-m",
+            "tests.explore",
+            "--only=simulation",
+            "--stop",
+            "--workers=1",
+            f"--nodes={runs.nodes}",
+        ]
         command += ["--mix", runs.mix] if runs.mix else []
-        output = self._failure(mutant, [*command, "--seeds", str(runs.seeds), "--from", str(runs.first)])
+        output = self._failure(mutant, [*command, "--runs", str(runs.seeds), "--seed", str(runs.first)])
         if output is None:
             return None
         violation = _found(r"^(seed \d+ .{0,140})", output)
-        self._check_sound(violation, [*command, "--seeds", "1", "--from", violation.split()[1]])
+        self._check_sound(violation, [*command, "--runs", "1", "--seed", violation.split()[1]])
         return violation
 
     def _check_sound(self, what: str, command: Sequence[str]) -> None:

@@ -18,6 +18,15 @@ unsynced bytes, page by page and sector by sector. TCP loses nothing within a co
 partition holds back arrive when it heals, unless an end has given the connection up by then. Threads are
 pieces of work that take effect at one moment between hand-over and result.
 
-`make simulate` runs many seeds (__main__.py), test_runs.py some hundred. tests/explore/mutants plants bugs, one
-at a time, and requires the runs to find each.
+At the end, all faults are healed. A write must then succeed within 10 s, all nodes must converge within 60 s,
+and each must serve every acknowledged record that is within retention.
+
+The seed also chooses features. From 10,000,000, every third run encrypts records and rotates keys (keys.py).
+From 30,000,000, two in five `compact` runs flip bits in archive files (bit_rot.py). A fifth of all runs, and
+every one from 40,000,000, has Kafka transactions. A seed means the same only with the same nodes, seconds and
+mix, so a failure prints all of them.
+
+`make simulate` runs many seeds (campaign.py), and test_runs.py a sample. In the summary, `paths` counts what
+the fast path for single writes handled or declined (paths.py). tests/explore/mutants plants bugs, one at a
+time, and requires the runs to find each.
 """

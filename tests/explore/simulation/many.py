@@ -7,7 +7,7 @@ import multiprocessing
 import signal
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 from tests.explore.simulation.run import Outcome, run
@@ -69,12 +69,14 @@ def replay_command(outcome: Outcome, seconds: float, mix: str | None) -> str:
 
 
 def simulate(
-    seeds: Iterable[int], nodes: int, seconds: float, mix: str | None, workers: int, *, stop: bool = False
+    seeds: Iterable[int],
+    nodes: int,
+    seconds: float,
+    mix: str | None,
+    workers: int,
+    is_done: Callable[[Tally], bool],
 ) -> Tally:
-    """Run the seeds, and report progress. Ctrl-C ends it; finished runs count.
-
-    `stop`: end at the first violation.
-    """
+    """Run the seeds until `is_done`, and report progress. Ctrl-C ends it; finished runs count."""
     tally = Tally()
     began = told = time.monotonic()
     try:
@@ -83,8 +85,8 @@ def simulate(
             if outcome.violation is not None:
                 print(f"seed {outcome.seed} ({outcome.mix}): {outcome.violation}")
                 print(f"  replay: {replay_command(outcome, seconds, mix)}", flush=True)
-                if stop:
-                    break
+            if is_done(tally):
+                break
             if time.monotonic() - told > PROGRESS_EVERY_S:
                 told = time.monotonic()
                 print(

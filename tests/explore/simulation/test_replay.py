@@ -9,8 +9,9 @@ import sys
 
 import pytest
 
-from tests.explore.simulation.__main__ import trace
-from tests.explore.simulation.many import Tally, replay_command, simulate
+from tests.explore.options import Options
+from tests.explore.simulation.campaign import explore
+from tests.explore.simulation.many import Tally, replay_command
 from tests.explore.simulation.run import Outcome, run
 
 SEED = 4  # a little of everything
@@ -33,12 +34,12 @@ def in_a_process_of_its_own(hash_seed: str, nodes: int) -> object:
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_a_seed_repeats_its_run_whatever_pythons_hashes_are(nodes: int) -> None:
     assert in_a_process_of_its_own("1", nodes) == in_a_process_of_its_own("2", nodes)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 def test_a_run_does_not_depend_on_those_before_it_nor_on_being_traced() -> None:
     first = run(SEED, seconds=10.0)
     run(SEED + 1, seconds=5.0)
@@ -50,15 +51,16 @@ def test_a_run_does_not_depend_on_those_before_it_nor_on_being_traced() -> None:
 
 @pytest.mark.slow
 def test_a_trace_can_be_read(capsys: pytest.CaptureFixture[str]) -> None:
-    trace(SEED, nodes=3, seconds=10.0, mix="power")
+    explore(Options(SEED, seconds=10.0, mix="power", trace=True))
     lines = capsys.readouterr().out.splitlines()
     assert any("loses power" in line for line in lines)
     assert any("append_entries" in line for line in lines)
     assert any("first to apply" in line for line in lines)
 
 
+@pytest.mark.slow
 def test_many_runs_are_summed_up() -> None:
-    summary = simulate(range(2), nodes=3, seconds=5.0, mix="crashes", workers=1).summary()
+    summary = explore(Options(0, runs=2, seconds=5.0, mix="crashes"))
     assert (summary["seeds"], summary["violations"]) == (2, 0)
     assert set(summary) >= {"simulated_hours", "acknowledged", "faults"}
 

@@ -6,14 +6,14 @@ programs.py   what each kind of client does
 probe.py      one client's variant, and its measurements
 feed.py       the writes that the clients must see
 
-Each fault hits the leader in one scenario and a follower in another, as in `full-disk-leader`, and lasts until
-the scenario ends. A slow disk takes 1.5 s for each fsync. A slow link carries 125 kB/s, under a write load of
+Each fault hits the leader in one scenario and a follower in another, as in `full-disk-leader`, and lasts
+to the end. A slow disk takes 1.5 s for each fsync. A slow link carries 125 kB/s, under a write load of
 250 kB/s. With `one-way`, a leader only sends and a follower only receives; an even seed swaps the directions.
 
 Up to 78 clients run side by side, through both APIs and both wires. They start before or during the fault,
 with the sick node's address alone or first in the list. Those that start earlier read from the sick node, for
-at least 10 s of the fault; new ones run six at a time, each until it makes steady progress. A new client whose
-only address is frozen cannot work, and is left out. A client fails on:
+at least 10 s of the fault; new ones run six at a time, each until it makes steady progress. A new client
+whose only address is frozen cannot work, and is left out. A client fails on:
 
     progress    a pause above 10 s (30 s in CI), or never again three steps in a row with pauses under 1.9 s.
                 A reader's pause is the age of its newest record.
