@@ -38,6 +38,7 @@ def delete_first_segment(cluster: NodeCluster, client: Client) -> None:
     client.set_setting("log.retention_age", "1d")
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("source", ["the log", "a follower", "nowhere"])
 def test_all_members_get_the_same_id(source: str, start_cluster: StartCluster) -> None:
     cluster = filled_node(released_build("e65d860"), start_cluster)

@@ -30,6 +30,7 @@ def run_examples(release: Build, package: Build, directory: Path, *options: str)
     return build.python("-m", "pytest", *own, *options, str(example_tests(release)), units=280)
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_examples_of_a_release_run(commit: str, tmp_path: Path) -> None:
     release = released_build(commit)
@@ -46,6 +47,7 @@ def test_the_next_release_has_example_tests() -> None:
     assert example_tests(CHECKOUT) == CHECKOUT.source / "tests" / "cluster" / "examples"
 
 
+@pytest.mark.sample(4)
 def test_a_break_is_found(tmp_path: Path) -> None:
     broken = patched_build(tmp_path, "from quorumlog.client import Record\ndel Record.datetime")
     with pytest.raises(AssertionError, match="has no attribute 'datetime'"):

@@ -142,6 +142,7 @@ def test_a_cut_breaks_connections_and_refuses_new_ones_until_it_is_healed(door: 
         assert receive(healed, len(HELLO)) == HELLO
 
 
+@pytest.mark.slow
 def test_a_slow_link_takes_its_time(door: tuple[Proxy, int]) -> None:
     proxy, port = door
     with dial(port) as connection:

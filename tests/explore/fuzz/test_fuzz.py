@@ -44,7 +44,7 @@ def test_noise(name: str, raw: bytes) -> None:
     judge(TARGETS[name], raw)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", TARGETS)
 @settings(max_examples=120)
 @given(seed=st.integers(0, 2**32))
@@ -104,7 +104,7 @@ except BadBatch:
 """
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("codec", ["lz4", "zstd", "zstd-without-size"])
 def test_a_bomb_does_not_go_off(codec: str, tmp_path: Path) -> None:
     """512 MiB of zeros in half a MiB; looked at from outside, since C code allocates, too."""

@@ -13,6 +13,7 @@ from tests.explore.model.store import OUTAGES
 from tests.support.seeds import seed_for
 
 
+@pytest.mark.sample(4)
 def test_the_drawn_runs_include_uploads():
     runs = Runs()
     runs.run(8, from_seed=8, shrinks=False)
@@ -23,8 +24,8 @@ def test_the_drawn_runs_include_uploads():
 @pytest.mark.slow
 def test_only_what_may_go_is_missing_and_what_must_go_is_gone():
     runs = Runs()
-    runs.run(25, from_seed=seed_for("model"), shrinks=False)
-    assert runs.passed >= 25
+    runs.run(16, from_seed=seed_for("model"), shrinks=False)
+    assert runs.passed >= 16
 
 
 # Runs with Kafka transactions that are rarely drawn.

@@ -145,7 +145,7 @@ def crash_at(number: int, policy: str, victim: str, *, power_loss: bool) -> str 
 
 @pytest.mark.parametrize("victim", ["leader", "follower"])
 @pytest.mark.parametrize(("policy", "power_loss"), [("always", False), *((each, True) for each in POLICIES)])
-@pytest.mark.sample(3)
+@pytest.mark.sample(8)
 def test_a_crash_in_each_operation_on_archive_files(victim: str, policy: str, power_loss: bool) -> None:
     """The leader writes them, the follower copies them, and both remove those that were replaced."""
     crashes = (crash_at(number, policy, victim, power_loss=power_loss) for number in itertools.count(1))
@@ -153,7 +153,7 @@ def test_a_crash_in_each_operation_on_archive_files(victim: str, policy: str, po
     assert operations == {"create", "write", "fsync", "rename", "sync_directory", "unlink"}
 
 
-@pytest.mark.slow
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("victim", ["leader", "follower"])
 @pytest.mark.parametrize("position", [0, 40, -30, -1], ids=["header", "body", "view", "footer"])
 def test_the_scrub_finds_a_damaged_file_and_a_peer_replaces_it(victim: str, position: int) -> None:
@@ -190,6 +190,7 @@ def test_damage_that_only_the_cleaner_meets_is_repaired(harm: str) -> None:
     play.end()
 
 
+@pytest.mark.slow
 def test_a_damaged_file_goes_when_it_was_replaced() -> None:
     """No peer has a copy any more, and it may hold redacted records."""
     play = Compacted()
@@ -207,6 +208,7 @@ def test_a_damaged_file_goes_when_it_was_replaced() -> None:
     play.end()
 
 
+@pytest.mark.slow
 def test_two_leaders_condense_at_once() -> None:
     """The first sleeps in the middle of its work, and wakes up when the second has begun its own."""
     play = Compacted()
@@ -228,7 +230,7 @@ def test_two_leaders_condense_at_once() -> None:
     play.end()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("policy", POLICIES)
 def test_redacted_bytes_leave_the_disks_of_an_idle_cluster(policy: str) -> None:
     play = Compacted(policy)
@@ -240,7 +242,7 @@ def test_redacted_bytes_leave_the_disks_of_an_idle_cluster(policy: str) -> None:
     play.end()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("absence", ["stopped", "cut off"])
 def test_a_node_that_was_away_for_longer_than_tombstones_stay(absence: str) -> None:
     """It has a value whose tombstone is gone everywhere else, and a record that was redacted meanwhile."""
@@ -278,6 +280,7 @@ def test_a_node_that_was_away_for_longer_than_tombstones_stay(absence: str) -> N
     play.end()
 
 
+@pytest.mark.slow
 def test_a_node_that_lacks_files_does_not_make_it_safe_to_stop_another() -> None:
     play = Compacted()
     play.cluster.run(3.0)
@@ -292,6 +295,7 @@ def test_a_node_that_lacks_files_does_not_make_it_safe_to_stop_another() -> None
     assert not play.do(play.client.check_stop(play.other.name)).safe
 
 
+@pytest.mark.slow
 def test_a_file_that_a_later_entry_replaces_is_not_reported_as_lost(caplog: pytest.LogCaptureFixture) -> None:
     logging.disable(logging.NOTSET)
     play = Compacted()
@@ -310,6 +314,7 @@ def test_a_file_that_a_later_entry_replaces_is_not_reported_as_lost(caplog: pyte
     assert "no peer has a good copy" not in caplog.text
 
 
+@pytest.mark.slow
 def test_a_file_that_every_node_has_lost_is_reported(caplog: pytest.LogCaptureFixture) -> None:
     logging.disable(logging.NOTSET)
     cluster = Compacted().cluster

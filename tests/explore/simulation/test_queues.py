@@ -55,19 +55,21 @@ def changes_of_leader(seed: int) -> Counter[int]:
     return seen
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("seed", range(5))
 def test_a_change_of_leader_repeats_no_job(seed: int) -> None:
     """Q7: the members tell the new leader what they have."""
     assert set(changes_of_leader(seed).values()) == {1}
 
 
+@pytest.mark.slow
 def test_a_leader_that_does_not_ask_gives_jobs_out_again() -> None:
     """Taken away, it is noticed."""
     with patch.object(dispatcher, "HELLO_S", 0.0), patch.object(dispatcher.Dispatcher, "held", _forget):
         assert any(max(changes_of_leader(seed).values()) > 1 for seed in range(5))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outage_s", [0.0, 40.0])
 def test_a_failover_or_an_outage_is_not_taken_for_an_empty_queue(outage_s: float) -> None:
     play = Play(1)

@@ -23,7 +23,7 @@ def check(seed: int, nodes: int, mix: str | None = None) -> None:
 
 
 @pytest.mark.parametrize("mix", sorted(MIXES))
-@pytest.mark.sample(2)
+@pytest.mark.sample(3)
 def test_three_nodes_under_each_mix_of_faults(mix: str) -> None:
     check(seed_for(f"three nodes {mix}") % SEEDS, 3, mix)
 
@@ -46,6 +46,7 @@ def test_keys_change_during_faults(mix: str) -> None:
     check(next(filter(is_encrypted, itertools.count(seed_for(f"keys {mix}")))), 3, mix)
 
 
+@pytest.mark.sample(3)
 def test_bits_flip_in_archive_files_during_faults() -> None:
     """In these runs a bit flips in a file that the leader has mapped, and decides by."""
     outcomes = [run(seed, 3, SECONDS, "compact") for seed in (30_002_315, 30_002_650)]
@@ -53,7 +54,7 @@ def test_bits_flip_in_archive_files_during_faults() -> None:
     assert any(each.faults["bit-rot"] for each in outcomes)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 def test_bits_flip_in_indexes_and_segments_during_faults() -> None:
     outcomes = [run(seed, 3, SECONDS, "corruption") for seed in (3, 4, 5)]
     assert [each.violation for each in outcomes] == [None] * 3

@@ -37,6 +37,7 @@ def test_a_slow_copy_does_not_time_out(monkeypatch):
     play.end()
 
 
+@pytest.mark.slow
 def test_many_small_files_are_copied_back_to_back_and_sorted_once(monkeypatch):
     play, count, ranked, rank = Compacted(), 30, [], repairer.place_in_queue
     play.follower.kill()
@@ -57,6 +58,7 @@ def test_many_small_files_are_copied_back_to_back_and_sorted_once(monkeypatch):
     play.end()
 
 
+@pytest.mark.slow
 def test_a_stalled_copy_raises_an_alarm_and_is_retried_with_the_same_files(monkeypatch):
     monkeypatch.setattr(rewriter, "SPREAD_S", 4.0)
     monkeypatch.setattr(cleaner, "BLOCKED_S", 1.0)
@@ -72,6 +74,7 @@ def test_a_stalled_copy_raises_an_alarm_and_is_retried_with_the_same_files(monke
     play.end()
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("cause", ["timeout", "restart", "failover"])
 def test_every_node_deletes_the_files_of_an_abandoned_attempt(monkeypatch, cause):
     """No later rewrite is published, which would make them obsolete too."""
@@ -87,6 +90,7 @@ def test_every_node_deletes_the_files_of_an_abandoned_attempt(monkeypatch, cause
     play.end()
 
 
+@pytest.mark.slow
 def test_files_that_only_the_former_leader_has_are_deleted(monkeypatch):
     play = Compacted()
     monkeypatch.setattr(planner, "FREED_BYTES", 1 << 40)  # so that no move follows

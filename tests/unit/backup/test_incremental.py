@@ -39,6 +39,7 @@ def target(tmp_path, monkeypatch):
     return Recording(tmp_path / "backups")
 
 
+@pytest.mark.slow
 async def test_each_backup_rereads_little_and_a_cycle_rereads_everything(log, target):
     await fill(log, "orders", 70)
     files = (await back_up(log, target)).topics[0].files

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 
 def run(program, *arguments):
     command = [sys.executable, "-c", program, *map(str, arguments)]
@@ -24,6 +26,7 @@ print(LoopThread.shared().run(submit()), done.wait(20))
     assert ran.stdout == "0 True\n"
 
 
+@pytest.mark.slow
 def test_callbacks_survive_sys_exit_and_a_hung_one_is_reported_at_exit(tmp_path):
     program = """
 import sys, threading, quorumlog

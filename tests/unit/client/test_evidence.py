@@ -119,6 +119,7 @@ READS = {
 }
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("way", READS)
 def test_what_each_ending_commits(log, way):
     read, *expected = READS[way]
@@ -160,7 +161,7 @@ def test_closing_the_client_after_a_failure_redelivers_the_only_record(log, tmp_
         assert committed(again) == 0
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(("last_line", "expected"), [("1 / 0", 0), ("pass", 1)])
 def test_atexit_knows_of_a_crash(log, tmp_path, last_line, expected):
     log.close()
@@ -354,6 +355,7 @@ async def test_a_loop_around_getmany_of_a_finished_consumer_can_be_cancelled(alo
 # Offsets in a database.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partition_returns", [False, True])
 def test_a_fenced_save_rewinds_every_partition_to_the_database(log, tmp_path, partition_returns):
     def connect():

@@ -41,6 +41,7 @@ async def gate(tmp_path, monkeypatch):
     await node.stop()
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("is_idempotent", [True, False], ids=["idempotent", "plain"])
 @pytest.mark.parametrize("is_pipelined", [False, True], ids=["awaited", "pipelined"])
 async def test_a_producer_and_a_consumer_move_to_the_fast_wire_and_keep_the_order(

@@ -135,7 +135,7 @@ log.close()
 
 
 @pytest.mark.parametrize("program", [pytest.param(program, id=name) for name, program in PROGRAMS.items()])
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 async def test_a_fork(cluster: FakeCluster, program: str, tmp_path: object) -> None:
     servers = ",".join(addresses(cluster))
     own_work = "own works" in program or "quorumlog.open" in program or "use(servers).close()" in program

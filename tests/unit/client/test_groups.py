@@ -168,6 +168,7 @@ async def test_kafkas_names_work(log: AsyncEmbeddedLog) -> None:
     assert (await log.describe_group("billing")).offsets == {ONE: 0}
 
 
+@pytest.mark.slow
 async def test_records_that_count_before_never_come_twice(log: AsyncEmbeddedLog) -> None:
     consumer = log.consumer("one", group="billing", commit="before", **IMPATIENT)
     first = await take(consumer, 1)
@@ -265,6 +266,7 @@ async def test_what_is_done_is_committed_meanwhile(log: AsyncEmbeddedLog) -> Non
         assert (await log.describe_group("billing")).offsets == {ONE: 3}
 
 
+@pytest.mark.slow
 async def test_a_consumer_that_vanishes_loses_its_partitions(log: AsyncEmbeddedLog) -> None:
     lost = log.consumer("one", group="billing", **IMPATIENT)
     await lost.start()
@@ -550,6 +552,7 @@ def test_the_same_without_asyncio(tmp_path: Path) -> None:
             assert consumer.committed() == {ONE: 10}
 
 
+@pytest.mark.slow
 def test_a_record_that_failed_is_not_done_however_the_consumer_ends(tmp_path: Path) -> None:
     with quorumlog.open(tmp_path / "log") as log:
         log.create_topic("one")
@@ -596,6 +599,7 @@ def test_a_slow_program_keeps_its_partitions(tmp_path: Path) -> None:
         eventually(lambda: log.describe_group("billing").offsets == {ONE: 1}, "the record counts")
 
 
+@pytest.mark.slow
 async def test_a_program_that_asks_for_nothing_loses_its_partitions_if_the_group_says_so(
     log: AsyncEmbeddedLog,
 ) -> None:
@@ -654,6 +658,7 @@ def quick_expiry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manager, "_EXPIRY_S", 0.02)
 
 
+@pytest.mark.slow
 async def test_a_group_that_no_one_uses_is_deleted(quick_expiry: None, log: AsyncEmbeddedLog) -> None:
     await log.commit_offsets("kept", {ONE: 4})
     await log.commit_offsets("billing", {ONE: 4})
@@ -662,6 +667,7 @@ async def test_a_group_that_no_one_uses_is_deleted(quick_expiry: None, log: Asyn
         await asyncio.sleep(0.05)
 
 
+@pytest.mark.slow
 async def test_quotas(log: AsyncEmbeddedLog, caplog: pytest.LogCaptureFixture) -> None:
     await log.set_quota("embedded", produce_bytes_per_s=50_000)
     await log.set_quota("billing-*", consume_bytes_per_s=1)

@@ -58,6 +58,7 @@ async def test_writes_of_other_keys_cost_a_table_no_repeat(log: AsyncClient) -> 
             assert await users.count() == checks.call_count == 20
 
 
+@pytest.mark.slow
 async def test_no_update_is_lost_while_segments_end_and_the_setting_changes(tmp_path: Path) -> None:
     async def count() -> None:
         async with log.table("users") as users:

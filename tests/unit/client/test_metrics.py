@@ -116,6 +116,7 @@ async def test_lag_counts_what_the_program_has_not_taken(client: AsyncClient, re
     assert read(catalogue.FETCHED, topic="one") == 250
 
 
+@pytest.mark.slow
 async def test_throttling(tmp_path: Path, read: Read) -> None:
     async with quorumlog.open_async(tmp_path / "log") as log, log.producer() as producer:
         client_id = log._connection.options.client_id
@@ -145,6 +146,7 @@ def test_the_page_has_every_metric() -> None:
     }
 
 
+@pytest.mark.slow
 def test_other_programs_import_neither_library(distant: FakeCluster) -> None:
     program = """
 import sys, quorumlog

@@ -38,7 +38,7 @@ def sqlalchemy_url(tmp_path):
     return f"sqlite:///{tmp_path}/db"
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 def test_a_later_fence_stops_the_owner_before(connect: Connect) -> None:
     old, new = SqlOffsets(connect), SqlOffsets(connect)
     old.create_table()
@@ -202,6 +202,7 @@ def test_a_seek_of_the_group_overrides_the_database_once(log, store, commit):
     assert run() == [8, 9]
 
 
+@pytest.mark.slow
 def test_a_running_consumer_follows_a_seek_of_its_group(log, store):
     options = {"group": "g", "offsets": store, "commit": "manual"}
     with log.consumer("one", **options) as consumer:

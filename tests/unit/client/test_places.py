@@ -266,6 +266,7 @@ async def test_without_a_leader_reading_it_says_so(both: Both) -> None:
             await client.consumer("one", from_node="leader").getone()
 
 
+@pytest.mark.sample(2)
 async def test_the_nearest_answers_soonest(both: Both) -> None:
     connect, cluster = both
     for far in ("n1", "n3"):

@@ -92,6 +92,7 @@ def test_a_closed_queue_gives_no_job_that_it_had_fetched(log):
         assert job.ack()
 
 
+@pytest.mark.slow
 def test_threads_and_members_never_get_the_same_job(log, monkeypatch):
     monkeypatch.setattr(jobs, "_KEEP_S", 0.0)  # every heartbeat gives back the jobs that are not taken
     seen, interval_s = [], sys.getswitchinterval()

@@ -58,6 +58,7 @@ async def double(log: AsyncEmbeddedLog, **options: Any) -> None:
                 batch.send("results", record.value)
 
 
+@pytest.mark.slow
 async def test_results_and_offsets_are_written_together(log: AsyncEmbeddedLog) -> None:
     await double(log)
     assert await values(log) == numbers(10)
@@ -191,6 +192,7 @@ async def test_without_dead_letters_the_error_ends_the_call(log: AsyncEmbeddedLo
     assert await values(log) == []
 
 
+@pytest.mark.slow
 async def test_any_kind_of_handler_is_waited_for(log: AsyncEmbeddedLog) -> None:
     async def plain(record: Record[bytes, bytes], results: Any) -> None:
         await asyncio.sleep(0)
@@ -214,6 +216,7 @@ async def test_a_result_that_cannot_be_sent_is_a_failed_attempt(log: AsyncEmbedd
     assert await values(log, "dead") == [b"3"]
 
 
+@pytest.mark.slow
 async def test_results_keep_the_order_of_the_records(log: AsyncEmbeddedLog) -> None:
     async def handle(record: Record[bytes, bytes], results: Any) -> None:
         await asyncio.sleep(0)
@@ -233,6 +236,7 @@ async def test_results_keep_the_order_of_the_records(log: AsyncEmbeddedLog) -> N
             assert [value for value in written if value in mine] == mine
 
 
+@pytest.mark.slow
 async def test_a_step_with_too_many_results_is_made_smaller(log: AsyncEmbeddedLog) -> None:
     async def handle(record: Record[bytes, bytes], results: Any) -> None:
         for _ in range(3):
@@ -320,6 +324,7 @@ async def test_options_that_make_no_sense(log: AsyncEmbeddedLog) -> None:
         await log.process("one", group="billing", handler=print, concurrency=0)
 
 
+@pytest.mark.slow
 def test_the_same_without_asyncio(tmp_path: Path) -> None:
     threads = set()
 

@@ -98,7 +98,7 @@ async def test_a_client_that_asks_for_it_leaves_forwarding_to_the_node(cluster: 
     assert cluster.nodes["n2"].requests == 1
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     "fault",
     [
@@ -437,7 +437,7 @@ async def test_a_cancelled_delivery_leaves_nothing_behind(cluster: FakeCluster) 
         await producer._stop()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 async def test_what_was_accepted_is_known_when_sending_many_is_cancelled(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         producer = client.producer(buffer_memory=1000, max_batch_size=100)
@@ -472,7 +472,7 @@ async def test_what_was_accepted_is_known_when_sending_many_is_cancelled(cluster
         await producer.close()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("known", [True, False], ids=["the topic is known", "nothing is known"])
 async def test_a_delivery_ends_in_time_though_the_nodes_are_asleep(cluster: FakeCluster, known: bool) -> None:
     """The writer waits for a node then; it was the only one to look at deadlines."""

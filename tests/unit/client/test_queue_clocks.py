@@ -40,6 +40,7 @@ def set_clock(monkeypatch: pytest.MonkeyPatch) -> Callable[[int], None]:
     return set_clock
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(("sender_hours", "worker_hours"), [(0, 2), (-2, 0), (2, -2)])
 async def test_jobs_expire_by_the_clock_of_the_cluster(
     log: AsyncEmbeddedLog, set_clock: Callable[[int], None], sender_hours: int, worker_hours: int

@@ -77,6 +77,7 @@ def _without_codec(*_: object) -> None:
 # Slow jobs.
 
 
+@pytest.mark.slow
 async def test_a_slow_job_holds_up_no_others(log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(options, "_LOOK_MS", 20)
     monkeypatch.setattr(jobs, "_KEEP_S", 0.1)
@@ -109,6 +110,7 @@ async def test_jobs_that_wait_too_long_come_again_once(
         assert [(job.value, job.attempt) for job in others] == [(b"1", 1), (b"2", 1)]
 
 
+@pytest.mark.slow
 async def test_a_late_failure_does_not_end_the_next_attempt(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", **GROUP):
         await log.configure_group("mail", handler_timeout_ms=100)
@@ -317,6 +319,7 @@ async def test_close_leaves_only_the_jobs_in_flight_to_their_worker(log: AsyncEm
 # Handlers that hang.
 
 
+@pytest.mark.slow
 async def test_a_coroutine_is_cancelled_at_the_handler_timeout(
     log: AsyncEmbeddedLog, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -65,6 +65,7 @@ async def values(log: AsyncEmbeddedLog, topic: str) -> list[bytes | None]:
         return [record.value async for record in consumer]
 
 
+@pytest.mark.slow
 async def test_consumers_share_a_partition(log: AsyncEmbeddedLog) -> None:
     shares = await asyncio.gather(*(done_by(log.queue("jobs", **IDLE)) for _ in range(4)))
     assert sorted(number for share in shares for number in share) == list(range(40))
@@ -111,6 +112,7 @@ def queue_of_one(log: AsyncEmbeddedLog) -> AsyncQueue[bytes, bytes]:
     return log.queue("jobs", **IDLE)
 
 
+@pytest.mark.slow
 async def test_without_dead_letters_a_job_is_tried_on(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", max_attempts=2, **IDLE) as queue:
         tried = 0
@@ -131,6 +133,7 @@ async def test_without_dead_letters_a_job_is_tried_on(log: AsyncEmbeddedLog) -> 
     assert "no such customer" in next(event for event in group.events if event.kind == "ended").reason
 
 
+@pytest.mark.slow
 async def test_what_is_not_settled_goes_to_others_at_once(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", concurrency=10, **IDLE) as queue:
         first, _ = await anext(queue), await anext(queue)
@@ -146,7 +149,7 @@ async def test_what_is_not_settled_goes_to_others_at_once(log: AsyncEmbeddedLog)
     assert len(attempts) == 38
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("announces", [True, False], ids=["current", "released"])
 async def test_only_the_job_that_kills_its_workers_becomes_a_dead_letter(
     log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch, announces: bool
@@ -195,6 +198,7 @@ async def test_each_job_has_its_results_once(log: AsyncEmbeddedLog) -> None:
     assert (await log.describe_group("mail")).lag == 37
 
 
+@pytest.mark.slow
 async def test_a_seek_ends_what_is_in_flight(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", concurrency=2, **IDLE) as queue:
         job = await anext(queue)
@@ -275,6 +279,7 @@ async def test_limits(log: AsyncEmbeddedLog) -> None:
     assert await done_by(log.queue("jobs", **IDLE)) == []
 
 
+@pytest.mark.slow
 async def test_weights_of_topics(log: AsyncEmbeddedLog) -> None:
     await log.create_topic("urgent")
     async with log.producer() as producer:
@@ -304,6 +309,7 @@ async def test_a_queue_that_exists_gets_the_settings_that_it_lacks(
     assert "quorumlog group set mail --dead-letters results" in caplog.text
 
 
+@pytest.mark.slow
 async def test_kinds_are_not_mixed(log: AsyncEmbeddedLog) -> None:
     await done_by(log.queue("jobs", **IDLE))
     with pytest.raises(InvalidRequest, match=r"client\.queue\(\)"):
@@ -342,6 +348,7 @@ async def test_bad_arguments(log: AsyncEmbeddedLog) -> None:
         await log.peek_group("mail", "all")  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 async def test_a_cancelled_run_gives_its_jobs_back(log: AsyncEmbeddedLog) -> None:
     begun = asyncio.Event()
 

@@ -29,7 +29,7 @@ def listening() -> Iterator[str]:
         yield f"127.0.0.1:{listener.getsockname()[1]}"
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_every_endpoint_is_asked_and_each_says_why(both: Both) -> None:
     connect, _ = both
     (closed,) = free_ports(1)

@@ -46,7 +46,7 @@ TO_THE_LEADER: dict[str, Call] = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("awake", ["n1", "n3"])
 @pytest.mark.parametrize("call", READS.values(), ids=READS.keys())
 async def test_one_node_that_is_awake_answers_reads(cluster: FakeCluster, call: Call, awake: str) -> None:
@@ -70,7 +70,7 @@ async def test_a_new_leader_is_found_while_the_old_one_sleeps(cluster: FakeClust
         await call(client)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("call", READS.values(), ids=READS.keys())
 async def test_a_read_that_no_node_answers_ends_as_a_timeout(cluster: FakeCluster, call: Call) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=500, attempt_timeout_ms=HOUR_MS)
@@ -84,7 +84,7 @@ async def test_a_read_that_no_node_answers_ends_as_a_timeout(cluster: FakeCluste
     assert failed.value.attempts
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_write_is_in_flight_at_one_node_only_and_ends_as_unknown(cluster: FakeCluster) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=1000, attempt_timeout_ms=HOUR_MS)
     async with asyncio.timeout(20 * UNIT_S), client:
@@ -96,7 +96,7 @@ async def test_a_write_is_in_flight_at_one_node_only_and_ends_as_unknown(cluster
     assert [node.arrived.count("CreateTopic") for node in cluster.nodes.values()] == [1, 0, 0]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("known", [False, True], ids=["of a new client", "of one that has sent before"])
 async def test_a_delivery_ends_in_its_time_whatever_is_waited_for(cluster: FakeCluster, known: bool) -> None:
     client = AsyncClient(addresses(cluster), request_timeout_ms=HOUR_MS, attempt_timeout_ms=HOUR_MS)
@@ -128,6 +128,7 @@ async def test_a_sleeping_node_is_asked_last_and_comes_back(cluster: FakeCluster
         assert first.arrived.count("ListTopics") == asked + 1
 
 
+@pytest.mark.sample(2)
 async def test_a_reader_of_the_leader_asks_the_next_one(cluster: FakeCluster) -> None:
     """The others named a leader that was asleep, and have elected another one since."""
     async with AsyncClient(addresses(cluster), attempt_timeout_ms=500) as client:
@@ -143,7 +144,7 @@ async def test_a_reader_of_the_leader_asks_the_next_one(cluster: FakeCluster) ->
             assert len(await reading) == 3
 
 
-@pytest.mark.slow
+@pytest.mark.sample(8)
 async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> None:
     """Thousands of requests that begin at once are all late, and would be asked for again, at each node."""
     cluster.create("many", partitions=200)
@@ -168,7 +169,7 @@ async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> 
                     read |= {record.partition for record in await consumer.getmany()}
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_grpc_stream_leaves_a_node_that_answers_only_pings(near: FakeCluster) -> None:
     def streaming() -> list[Any]:
         return [node for node in near.nodes.values() if "Consume" in node.arrived]

@@ -385,7 +385,7 @@ def block(seconds: float) -> None:
     time.sleep(seconds)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("way", ["process", "getmany"])
 async def test_a_program_that_blocks_the_event_loop_keeps_its_partitions(log, caplog, way):
     await fill(log, "many", 30)
@@ -420,7 +420,7 @@ async def test_a_processor_whose_step_outlasts_the_session_takes_smaller_ones(lo
     assert "the leader is not responding" not in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("way", ["records", "processor", "process"])
 def test_a_member_that_finishes_records_is_not_stalled(sync_log, way):
     def handle(*_):

@@ -56,6 +56,7 @@ def test_produce_and_consume(address: str) -> None:
         assert client.session_token
 
 
+@pytest.mark.slow
 def test_iterating_follows_and_may_be_left_and_taken_up_again(address: str) -> None:
     with Client(address) as client, client.producer() as producer, client.consumer("one") as consumer:
         producer.send_many("one", [b"0", b"1", b"2"])
@@ -95,6 +96,7 @@ def test_errors_are_the_same(address: str) -> None:
         Client(f"127.0.0.1:{closed}", connect_timeout_ms=200).connect()
 
 
+@pytest.mark.slow
 def test_ctrl_c_interrupts_a_call_that_waits(address: str) -> None:
     script = f"""
 import signal, threading

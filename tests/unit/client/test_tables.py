@@ -51,6 +51,7 @@ keys = st.one_of(st.none(), st.binary(max_size=2))
 writes = st.lists(st.tuples(keys, st.one_of(st.none(), st.binary(max_size=3))), max_size=20)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("kind", [MemoryStore, lambda: FileStore(":memory:")])
 @given(batches=st.lists(writes, max_size=4))
 def test_a_store_has_the_newest_value_of_each_key(kind: NewStore, batches: list[writes]) -> None:  # type: ignore[valid-type]
@@ -125,6 +126,7 @@ async def test_a_change_is_refused_if_the_key_has_changed(log: AsyncEmbeddedLog)
         assert await others.get(b"ada", consistency="linearizable") == b"mocha"
 
 
+@pytest.mark.slow
 async def test_no_update_is_lost(log: AsyncEmbeddedLog) -> None:
     """Several tables count at the same keys: each sees the others' numbers late."""
 
@@ -201,6 +203,7 @@ async def test_a_full_disk_is_heard_of(
         assert await again.get(b"ada") == b"espresso"
 
 
+@pytest.mark.slow
 async def test_a_new_topic_of_the_name_is_another_table(log: AsyncEmbeddedLog) -> None:
     async with log.table("users") as users:
         await users.put(b"ada", b"espresso")
@@ -300,6 +303,7 @@ def test_a_file_without_append_times_keeps_its_entries(tmp_path):
         assert store.get(b"ada").value == b"new"
 
 
+@pytest.mark.slow
 async def test_work_per_record_does_not_follow_the_partition_count(
     log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -58,6 +58,7 @@ async def test_a_slow_leader_that_the_others_name_is_awaited(endpoints: Endpoint
     assert nodes.asked[LEADER] == 1
 
 
+@pytest.mark.slow
 async def test_a_leader_that_is_gone_is_replaced_by_the_one_that_the_others_name_next(
     endpoints: Endpoints,
 ) -> None:

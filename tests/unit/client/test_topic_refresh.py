@@ -56,6 +56,7 @@ async def test_offsets_follow_a_topic_that_is_recreated_with_fewer_partitions(no
             await admin.delete_topic("t")
 
 
+@pytest.mark.slow
 async def test_a_table_puts_a_new_key_where_producers_do(node, monkeypatch):
     monkeypatch.setattr(topics, "WAIT_S", 10 * UNIT_S)
     async with AsyncClient(node.address) as admin, AsyncClient(node.address) as client:

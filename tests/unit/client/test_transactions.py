@@ -238,6 +238,7 @@ async def test_an_outcome_can_be_forgotten(log: AsyncEmbeddedLog, monkeypatch: p
         await tx.outcome()
 
 
+@pytest.mark.slow
 async def test_an_unanswered_question_is_not_a_forgotten_outcome(log, monkeypatch):
     """Callers repeat outcome() after Unavailable, and take OutcomeUnknown as final."""
     losses = Losses(log)

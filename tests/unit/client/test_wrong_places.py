@@ -107,7 +107,7 @@ late = Late()
     assert (ended.returncode, ended.stderr.endswith("CLIENT_CLOSED")) == (0, True), ended.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("is_closed", [True, False])
 def test_programs_that_run_one_loop_after_the_other_print_nothing(
     distant: FakeCluster, is_closed: bool
@@ -135,6 +135,7 @@ def open_files() -> int:
     return len(open_descriptors())
 
 
+@pytest.mark.slow
 def test_a_closed_embedded_log_leaves_no_descriptors(tmp_path: Path) -> None:
     def use(number: int) -> None:
         with quorumlog.open(tmp_path / str(number)) as log:
@@ -149,6 +150,7 @@ def test_a_closed_embedded_log_leaves_no_descriptors(tmp_path: Path) -> None:
     eventually(lambda: open_files() <= before, "the thread that closed the logs has let their files go")
 
 
+@pytest.mark.slow
 def test_a_dropped_client_leaves_no_descriptors(distant: FakeCluster) -> None:
     def use() -> None:
         Client(addresses(distant)).list_topics()

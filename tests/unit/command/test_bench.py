@@ -22,6 +22,7 @@ def result(done: Done) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.slow
 async def test_producing_is_measured_and_its_topic_deleted(cluster: FakeCluster) -> None:
     found = result(await run(cluster, "bench", "produce", "--records", "950", *JSON))
     assert found["produce"]["records"] == 950
@@ -31,7 +32,7 @@ async def test_producing_is_measured_and_its_topic_deleted(cluster: FakeCluster)
     assert sorted(cluster.topics) == ["one", "t"]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_an_open_loop_takes_the_planned_time(cluster: FakeCluster) -> None:
     found = result(
         await run(cluster, "bench", "produce", "--records", "100", "--rate", "200", "-z", "lz4", *JSON)
@@ -40,6 +41,7 @@ async def test_an_open_loop_takes_the_planned_time(cluster: FakeCluster) -> None
     assert found["produce"]["elapsed_s"] >= 0.49
 
 
+@pytest.mark.sample(2)
 async def test_consuming_fills_a_new_topic_first(cluster: FakeCluster) -> None:
     found = result(await run(cluster, "bench", "consume", "--records", "500", "--concurrency", "2", *JSON))
     assert found["consume"]["records"] == 1_000, "each reader reads the whole topic"
@@ -47,7 +49,7 @@ async def test_consuming_fills_a_new_topic_first(cluster: FakeCluster) -> None:
     assert sorted(cluster.topics) == ["one", "t"]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_end_to_end(cluster: FakeCluster) -> None:
     found = result(await run(cluster, "bench", "both", "t", "-y", "--records", "300", "--rate", "600", *JSON))
     assert found["produce"]["records"] == found["end_to_end"]["records"] == 300
@@ -57,6 +59,7 @@ async def test_end_to_end(cluster: FakeCluster) -> None:
     )
 
 
+@pytest.mark.sample(2)
 async def test_the_table(cluster: FakeCluster) -> None:
     done = await run(cluster, "bench", "produce", "--records", "200")
     assert done.err == "", "no progress without a terminal"
@@ -73,7 +76,7 @@ async def test_writing_to_an_existing_topic_needs_confirmation(cluster: FakeClus
     assert cluster.topics["one"][0].next_offset == 0
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_ctrl_c_prints_the_results_so_far(cluster: FakeCluster) -> None:
     process = await start(cluster, "bench", "produce", "--duration", "10m", "--rate", "500", *JSON)
     async with asyncio.timeout(30 * UNIT_S):
@@ -92,6 +95,7 @@ def _records(cluster: FakeCluster) -> int:
     return sum(partition.next_offset > 20 for partitions in made for partition in partitions)
 
 
+@pytest.mark.sample(2)
 async def test_a_failure_is_reported_with_the_results_so_far(cluster: FakeCluster) -> None:
     for node in cluster.nodes.values():
         node.faults.extend([Fault.BAD_BATCH] * 100)
@@ -100,7 +104,7 @@ async def test_a_failure_is_reported_with_the_results_so_far(cluster: FakeCluste
     assert "error: " in done.err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     "arguments",
     [

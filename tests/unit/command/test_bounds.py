@@ -23,6 +23,7 @@ from tests.unit.command.test_main import COMMAND, run, start, usage_error
 HUGE = 10**23
 
 
+@pytest.mark.sample(2)
 async def test_a_line_with_a_time_out_of_range_is_skipped(cluster: FakeCluster) -> None:
     lines = f"{HUGE} a\n17 b\n".encode()
     produced = await run(cluster, "produce", "one", "-f", "%T %v", stdin=lines)
@@ -51,7 +52,7 @@ async def test_the_library_refuses_a_time_that_no_batch_can_hold(cluster: FakeCl
             await delivery
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_produce_ends_when_the_reader_of_its_acknowledgements_does(cluster: FakeCluster) -> None:
     process = await start(cluster, "produce", "one", "-k", "x", "-o", "wide")
     assert process.stdin is not None
@@ -97,7 +98,7 @@ async def shell(line: str) -> tuple[int, str]:
     return process.returncode, err.decode()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     ("line", "code", "message"),
     [

@@ -16,7 +16,7 @@ def checks(done: Done) -> dict[tuple[str, str], dict[str, Any]]:
     return {(check["name"], check["subject"]): check for check in json.loads(done.out)["checks"]}
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_values_that_an_old_node_does_not_report_are_unknown(cluster: FakeCluster) -> None:
     done = await run(cluster, "doctor", "-o", "json")
     found = checks(done)
@@ -28,7 +28,7 @@ async def test_values_that_an_old_node_does_not_report_are_unknown(cluster: Fake
         assert "version is too old" in found[name, "n2"]["found"]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_stopped_node_is_a_failure(cluster: FakeCluster) -> None:
     gone = cluster.nodes["n3"].address
     await cluster.nodes["n3"].stop()
@@ -52,6 +52,7 @@ async def test_a_missing_leader_is_a_failure(cluster: FakeCluster) -> None:
     assert checks(done)["leader", ""]["outcome"] == "failed"
 
 
+@pytest.mark.slow
 async def test_no_node_answers() -> None:
     (port,) = free_ports(1)
     done = await run(None, "doctor", "-s", f"127.0.0.1:{port}")

@@ -10,6 +10,7 @@ __all__ = ["client", "node", "start_node"]
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("words", "warning"),
     [
@@ -28,6 +29,7 @@ async def test_an_option_without_effect_gets_a_warning(node, client, words, warn
     assert done.err.startswith(f"warning: {warning}") if warning else not done.err
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     ("commands", "warns"),
     [
@@ -54,6 +56,7 @@ async def test_a_record_limit_is_refused_or_holds(node, start_node):
     assert (await run(None, "-s", large.address, "produce", "t", stdin=b"x" * 2_000_000)).code == 0
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("words", "said"),
     [

@@ -74,7 +74,7 @@ def usage_error(arguments: tuple[str, ...], capsys: pytest.CaptureFixture[str]) 
     return err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 async def test_topics(cluster: FakeCluster) -> None:
     assert (
         await run(cluster, "topic", "create", "new", "-p", "2")
@@ -98,6 +98,7 @@ async def test_topics(cluster: FakeCluster) -> None:
     assert "hint: create it: quorumlog topic create new" in missing.err
 
 
+@pytest.mark.sample(2)
 async def test_consume_prints_the_lines_that_produce_sent(cluster: FakeCluster) -> None:
     lines = b"first\n\n\xff\xfe\nlast"
     produced = await run(cluster, "produce", "one", stdin=lines)
@@ -108,7 +109,7 @@ async def test_consume_prints_the_lines_that_produce_sent(cluster: FakeCluster) 
     assert process.returncode == 0
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_keys_headers_and_acknowledgements(cluster: FakeCluster) -> None:
     produced = await run(
         cluster, "produce", "one", "-K", "=", "-H", "h:v", "-Z", "-o", "json", stdin=b"k=v\nplain\nk="
@@ -123,7 +124,7 @@ async def test_keys_headers_and_acknowledgements(cluster: FakeCluster) -> None:
     assert records[0]["headers"] == [{"name": "h", "value": "v"}]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_bytes_that_are_not_text_are_base64_in_json(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", "-k", "k", "--raw", stdin=b"\xff\xfe\n")
     (record,) = (await run(cluster, "consume", "one", "-e", "-J")).json
@@ -131,7 +132,7 @@ async def test_bytes_that_are_not_text_are_base64_in_json(cluster: FakeCluster) 
     assert "value" not in record
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 async def test_where_to_start_and_when_to_stop(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"".join(b"%d\n" % number for number in range(10)))
     for arguments, expected in [
@@ -153,7 +154,7 @@ async def test_where_to_start_and_when_to_stop(cluster: FakeCluster) -> None:
         assert (await run(cluster, "consume", "one", *arguments)).out.split() == expected, arguments
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_line_that_is_too_long_is_reported_and_skipped(cluster: FakeCluster) -> None:
     produced = await run(cluster, "produce", "one", stdin=b"a\n" + b"x" * (1 << 21) + b"\nb\n")
     assert produced.code == 1
@@ -161,7 +162,7 @@ async def test_a_line_that_is_too_long_is_reported_and_skipped(cluster: FakeClus
     assert (await run(cluster, "consume", "one", "-e")).out == "a\nb\n"
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_following_prints_at_once_and_ctrl_c_ends_it(cluster: FakeCluster) -> None:
     consuming = await start(cluster, "consume", "one")
     producing = await start(cluster, "produce", "one")
@@ -179,7 +180,7 @@ async def test_following_prints_at_once_and_ctrl_c_ends_it(cluster: FakeCluster)
     assert b"2 records acknowledged" in err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("options", [(), ("--key", "k")], ids=["values", "records"])
 async def test_ctrl_c_counts_everything_that_was_acknowledged(
     cluster: FakeCluster, options: tuple[str, ...], tmp_path: Path
@@ -199,7 +200,7 @@ async def test_ctrl_c_counts_everything_that_was_acknowledged(
     assert "not acknowledged" not in err.decode()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_records_are_printed_as_a_template_says(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", "-f", r"%k=%v|%T|%h\n", stdin=b"k=v|17|a=1,b=2\n=|18|\n")
     printed = await run(cluster, "consume", "one", "-e", "-f", r"%t/%p@%o %k=%v %K %V %T %h%h{<%k>}\n")
@@ -210,7 +211,7 @@ async def test_records_are_printed_as_a_template_says(cluster: FakeCluster) -> N
     assert "value" not in described
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_an_unknown_letter_is_reported_with_the_valid_ones(cluster: FakeCluster) -> None:
     done = await run(cluster, "consume", "one", "-f", "%t %x")
     assert done.err.startswith(
@@ -218,7 +219,7 @@ async def test_an_unknown_letter_is_reported_with_the_valid_ones(cluster: FakeCl
     )
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 async def test_tail_prints_the_last_ten_and_follows(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"".join(b"%d\n" % number for number in range(20)))
     assert (await run(cluster, "tail", "one", "-e")).out.split() == [str(number) for number in range(10, 20)]
@@ -235,7 +236,7 @@ async def test_tail_prints_the_last_ten_and_follows(cluster: FakeCluster) -> Non
     assert tailing.returncode == 130
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_topic_that_does_not_exist_is_reported_with_advice(cluster: FakeCluster) -> None:
     for command in ("consume", "tail", "produce"):
         done = await run(cluster, command, "nope")
@@ -244,7 +245,7 @@ async def test_a_topic_that_does_not_exist_is_reported_with_advice(cluster: Fake
         assert "hint: create it: quorumlog topic create nope" in done.err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_lines_that_do_not_match_are_reported_and_the_others_sent(cluster: FakeCluster) -> None:
     lines = b"0 k a\nnonsense\n x b\n9 k c\n2 k d"
     produced = await run(cluster, "produce", "t", "-f", "%p %k %v", stdin=lines)
@@ -258,7 +259,7 @@ async def test_lines_that_do_not_match_are_reported_and_the_others_sent(cluster:
     assert len(records) == 3
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_undelivered_records_are_reported(cluster: FakeCluster) -> None:
     process = await start(cluster, "produce", "one", "--delivery-timeout", "1", "-q", "-k", "key")
     assert process.stdin is not None
@@ -272,7 +273,7 @@ async def test_undelivered_records_are_reported(cluster: FakeCluster) -> None:
     assert b"2 not acknowledged" in err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_after_a_failure_the_rest_of_the_input_is_not_sent(cluster: FakeCluster) -> None:
     process = await start(cluster, "produce", "one", "--delivery-timeout", "1")
     assert process.stdin is not None
@@ -288,7 +289,7 @@ async def test_after_a_failure_the_rest_of_the_input_is_not_sent(cluster: FakeCl
     assert (await run(cluster, "consume", "one", "-e")).out == "second\n"
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_acknowledgements_in_every_form(cluster: FakeCluster) -> None:
     as_yaml = await run(cluster, "produce", "one", "-o", "yaml", stdin=b"a\nb\n")
     assert [ack["offset"] for ack in yaml.safe_load_all(as_yaml.out)] == [0, 1]
@@ -296,7 +297,7 @@ async def test_acknowledgements_in_every_form(cluster: FakeCluster) -> None:
     assert wide.out == "one/0 offset 2\n"
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_quiet_prints_only_problems(cluster: FakeCluster) -> None:
     good = await run(cluster, "-q", "produce", "one", stdin=b"a\n")
     assert (good.code, good.err) == (0, "")
@@ -309,7 +310,7 @@ async def test_quiet_prints_only_problems(cluster: FakeCluster) -> None:
     assert "hint" not in unknown.err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_verbose_logs_to_stderr(cluster: FakeCluster) -> None:
     done = await run(cluster, "topic", "ls", "-v", "-o", "json")
     assert len(done.json) == 1
@@ -317,7 +318,7 @@ async def test_verbose_logs_to_stderr(cluster: FakeCluster) -> None:
     assert "responded to ListTopics" in done.err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 async def test_wide_has_more_columns(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"a\nb\n")
     listed = (await run(cluster, "topic", "ls", "-o", "wide")).out.splitlines()
@@ -330,7 +331,7 @@ async def test_wide_has_more_columns(cluster: FakeCluster) -> None:
     assert cluster.nodes["n1"].address in members[1]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_deleting_several_topics_prints_a_stream_of_documents(cluster: FakeCluster) -> None:
     deleted = await run(cluster, "topic", "delete", "one", "t", "--force", "-o", "yaml")
     assert list(yaml.safe_load_all(deleted.out)) == [{"deleted": "one"}, {"deleted": "t"}]
@@ -358,7 +359,7 @@ def test_a_usage_error_suggests_a_valid_call(
     assert message in usage_error(arguments, capsys)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_closed_pipe_is_not_a_failure(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"line\n" * 100_000)
     process = await start(cluster, "consume", "one", "-e")
@@ -370,7 +371,7 @@ async def test_a_closed_pipe_is_not_a_failure(cluster: FakeCluster) -> None:
     assert await process.wait() == 0
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_the_state_of_the_cluster(cluster: FakeCluster) -> None:
     table = (await run(cluster, "cluster", "status")).out
     assert [line.split()[:2] for line in table.splitlines()[1:4]] == [
@@ -386,7 +387,7 @@ async def test_the_state_of_the_cluster(cluster: FakeCluster) -> None:
     assert status["leader_id"] == "n1"
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_the_state_of_a_cluster_without_a_leader_is_a_failure(cluster: FakeCluster) -> None:
     await cluster.nodes["n3"].stop()
     cluster.leader = None
@@ -398,7 +399,7 @@ async def test_the_state_of_a_cluster_without_a_leader_is_a_failure(cluster: Fak
     assert (await run(cluster, "cluster", "status", "-o", "json")).code == 1
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 async def test_members_and_leadership(cluster: FakeCluster) -> None:
     table = (await run(cluster, "cluster", "members")).out.splitlines()
     assert table[0].split() == ["NODE", "KIND", "PEER", "ADDRESS", "STATE", "LAG"]
@@ -419,7 +420,7 @@ async def test_members_and_leadership(cluster: FakeCluster) -> None:
     assert (await run(cluster, "cluster", "transfer")).out == "n2 is the leader\n"
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 async def test_whether_a_node_can_be_stopped_is_the_exit_code(cluster: FakeCluster) -> None:
     safe = await run(cluster, "cluster", "check-stop", "n1")
     assert (safe.code, safe.out) == (0, "n1: safe to stop: 2 of 3 keep up\n")
@@ -430,7 +431,7 @@ async def test_whether_a_node_can_be_stopped_is_the_exit_code(cluster: FakeClust
     assert (leaderless.code, leaderless.out) == (1, "")
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_adding_shows_the_progress_of_the_learner(cluster: FakeCluster) -> None:
     cluster.members["n4"] = Member(node_id="n4", peer_address="n4:9651", learner=True)
     unknown = Refused("OUTCOME_UNKNOWN", grpc.StatusCode.DEADLINE_EXCEEDED)
@@ -446,7 +447,7 @@ async def test_adding_shows_the_progress_of_the_learner(cluster: FakeCluster) ->
     assert "hint: n4 becomes a voter once it is running and has caught up" in waiting.err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_reads_can_be_linearizable(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"line\n")
     for node in cluster.nodes.values():
@@ -531,7 +532,7 @@ async def test_health_loads_neither_asyncio_nor_the_client() -> None:
     assert (await process.communicate())[0].split() == []
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_the_input_may_be_a_file(cluster: FakeCluster, tmp_path: Path) -> None:
     file = tmp_path / "lines"
     file.write_bytes(b"a\nb\n")
@@ -562,7 +563,7 @@ async def test_a_pause_of_a_non_blocking_input_is_not_its_end(cluster: FakeClust
     assert b"5 records acknowledged" in err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 async def test_a_non_blocking_pipe_gets_every_line(cluster: FakeCluster, unbuffered: str) -> None:
     """A slow reader gets all data, even if a pipe cannot hold it at once."""
@@ -585,7 +586,7 @@ async def test_a_non_blocking_pipe_gets_every_line(cluster: FakeCluster, unbuffe
     assert got.splitlines() == lines
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_consumer_without_records_ends_with_its_pipe(cluster: FakeCluster) -> None:
     """`quorumlog consume t | head -1`, without a second record."""
     await run(cluster, "produce", "one", stdin=b"line\n")
@@ -599,7 +600,7 @@ async def test_a_consumer_without_records_ends_with_its_pipe(cluster: FakeCluste
     assert await process.stderr.read() == b""
 
 
-@pytest.mark.slow
+@pytest.mark.sample(6)
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [

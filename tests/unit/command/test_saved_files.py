@@ -111,7 +111,7 @@ def test_produce_refuses_contradictory_options(flags, capsys):
     assert usage_error(("produce", "t", *flags.split()), capsys).startswith("error: -")
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     ("flags", "given", "expected"),
     [

@@ -26,7 +26,7 @@ async def next_line(process: asyncio.subprocess.Process) -> dict[str, Any]:
     return line
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_without_a_terminal_it_prints_reports(cluster: FakeCluster) -> None:
     done = await run(cluster, *TOP, "-n", "2", "-i", "0.2")
     assert (done.code, done.err) == (0, "")
@@ -39,7 +39,7 @@ async def test_without_a_terminal_it_prints_reports(cluster: FakeCluster) -> Non
         assert "\nt " in block
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_the_other_nodes_notice_a_lost_leader(cluster: FakeCluster) -> None:
     process = await start(cluster, *TOP, "-o", "json", "-i", "0.1")
     assert (await next_line(process))["leader_id"] == "n1"
@@ -61,7 +61,7 @@ async def test_the_other_nodes_notice_a_lost_leader(cluster: FakeCluster) -> Non
     assert await process.wait() == 130
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_node_that_hangs_delays_nothing(cluster: FakeCluster) -> None:
     cluster.nodes["n2"].stalled = True
     (line,) = (await run(cluster, *TOP, "-n", "1", "-o", "json")).json
@@ -83,13 +83,13 @@ async def test_a_cluster_that_does_not_answer_is_reported() -> None:
     assert f"tried 127.0.0.1:{port}: connection refused" in done.err
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("arguments", [("-n", "0"), ("-i", "0"), ("-i", "soon")])
 async def test_a_wrong_call_exits_2(cluster: FakeCluster, arguments: tuple[str, ...]) -> None:
     assert (await run(cluster, *TOP, *arguments)).code == 2
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_q_quits_a_terminal(cluster: FakeCluster) -> None:
     ours, theirs = pty.openpty()
     servers = ",".join(node.address for node in cluster.nodes.values())

@@ -59,6 +59,7 @@ async def two_values_each(log, partitions):
     await fill(log)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("level", [3, 4])
 @in_virtual_time
 async def test_only_dirty_partitions_are_rewritten_from_level_4(tmp_path, monkeypatch, level):
@@ -78,6 +79,7 @@ async def test_only_dirty_partitions_are_rewritten_from_level_4(tmp_path, monkey
         assert (archived(log).progress is None) == (level == 3)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("is_moved", [False, True], ids=["from the log", "from a shared file"])
 @in_virtual_time
 async def test_a_compaction_completes_with_a_restart_after_every_step(tmp_path, is_moved):
@@ -96,6 +98,7 @@ async def test_a_compaction_completes_with_a_restart_after_every_step(tmp_path, 
         assert len(await read(log)) == 8
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_move_between_steps_neither_loses_records_nor_ages_their_tombstones(tmp_path):
     async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
@@ -149,6 +152,7 @@ async def test_a_key_rotation_rewrites_each_file_once_in_steps(tmp_path, monkeyp
         assert old.isdisjoint(archived(log).files)
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("level", [3, 4])
 @in_virtual_time
 async def test_the_size_limit_counts_all_files_of_a_segment_from_level_4(tmp_path, monkeypatch, level):

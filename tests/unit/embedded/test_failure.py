@@ -49,7 +49,7 @@ def sync(monkeypatch: pytest.MonkeyPatch) -> FailingSync:
     return FailingSync(monkeypatch)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_failed_sync_ends_everything_until_it_is_opened_again(
     open_log: Open, path: Path, sync: FailingSync, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -114,6 +114,7 @@ async def test_nothing_is_done_any_more_by_an_engine_that_has_failed(path: Path,
     assert not Log.open(path / "group-0", LogIdentity(log_identity, 0), OsFiles()).recovery.is_clean
 
 
+@pytest.mark.slow
 async def test_closing_ends_though_the_disk_fails_amid_it(path: Path, sync: FailingSync) -> None:
     log = quorumlog.open_async(path)
     await log.connect()

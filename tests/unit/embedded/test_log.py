@@ -89,7 +89,7 @@ async def test_administration(open_log: Open, path: Path) -> None:
         assert not (await log.check_stop("n1")).safe
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_one_at_a_time_opens_a_directory(open_log: Open, path: Path) -> None:
     async with open_log(path):
         with pytest.raises(DirectoryLocked, match=str(path)) as locked:
@@ -236,6 +236,7 @@ async def test_two_who_open_one_object_at_once_share_it(path: Path) -> None:
     await log.close()
 
 
+@pytest.mark.slow
 async def test_opening_that_is_cancelled_in_any_turn_of_the_loop_lets_go_of_the_directory(path: Path) -> None:
     for turns in range(1000):
         log = quorumlog.open_async(path)

@@ -106,6 +106,7 @@ def descriptors(directory: Path) -> list[str]:
     return [name for name in found if name.startswith(str(directory))]
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/dev/fd").exists(), reason="there is no /proc")
 def test_a_closed_log_has_no_descriptors_though_it_is_still_referred_to(path: Path) -> None:
     log = quorumlog.open(path)

@@ -121,6 +121,7 @@ async def test_a_closing_producer_refuses_records_that_its_flush_would_miss(tmp_
         await closing
 
 
+@pytest.mark.slow
 def test_a_serializer_is_never_called_concurrently_by_different_blocking_clients(plain, tmp_path):
     running, overlaps = [], []
 

@@ -56,6 +56,7 @@ async def values(log):
         return sorted([record.value async for record in consumer])
 
 
+@pytest.mark.sample(2)
 async def test_a_partition_whose_records_are_all_redacted_can_be_read(log):
     await log.create_topic("orders", 2)
     await send(log, b"secret", partition=0)
@@ -74,6 +75,7 @@ async def test_a_partition_whose_records_are_all_redacted_can_be_read(log):
     assert await values(log) == [b"tea"]
 
 
+@pytest.mark.sample(2)
 async def test_a_gap_whose_file_an_earlier_release_dropped_is_restored(log):
     topic = await log.create_topic("orders")
     await send(log, b"secret")
@@ -87,6 +89,7 @@ async def test_a_gap_whose_file_an_earlier_release_dropped_is_restored(log):
     assert await values(log) == [b"tea"]
 
 
+@pytest.mark.sample(2)
 async def test_redactions_do_not_compact_young_records(log):
     await log.create_topic("orders", cleanup="compact", min_compaction_lag="30d")
     await send(log, b"secret", key=b"ada")
@@ -97,6 +100,7 @@ async def test_redactions_do_not_compact_young_records(log):
     assert await values(log) == [b"1", b"2", b"3"]
 
 
+@pytest.mark.sample(2)
 async def test_a_raised_lag_holds_for_records_that_were_old_enough_before(log):
     await log.create_topic("orders", cleanup="compact")
     sent = [b"%02d" % number for number in range(30)]

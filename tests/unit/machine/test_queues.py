@@ -182,6 +182,7 @@ def test_a_state_has_everything(side: Side, tmp_path: Path) -> None:
 _RUNS = st.tuples(st.integers(0, 30), st.integers(1, 8)).map(lambda each: (each[0], each[0] + each[1]))
 
 
+@pytest.mark.slow
 @given(st.lists(st.one_of(_RUNS, st.integers(0, 30)), max_size=12))
 def test_settled_is_a_set(steps: list[tuple[int, int] | int]) -> None:
     """Against the plain set of what is done: runs are added, and the offset rises."""

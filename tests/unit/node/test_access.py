@@ -456,6 +456,7 @@ class Shop:
         return denied
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("place", [0, 1])
 async def test_grants_end_at_their_topics_wherever_the_call_arrives(
     guarded: tuple[LocalNode, LocalNode], authority: TestAuthority, place: int

@@ -113,6 +113,7 @@ async def test_set_sync_policy_is_audited_like_its_successor(node: LocalNode) ->
     assert requested["change"] == 'key: "log.sync" value: "always"'
 
 
+@pytest.mark.slow
 async def test_neither_a_flood_nor_a_quota_nor_an_election_hides_a_change(
     node: LocalNode, authority: TestAuthority
 ) -> None:

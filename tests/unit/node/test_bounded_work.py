@@ -30,6 +30,7 @@ def batch(records: list[Record], codec: batch_pb2.Codec = batch_pb2.CODEC_NONE) 
     return service_pb2.TopicBatch(topic="orders", header=header, body=body)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     "records",
     [

@@ -89,7 +89,7 @@ def archived_end(node: LocalNode, partition: int) -> int:
     return node.engine.log.archive.end(topic_id, partition)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("seed", range(3))
 async def test_the_newest_record_of_each_key_stays(node: LocalNode, client: AsyncClient, seed: int) -> None:
     await client.create_topic("users", 2, cleanup="compact")
@@ -136,6 +136,7 @@ async def test_the_process_names_a_damaged_source(node: LocalNode) -> None:
     assert (damage.file, damage.reason) == (f"{7:020}.data", "the file is missing")
 
 
+@pytest.mark.slow
 async def test_deletions_go_in_the_end_and_no_table_misses_one(node: LocalNode, client: AsyncClient) -> None:
     await client.create_topic("users", 1, cleanup="compact", delete_retention="0s")
     async with client.producer() as producer, client.table("users") as table:
@@ -158,6 +159,7 @@ async def test_deletions_go_in_the_end_and_no_table_misses_one(node: LocalNode, 
     assert b"ada" not in {key for key, _ in (await read(client, 0)).values()}
 
 
+@pytest.mark.slow
 async def test_the_end_of_a_topic_may_be_a_gap(node: LocalNode, client: AsyncClient) -> None:
     """Every reader reaches the end."""
     await client.create_topic("users", 1, cleanup="compact", delete_retention="0s")
@@ -186,6 +188,7 @@ async def test_the_end_of_a_topic_may_be_a_gap(node: LocalNode, client: AsyncCli
             assert (await pending).offset == last.offset + 1
 
 
+@pytest.mark.slow
 async def test_a_compaction_is_undone(node: LocalNode, client: AsyncClient) -> None:
     await client.create_topic("users", 2, cleanup="compact")
     sent = await send(client, 120, 5, 1)
@@ -255,6 +258,7 @@ async def test_redacted_bytes_leave_the_disk(start_node: StartNode, eager: None)
             assert len([each async for each in consumer]) == 17
 
 
+@pytest.mark.slow
 async def test_archive_files_are_verified(
     tmp_path: Path, eager: None, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -277,6 +281,7 @@ async def test_archive_files_are_verified(
     assert f"DAMAGED: {path.name}, position 0: the file is missing" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 async def test_what_is_redacted_does_not_come_back_when_a_compaction_is_undone(
     node: LocalNode, client: AsyncClient
 ) -> None:
@@ -293,6 +298,7 @@ async def test_what_is_redacted_does_not_come_back_when_a_compaction_is_undone(
     assert b"ada" not in {key for key, _ in (await read(client, 0)).values()}
 
 
+@pytest.mark.slow
 async def test_young_records_are_moved_and_not_compacted(start_node: StartNode, eager: None) -> None:
     """Another topic's redaction empties the log up to there."""
     node = await start_node(log__segment_entries="7")
@@ -341,6 +347,7 @@ async def test_condensing_leaves_room_for_new_records(node: LocalNode, client: A
     assert [*log.archive.directory.path.iterdir()] == []
 
 
+@pytest.mark.slow
 async def test_a_limit_of_the_whole_log_leaves_the_newest_records(
     start_node: StartNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

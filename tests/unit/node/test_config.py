@@ -245,6 +245,7 @@ def run_node(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
 
+@pytest.mark.slow
 def test_the_command_prints_its_configuration_and_refuses_a_bad_one(tmp_path: Path) -> None:
     shown = run_node("--node-id", "n1", "--data", str(tmp_path / "data"), "--print-config")
     assert shown.returncode == 0

@@ -231,6 +231,7 @@ async def test_a_consumer_that_goes_away_leaves_nothing_behind(node: LocalNode) 
     await until(lambda: len(asyncio.all_tasks()) <= before)
 
 
+@pytest.mark.slow
 async def test_a_consumer_that_never_reads_is_not_read_for(
     node: LocalNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -337,6 +338,7 @@ async def test_many_slow_consumers_get_smaller_messages(
     assert 5 <= len(first.batches) <= 7
 
 
+@pytest.mark.slow
 async def test_a_damaged_body_is_never_served(node: LocalNode, tmp_path: Path) -> None:
     await node.create("orders")
     values = await fill(node, 3, size=100)
@@ -448,6 +450,7 @@ async def test_a_stream_and_a_question_for_offsets_wait_for_the_session_s_entry_
     stream.cancel()
 
 
+@pytest.mark.slow
 async def test_a_session_read_that_is_not_reached_in_time_says_how_far_it_is(
     pair: tuple[LocalNode, LocalNode],
 ) -> None:

@@ -155,6 +155,7 @@ def test_an_older_segment_of_a_moved_directory_may_become_the_last_one_again(tmp
     start(tmp_path / "moved")[0].close()
 
 
+@pytest.mark.slow
 @needs_stamps
 def test_one_that_was_moved_on_purpose_is_accepted_by_a_command(tmp_path: Path) -> None:
     shutil.copytree(used(tmp_path / "data"), tmp_path / "moved")
@@ -277,6 +278,7 @@ def write(log: quorumlog.EmbeddedLog) -> None:
         producer.send("t", b"value")
 
 
+@pytest.mark.slow
 def test_a_log_within_a_program_gives_a_copy_an_id_of_its_own(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

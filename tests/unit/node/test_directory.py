@@ -206,6 +206,7 @@ def test_one_that_says_it_is_new_and_is_not_is_an_old_copy() -> None:
         start(disk)
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_of_the_identity_is_damage(tmp_path: Path) -> None:
     start(None, tmp_path).close()
     content = (tmp_path / "node-id").read_bytes()

@@ -308,7 +308,7 @@ def test_patterns_leave_out_delayed_jobs_and_the_own_dead_letters(side: Side) ->
     assert Subscribers(side.node.machine.topics).of(side.group) == {1: [member]}
 
 
-@pytest.mark.slow
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("seed", range(30))
 def test_every_record_is_done_in_the_end(side: Side, seed: int) -> None:
     """Q3, with members that come, fail, die and bring what they have to new leaders."""

@@ -119,7 +119,7 @@ async def test_a_new_key_lets_no_changed_record_through_a_guard(tmp_path: Path, 
             await write_if_unchanged(log, b"cy", 2)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("cleanup", ["delete", "compact"])
 async def test_a_rewrite_encrypts_old_records_and_retires_keys(
     tmp_path: Path, keys: str, cleanup: str, monkeypatch: pytest.MonkeyPatch
@@ -144,6 +144,7 @@ async def test_a_rewrite_encrypts_old_records_and_retires_keys(
         assert await values(log, "t") == [SECRET] * 3
 
 
+@pytest.mark.slow
 async def test_a_rewrite_goes_on_after_a_restore(
     tmp_path: Path, keys: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -163,7 +164,7 @@ async def test_a_rewrite_goes_on_after_a_restore(
         assert await values(log, "t") == [SECRET]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_an_alarm_asks_for_a_rotation_until_it_has_happened(
     tmp_path: Path, keys: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -246,6 +247,7 @@ async def test_an_unknown_key_is_refused(node: LocalNode, key_id: str) -> None:
     assert b64encode(OLD).decode() not in str(caught.value)
 
 
+@pytest.mark.slow
 async def test_a_broken_key_file_leaves_the_keys_in_force(
     node: LocalNode, keys: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -200,6 +200,7 @@ async def test_a_reader_at_the_tail_gets_each_batch_once_whether_it_is_woken_or_
     assert (await wire.failure()).reason == "UNKNOWN_TOPIC"
 
 
+@pytest.mark.slow
 async def test_a_reader_at_the_tail_is_not_woken_until_its_quota_is_used_up(stream):
     node, wire = stream.node, stream.wire
     await follow(node, wire)

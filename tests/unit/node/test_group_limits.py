@@ -38,6 +38,7 @@ def wire(node, client):
         yield made
 
 
+@pytest.mark.slow
 async def test_the_cluster_setting_expires_groups(node, client):
     key = "groups.expires_after"
     with pytest.raises(InvalidRequest, match=key):

@@ -99,6 +99,7 @@ async def test_elections_alarms_and_members_are_events(node: LocalNode) -> None:
     assert await told(node, "member") == ["n1 started", "n2 joined as a voter", "n2 was removed"]
 
 
+@pytest.mark.slow
 async def test_topics_and_the_cleaner_make_events(node: LocalNode) -> None:
     sample = node.http._history.sample
     await sample(0)
@@ -118,6 +119,7 @@ async def test_topics_and_the_cleaner_make_events(node: LocalNode) -> None:
     assert await told(node, "topic") == ["orders Created", "orders Deleted", "users Created"]
 
 
+@pytest.mark.slow
 def test_series_are_bounded_and_a_watched_one_gets_room() -> None:
     series, busy = SeriesSet(("lag",)), dict.fromkeys(range(1_000), (1,))
     series.add(busy)
@@ -138,6 +140,7 @@ def test_a_flood_of_one_kind_keeps_the_other_events() -> None:
     assert [each.kind for each in events.newest_first()] == ["cleaner"] * EVENTS_MAX + ["election"]
 
 
+@pytest.mark.slow
 async def test_a_follower_shows_the_reads_and_queues_of_the_leader(
     node: LocalNode, start_node: StartNode
 ) -> None:

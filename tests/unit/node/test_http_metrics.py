@@ -58,6 +58,7 @@ def documented() -> dict[str, tuple[str, frozenset[str]]]:
     return {name: (kind, frozenset(labels.replace(" ", "").split(",")) - {""}) for name, kind, labels in rows}
 
 
+@pytest.mark.slow
 async def test_what_is_documented_is_there_and_nothing_else(start_node: StartNode, tmp_path: Path) -> None:
     authority = TestAuthority(tmp_path / "certs")
     files = authority.node("n1")

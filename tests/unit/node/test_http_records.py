@@ -59,6 +59,7 @@ async def offsets(node: LocalNode, **asked: object) -> list[int]:
     return [record["offset"] for record in await search(node, **asked)]
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("cleanup", ["delete", "compact"])
 async def test_a_search_finds_what_a_consumer_reads(
     node: LocalNode, client: AsyncClient, cleanup: str, monkeypatch: pytest.MonkeyPatch

@@ -48,6 +48,7 @@ async def test_status_reconnects(proxied):
     assert proxy.was_reset.is_set()
 
 
+@pytest.mark.slow
 async def test_the_retry_never_uses_the_broken_connection(proxied):
     client, proxy = proxied
     for _ in range(300):  # gRPC notices the failure in another thread, usually in time
@@ -55,6 +56,7 @@ async def test_the_retry_never_uses_the_broken_connection(proxied):
         assert (await client.status()).node("n2").error == ""
 
 
+@pytest.mark.slow
 async def test_keepalive_finds_a_broken_connection_without_a_call(proxied):
     _, proxy = proxied
     await asyncio.sleep(0.2)

@@ -71,6 +71,7 @@ def test_both_formats_have_the_ids_of_a_request() -> None:
     assert json.loads(output._Json("n1").format(said))["trace_id"] == "0af7"
 
 
+@pytest.mark.slow
 def test_each_kind_of_event_has_a_name_of_its_own() -> None:
     """Values belong in a log call's arguments, and its message needs words that tell it from the others."""
     top, templates = Path(__file__).parents[3], {}
@@ -100,7 +101,7 @@ logging.warning("last line")
 """
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("reader", ["resumes", "closes"])
 def test_a_stuck_log_collector_does_not_block_the_process(reader: str) -> None:
     pipe = subprocess.PIPE

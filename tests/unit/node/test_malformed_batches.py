@@ -119,7 +119,7 @@ async def test_redacting_one_offset_hides_the_whole_batch(log, kind, caplog):
         assert {(await queue.next_job()).record.offset for _ in range(2)} == {0, 3}
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("start", [0, 2], ids=["whole", "partly trimmed"])
 @pytest.mark.parametrize("cleanup", ["delete", "compact"])
 async def test_a_redacted_batch_is_erased_from_disk(log, tmp_path, cleanup, start, caplog):

@@ -37,7 +37,7 @@ def test_streams_share_connections_up_to_a_bound_and_reuse_free_ones() -> None:
     assert [places.take("a") for _ in range(2)] == [2, 3]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 async def test_more_partitions_than_a_connection_has_streams_are_all_read(node: LocalNode) -> None:
     partitions = {"a": 1000, "b": MORE_THAN_FIT - 1000}
     for topic, count in partitions.items():
@@ -54,6 +54,7 @@ async def test_more_partitions_than_a_connection_has_streams_are_all_read(node: 
         assert (await consumer.getone()).value == b"and on"
 
 
+@pytest.mark.slow
 async def test_relayed_streams_hold_up_neither_each_other_nor_forwarded_calls(
     start_node: StartNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -220,6 +220,7 @@ async def test_a_name_that_no_member_has_is_not_taken_for_an_answer(pair: Pair) 
         )
 
 
+@pytest.mark.slow
 async def test_without_a_leader_nothing_is_said(start_node: StartNode) -> None:
     node = await start_node(leads=False, raft__election_timeout_max="500ms")
     request = service_pb2.CheckStopRequest(node_id="n1")

@@ -131,6 +131,7 @@ async def observe(node: LocalNode, client: AsyncClient) -> dict[str, object]:
     }
 
 
+@pytest.mark.sample(2)
 async def test_merging_is_invisible(
     node: LocalNode, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -147,6 +148,7 @@ async def test_merging_is_invisible(
         assert found == before[name], name
 
 
+@pytest.mark.slow
 async def test_a_split_response_continues_into_the_next_merged_batch(
     node: LocalNode, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -160,6 +162,7 @@ async def test_a_split_response_continues_into_the_next_merged_batch(
     assert response.next_offset == 24
 
 
+@pytest.mark.slow
 async def test_trimming_redaction_and_queues_work_inside_a_merged_batch(client: AsyncClient) -> None:
     await fill(client, 60)
     records = await read(client)
@@ -191,6 +194,7 @@ def rows_of(backup: Backup, directory: Path) -> list[BatchRow]:
     return rows
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("is_encrypted", [False, True])
 async def test_backups_begin_and_end_inside_merged_batches(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_encrypted: bool
@@ -224,6 +228,7 @@ async def test_backups_begin_and_end_inside_merged_batches(
             assert await content(copy) == expected
 
 
+@pytest.mark.slow
 async def test_a_clock_rewind_caps_the_times_inside_a_merged_batch(
     node: LocalNode, client: AsyncClient
 ) -> None:
@@ -240,6 +245,7 @@ async def test_a_clock_rewind_caps_the_times_inside_a_merged_batch(
     assert (await client.offsets_for_time(TOPIC, to_ms + 1))[0] == len(times)
 
 
+@pytest.mark.slow
 async def test_nothing_is_merged_below_level_4(
     start_node: StartNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -251,6 +257,7 @@ async def test_nothing_is_merged_below_level_4(
     assert len((await node.fetch(TOPIC, 0, encodings=[ENCODING_MERGED])).batches) == 5
 
 
+@pytest.mark.slow
 async def test_delayed_jobs_are_not_merged(node: LocalNode, client: AsyncClient) -> None:
     await client.create_topic(TOPIC)
     async with client.queue(TOPIC, group="workers") as queue:
@@ -262,6 +269,7 @@ async def test_delayed_jobs_are_not_merged(node: LocalNode, client: AsyncClient)
     assert len(response.batches) == 3
 
 
+@pytest.mark.slow
 async def test_kafka_clients_fetch_and_seek_in_merged_batches(start_node: StartNode) -> None:
     address = free_addresses(1)[0].client
     node = await start_node(kafka__listen=address, log__reclaim_within="1s")
@@ -295,7 +303,7 @@ with Client(sys.argv[1]) as client:
 """
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_released_clients_read_merged_batches(node: LocalNode, client: AsyncClient) -> None:
     def read_with_each() -> list[str]:
         return [released_build(commit).python("-c", _READER, node.address) for commit in RELEASES]

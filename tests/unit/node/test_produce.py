@@ -225,6 +225,7 @@ async def test_sequence_and_epoch_are_checked(node: LocalNode) -> None:
     assert error_info(caught.value).reason == "UNKNOWN_PRODUCER"
 
 
+@pytest.mark.slow
 async def test_a_stream_answers_in_order(node: LocalNode) -> None:
     await node.create("orders")
     await node.log.OpenProducer(service_pb2.OpenProducerRequest(), timeout=TIMEOUT_S)
@@ -289,6 +290,7 @@ async def test_a_stream_reads_no_more_than_its_window(node: LocalNode) -> None:
         assert (await stream.read()).results[0].base_offset == offset
 
 
+@pytest.mark.slow
 async def test_a_stream_takes_requests_larger_than_its_window_of_bytes(node: LocalNode) -> None:
     await node.create("orders")
     stream = node.log.ProduceStream(timeout=60)

@@ -68,6 +68,7 @@ async def until_overdue(budget: ResponseBudget, count: int) -> None:
     budget.write_timeout_s = 0.3
 
 
+@pytest.mark.slow
 async def test_a_stream_that_is_not_read_ends_and_says_why(node: LocalNode) -> None:
     """The status is there when the reader comes back; other readers notice nothing."""
     for _ in range(100):
@@ -131,6 +132,7 @@ async def test_who_waits_for_room_gets_it_from_those_who_do_not_read(
     await until_soon(lambda: budget.held_bytes == 0)
 
 
+@pytest.mark.slow
 async def test_too_many_overdue_answers_are_cut_and_a_few_are_left(
     node: LocalNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

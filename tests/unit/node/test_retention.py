@@ -152,6 +152,7 @@ async def test_files_that_go_while_they_are_read_are_looked_for_again(
     assert (response.batches[0].base_offset, dropped) == (0, [1])
 
 
+@pytest.mark.slow
 async def test_readers_under_way_while_segments_go(start_node: StartNode) -> None:
     """No crash, no wrong byte: records in order, then out of range."""
     node = await started(start_node, 120)

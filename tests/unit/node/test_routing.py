@@ -82,6 +82,7 @@ async def test_a_follower_that_is_asked_not_to_forward_says_who_leads(pair: Pair
     ].base_offset == 0
 
 
+@pytest.mark.slow
 async def test_without_a_leader_a_write_is_unavailable(start_node: StartNode) -> None:
     node = await start_node(leads=False, raft__election_timeout_max="410ms")
     for metadata in ((), STAY):
@@ -167,6 +168,7 @@ async def test_two_followers_that_point_at_each_other_do_not_loop(pair: Pair) ->
     assert caught.value.code() in (grpc.StatusCode.FAILED_PRECONDITION, grpc.StatusCode.DEADLINE_EXCEEDED)
 
 
+@pytest.mark.slow
 async def test_a_leader_that_is_not_reached_was_surely_not_asked(start_node: StartNode) -> None:
     node = await start_node("n2", leads=False)
     node.engine.follow("n1", "127.0.0.1:1")  # no process listens there
@@ -190,6 +192,7 @@ async def test_a_leader_that_vanishes_with_the_call_leaves_the_outcome_unknown(p
     assert error_info(caught.value).reason == "OUTCOME_UNKNOWN"
 
 
+@pytest.mark.slow
 async def test_a_stream_on_a_follower_is_relayed_in_order(pair: Pair) -> None:
     leader, follower = pair
     await leader.create("orders")

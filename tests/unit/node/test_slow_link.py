@@ -36,7 +36,7 @@ async def read_to_the_end(stream):
         pass
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("wire", ["grpc", "fast"])
 async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, wire):
     port, wire_port, far_wire_port = free_ports(3)
@@ -63,7 +63,7 @@ async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, 
     assert values == [value]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_stream_ends_when_its_node_falls_silent(start_node, monkeypatch):
     monkeypatch.setattr("quorumlog.client.grpc.channels._STREAM_OPTIONS", ())  # no pings of its own
     node, (port,) = await start_node(), free_ports(1)

@@ -63,6 +63,7 @@ async def test_the_segment_that_is_written_is_summed_up_to_an_entry(node: LocalN
     assert await per_node._sum_part(node.engine.log, sealed[1].base, sealed[1].last_index, 10**9) == sealed[1]
 
 
+@pytest.mark.slow
 async def test_damage_in_the_segment_that_is_written_is_said(node: LocalNode) -> None:
     last = node.engine.applied_index
     file = file_of(node, node.engine.log.bases[-1], "log")

@@ -121,6 +121,7 @@ async def outcome(logins: Logins, user: str, password: str, peer: str = PEER) ->
         return f"{refusal.refused.reason}: {refusal.refused.message}"
 
 
+@pytest.mark.slow
 async def test_users_have_the_matrix_of_certificates_on_both_wires(
     start_node: StartNode, authority: TestAuthority, tmp_path: Path
 ) -> None:
@@ -265,6 +266,7 @@ async def test_the_leader_judges_a_forwarded_user_itself(
         assert await log.Produce(request, metadata=signed("alice")).code() is CODE.UNAUTHENTICATED
 
 
+@pytest.mark.slow
 async def test_an_unknown_user_is_treated_like_a_wrong_password(
     logins: Logins, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -317,6 +319,7 @@ async def test_one_address_cannot_fill_the_queue(logins: Logins, monkeypatch: py
     assert not logins._waiting
 
 
+@pytest.mark.slow
 async def test_a_burst_of_right_passwords_succeeds_with_one_attempt_left(logins: Logins) -> None:
     for guess in range(OF_USER.burst - 1):
         await outcome(logins, "alice", str(guess))
@@ -425,7 +428,7 @@ async def test_neither_groups_nor_ids_reveal_names(node: LocalNode, ops: AsyncCl
             assert "secret" not in await call.details()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_token_expires_also_on_open_connections(node, ops, alice):
     token = Tls(alice.ca, token=await ops.issue_token("alice", expires_after="3s"))
     (user,) = await ops.list_users()

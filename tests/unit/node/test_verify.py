@@ -76,6 +76,7 @@ def flip(path: Path, position: int) -> None:
     path.write_bytes(data)
 
 
+@pytest.mark.slow
 def test_segments_without_a_state_are_no_damage(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     code, report = verify(make(tmp_path, others=60), capsys)
     assert (code, report["findings"]) == (0, [])

@@ -18,6 +18,7 @@ def create(name: str) -> entry_pb2.Command:
     return entry_pb2.Command(operations=[operation])
 
 
+@pytest.mark.slow
 @given(st.lists(st.text(max_size=9), max_size=5), st.integers(-5, 2**60), st.lists(st.binary(max_size=20)))
 def test_fragments_join_into_one_header(names: list[str], time_ms: int, bodies: list[bytes]) -> None:
     commands = [create(name) for name in names]

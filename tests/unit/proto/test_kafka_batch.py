@@ -117,6 +117,7 @@ def translated(header, body, offset=100):
     return found
 
 
+@pytest.mark.slow
 def test_a_batch_above_the_native_limit_is_split_at_the_same_offsets():
     given = [Record(b"%d" % number * 300_000, timestamp_ms=number) for number in range(40)]
     header, body = batch_of(given, compression.ZSTD)

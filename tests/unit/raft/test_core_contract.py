@@ -60,6 +60,7 @@ def test_module_level_name_exists(name: str) -> None:
     assert name in Path(str(pysyncobj.syncobj.__file__)).read_text()
 
 
+@pytest.mark.slow
 def test_the_engine_and_everything_around_it_go_by_one_clock() -> None:
     """Its own differs from Python's by up to 0.05 %: a node compares its deadlines with the latter."""
     program = "import time, quorumlog.raft.consensus, quorumlog.raft.engine as engine\n"
@@ -67,6 +68,7 @@ def test_the_engine_and_everything_around_it_go_by_one_clock() -> None:
     subprocess.run([sys.executable, "-c", program], check=True)  # simulations of this process have their own
 
 
+@pytest.mark.slow
 def test_an_application_can_use_pysyncobj_beside_an_embedded_log(tmp_path: Path) -> None:
     program = """
 import sys, pysyncobj.syncobj as theirs

@@ -133,6 +133,7 @@ class TestSlowDisk:
         assert not hard_state.is_prepared
         cluster.run_until(lambda: hard_state.is_prepared, 10)
 
+    @pytest.mark.sample(2)
     @pytest.mark.parametrize("sync_s", [(0.5, 0.5), (0.01, 1.0)])
     def test_the_leader_stays_if_all_disks_are_slow(
         self, cluster: Cluster, sync_s: tuple[float, float]
@@ -158,6 +159,7 @@ class TestSlowDisk:
             load(cluster, 4)
             assert cluster.leader is leader
 
+    @pytest.mark.slow
     def test_transfers_back_off_if_leading_slows_any_disk(self, cluster: Cluster) -> None:
         terms = []
         for _ in range(120):
@@ -169,6 +171,7 @@ class TestSlowDisk:
 
 
 class TestElections:
+    @pytest.mark.sample(3)
     @pytest.mark.parametrize("seed", range(4))
     @pytest.mark.parametrize("fault", ["full", "slow"])
     def test_a_healthy_voter_wins(self, fault: str, seed: int) -> None:

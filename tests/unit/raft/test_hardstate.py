@@ -87,6 +87,7 @@ def test_a_missing_file_beside_a_log_is_no_new_node(tmp_path: Path) -> None:
         opened(tmp_path / "term")
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_and_every_cut_refuses_to_start(tmp_path: Path) -> None:
     """Never term 0 instead."""
     path = tmp_path / "term"

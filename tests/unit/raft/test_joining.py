@@ -104,7 +104,7 @@ def test_segments_that_retention_drops_meanwhile_are_not_missed() -> None:
     assert up(cluster.await_leader()).log.first_index > 1
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("seed", range(8))
 def test_whatever_dies_meanwhile_it_gets_there(seed: int) -> None:
     """Processes are killed and disks lose power, the leader's too."""
@@ -142,6 +142,7 @@ def test_files_that_have_not_joined_are_gone_after_a_restart() -> None:
     check_files(cluster)
 
 
+@pytest.mark.slow
 def test_files_that_retention_has_passed_are_removed(monkeypatch: pytest.MonkeyPatch) -> None:
     """They are no part of the log, so nothing else would: redacted records may be in them."""
     cluster = filled()
@@ -217,7 +218,7 @@ def test_a_new_node_asks_for_many_pieces_at_once(monkeypatch: pytest.MonkeyPatch
     cluster.check()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_a_segment_is_checked_while_it_arrives(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, is_damaged: bool

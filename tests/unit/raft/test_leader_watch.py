@@ -15,6 +15,7 @@ def logged(caplog: pytest.LogCaptureFixture, level: int) -> list[str]:
     return [text for *source, text in caplog.record_tuples if source == [leader_watch.__name__, level]]
 
 
+@pytest.mark.slow
 def test_a_follower_logs_the_new_leader_and_warns_until_there_is_one(
     caplog: pytest.LogCaptureFixture,
 ) -> None:

@@ -143,7 +143,7 @@ def test_nothing_goes_without_limits() -> None:
     assert starts(cluster) == {1}
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 def test_old_segments_go_by_age_and_the_active_one_never_does() -> None:
     cluster = started(RetentionLimits(age_s=600.0))
     write(cluster, 60)
@@ -157,7 +157,7 @@ def test_old_segments_go_by_age_and_the_active_one_never_does() -> None:
     cluster.check()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 def test_a_leader_whose_clock_jumps_ahead_deletes_nothing_early() -> None:
     """Within the minute that the jump lasts, at most six seconds early."""
     cluster = started(RetentionLimits(age_s=600.0))
@@ -206,6 +206,7 @@ def test_without_the_clocks_of_most_voters_nothing_is_old() -> None:
     assert clock.now_ms() == 0
 
 
+@pytest.mark.slow
 def test_the_limits_of_the_leader_count_for_all() -> None:
     """Replicas that are configured otherwise, and look at another time, still drop the same."""
     cluster = started(RetentionLimits(size_bytes=LIMIT_BYTES))
@@ -227,6 +228,7 @@ def test_the_limits_of_the_leader_count_for_all() -> None:
     assert cluster.leader is leader
 
 
+@pytest.mark.slow
 def test_a_follower_is_waited_for_a_while_and_then_gets_a_snapshot() -> None:
     cluster = started(RetentionLimits(size_bytes=LIMIT_BYTES))
     leader = cluster.await_leader()
@@ -246,6 +248,7 @@ def test_a_follower_is_waited_for_a_while_and_then_gets_a_snapshot() -> None:
     cluster.check()
 
 
+@pytest.mark.slow
 def test_a_follower_that_is_away_is_not_waited_for() -> None:
     cluster = started(RetentionLimits(size_bytes=LIMIT_BYTES))
     leader = cluster.await_leader()
@@ -260,6 +263,7 @@ def test_a_follower_that_is_away_is_not_waited_for() -> None:
     cluster.check()
 
 
+@pytest.mark.slow
 def test_who_has_not_written_the_state_yet_drops_when_it_has() -> None:
     """A seal that finds the disk full comes later; until then nothing goes there."""
     cluster = started(RetentionLimits(size_bytes=LIMIT_BYTES))
@@ -303,7 +307,7 @@ def test_a_full_disk_puts_a_drop_off() -> None:
     assert up(node).log.first_index > 1
 
 
-@pytest.mark.slow
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("power_loss", [False, True])
 @pytest.mark.parametrize("seed", range(6))
 def test_restarts_amid_drops_end_with_the_same_start_everywhere(seed: int, *, power_loss: bool) -> None:
@@ -347,7 +351,7 @@ def test_damage_of_a_view_stops_retention_and_nothing_else() -> None:
 
 
 @pytest.mark.parametrize("seed", range(24))
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 def test_with_random_faults_nothing_acknowledged_is_lost(seed: int) -> None:
     """Retention, snapshots, kills, power losses, partitions and long absences together."""
     cluster = Cluster(3, seed, Faults(network_delay=(0.0005, 0.02), disk_delay=(0.0003, 0.03)))

@@ -147,6 +147,7 @@ def test_what_is_left_is_found_at_its_offset(partitions: Sequence[Batches], is_c
         assert rewritten.tombstones == sum(each.value is None and each.key is not None for each in left)
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(records, min_size=1, max_size=6), min_size=1, max_size=12), st.integers(0, 40))
 @settings(deadline=None, max_examples=100)
 def test_old_tombstones_go_and_leave_a_trace(batches: Batches, before: int) -> None:
@@ -222,7 +223,7 @@ def peak_bytes(work: Callable[[], object]) -> int:
         tracemalloc.stop()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("keys", [1, 50_000], ids=["one busy key", "all keys deleted"])
 def test_the_search_for_the_newest_needs_no_memory_for_each_record(tmp_path: Path, keys: int) -> None:
     count, found = 50_000, NewestRecords(tmp_path, memory_bytes=50_000)
@@ -233,7 +234,7 @@ def test_the_search_for_the_newest_needs_no_memory_for_each_record(tmp_path: Pat
     assert found.last_gone == {0: count - 1}
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     ("count", "key_bytes", "value"), [(40_000, 8, None), (100, 100_000, b"v")], ids=["deleted", "long"]
 )

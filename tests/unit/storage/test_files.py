@@ -118,6 +118,7 @@ def holder(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
         yield process
 
 
+@pytest.mark.slow
 def test_a_log_stays_locked_when_its_lock_file_is_unlinked(
     tmp_path: Path, holder: subprocess.Popen[str]
 ) -> None:

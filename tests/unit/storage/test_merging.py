@@ -55,6 +55,7 @@ def random_record(dice: random.Random) -> Record:
     return Record(value, key, dice.choice([(), (("h", b"1"), ("h", b""))]), dice.randrange(-5, 10**13))
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("seed", range(12))
 def test_any_series_of_rewrites_gives_the_same_records_with_and_without_merging(seed: int) -> None:
     dice = random.Random(seed)

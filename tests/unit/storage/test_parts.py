@@ -113,6 +113,7 @@ def test_an_index_on_a_failing_disk_says_so() -> None:
             Index.create(file, 1, 5)
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 100), min_size=1, max_size=30), st.data())
 def test_the_last_entry_that_fits_is_found(sizes: list[int], data: st.DataObject) -> None:
     _, file = new_file()

@@ -45,6 +45,7 @@ def check_entry(log: Log, index: int, size: int) -> None:
     assert frame.payload() == payload_of(index, size)
 
 
+@pytest.mark.slow
 def test_reading_while_appending_rolling_and_syncing(tmp_path: Path) -> None:
     log = Log.open(tmp_path, IDENTITY, options=OPTIONS)
     fill(log, 1, 600)
@@ -107,6 +108,7 @@ def test_reading_while_truncating_says_out_of_log_and_never_corruption(tmp_path:
     log.close()
 
 
+@pytest.mark.slow
 def test_reading_while_sealing_and_dropping(tmp_path: Path) -> None:
     log = Log.open(tmp_path, IDENTITY, options=OPTIONS)
     frames = fill(log, 60, 300)
