@@ -78,14 +78,14 @@ def capped(cluster, work, connections=1):
     return [each.result() for each in results]
 
 
-def check(cluster, api, fields, connections=1):
+def check(cluster, api, fields):
     raw = body(api, NAMED[api].highest, **fields)
 
     def size_of_response(wire):
         wire.send_body(api, NAMED[api].highest, raw)
         return len(wire.receive_frame())
 
-    assert max(capped(cluster, size_of_response, connections)) <= RESPONSE_BYTES_MAX + 8
+    assert max(capped(cluster, size_of_response)) <= RESPONSE_BYTES_MAX + 8
 
 
 def repeating(kind, fields):
@@ -97,6 +97,7 @@ def repeating(kind, fields):
                 yield fields | {field.name: [inner]}
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("api", NAMED)
 def test_repeated_items(cluster, api):
     with Wire(cluster.bootstrap_servers) as wire:
@@ -128,9 +129,24 @@ def test_items_beyond_the_limit_of_a_response_get_errors(cluster):
 
 
 def test_large_responses_on_many_connections(cluster):
-    check(cluster, "DescribeGroups", {"groups": GROUPS}, connections=60)
+    """When its buffer is full, the node disconnects a client that takes a second to read: it asks again."""
+    version = NAMED["DescribeGroups"].highest
+    raw = body("DescribeGroups", version, groups=GROUPS)
+
+    def size_of_response(wire):
+        wire.send_body("DescribeGroups", version, raw)
+        with suppress(Closed):
+            return len(wire.receive_frame())
+
+    sizes = []
+    for _ in range(5):
+        if len(sizes) < 60:
+            sizes += filter(None, capped(cluster, size_of_response, 60 - len(sizes)))
+    assert len(sizes) == 60
+    assert max(sizes) <= RESPONSE_BYTES_MAX + 8
 
 
+@pytest.mark.sample(3)
 def test_requests_with_the_most_elements_on_many_connections(cluster):
     raw = struct.pack(">iih1si", -1, 1, 1, b"t", 99_999) + struct.pack(">iq", 0, -1) * 99_999
 
@@ -149,6 +165,7 @@ def test_batches_that_decompress_beyond_the_limit(cluster):
     assert errors_of(response) == {"invalid_record"}
 
 
+@pytest.mark.sample(2)
 def test_a_produce_request_that_is_larger_than_the_cap(cluster):
     large, small = bytes(20 * MIB), batch(Record(b"v", b"k"))
     topics = [
