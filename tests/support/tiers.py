@@ -43,6 +43,7 @@ def pytest_collection_finish():
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config, log):
+    config.option.loadscopereorder = False  # a folder's shared nodes can then end when a worker leaves it
     return _ByFile(config, log) if config.getoption("dist") == "loadfile" else None
 
 

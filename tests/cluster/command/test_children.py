@@ -4,12 +4,15 @@ import sys
 import tomllib
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.command.test_dev import _four_in_a_row
 from tests.unit.command.test_children import output_of, project  # noqa: F401
 
 QUORUMLOG = str(Path(sys.executable).with_name("quorumlog"))
 
 
+@pytest.mark.sample(8)
 def test_every_command_with_a_child_works_beside_a_projects_modules(project):  # noqa: F811
     def run(*arguments):
         return output_of(QUORUMLOG, *arguments, cwd=project)

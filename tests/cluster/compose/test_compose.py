@@ -71,6 +71,7 @@ def test_up_ends_with_healthy_nodes_and_down_leaves_nothing(
         assert project.left() == []
 
 
+@pytest.mark.sample(3)
 def test_a_client_that_knows_one_published_port_writes_and_reads(nodes: ComposeCluster) -> None:
     leader = nodes.wait_for_leader()
     follower = next(name for name in NODES if name != leader)
@@ -100,6 +101,7 @@ def test_doctor_is_clean_on_the_host(nodes: ComposeCluster) -> None:
     assert problems <= {"disk", "fsync", "clock", "round", "OVERLOADED"}, checks
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("host", ["localhost", "127.0.0.1"])
 def test_a_client_on_the_host_survives_the_loss_of_its_only_address(nodes: ComposeCluster, host: str) -> None:
     address, topic = nodes.addresses["n1"].replace("127.0.0.1", host), f"from-{host}"
@@ -117,6 +119,7 @@ def test_a_client_on_the_host_survives_the_loss_of_its_only_address(nodes: Compo
             nodes.container("n1").start()
 
 
+@pytest.mark.sample(2)
 def test_kafka_clients_work_from_the_host_and_from_a_container(nodes: ComposeCluster) -> None:
     producer = Producer({"bootstrap.servers": nodes.kafka_addresses["n2"]})
     producer.produce("from-kafka", b"one")
@@ -206,6 +209,7 @@ def test_nodes_that_come_back_with_other_addresses_are_found_again(nodes: Compos
         check_replica(nodes.replica(name), "moved", promised)
 
 
+@pytest.mark.sample(4)
 def test_commands_reach_every_node_through_a_follower(nodes: ComposeCluster, tmp_path: Path) -> None:
     leader = nodes.wait_for_leader()
     address = next(nodes.addresses[name] for name in NODES if name != leader)

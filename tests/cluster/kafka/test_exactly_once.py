@@ -143,6 +143,7 @@ def work_through_faults(cluster, library):
     return abandoned
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("library", ["confluent", "aiokafka"])
 def test_each_result_is_read_exactly_once_through_kills(quorumlog_kafka_cluster, library):
     cluster, stop = quorumlog_kafka_cluster, threading.Event()

@@ -280,6 +280,7 @@ def test_a_second_process_with_the_instance_id_fences_the_first(scene):
     assert scene.offsets() == {0: 2}
 
 
+@pytest.mark.sample(2)
 def test_a_fenced_static_member_stays_fenced_after_a_failover(three):
     with three.wire() as wire:
         old, new = (join_alone(wire, instance_id="a") for _ in range(2))
@@ -401,6 +402,7 @@ def test_commit_metadata_is_returned_and_bounded(scene):
     assert (found.offset, found.metadata) == (1, "é" * 2_000)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("fault", ["pause", "partition"])
 def test_a_group_continues_without_a_rebalance_when_its_leader_is_cut_off(three, fault):
     cluster = three.cluster

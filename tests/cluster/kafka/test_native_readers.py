@@ -42,6 +42,7 @@ def fill(cluster, topic):
     return written
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("commit", ["e65d860", "35a39b7", None])
 def test_every_release_reads_kafka_batches(quorumlog_kafka, commit):
     build, topic = CHECKOUT if commit is None else released_build(commit), quorumlog_kafka.topic()
@@ -58,6 +59,7 @@ def test_every_release_reads_kafka_batches(quorumlog_kafka, commit):
         assert found.pop("group") == ("kafka" if commit is None else "ordered")
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("commit", ["35a39b7", None])
 def test_a_backup_of_any_release_restores_kafka_batches_and_offsets(quorumlog_kafka, tmp_path, commit):
     build, topic = CHECKOUT if commit is None else released_build(commit), quorumlog_kafka.topic()

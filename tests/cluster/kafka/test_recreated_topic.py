@@ -45,6 +45,7 @@ def join(wire, member_id="", assignment=ASSIGNMENT):
     return member
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("kind", [Confluent, Kcat])  # aiokafka and kafka-python can keep their old positions
 def test_a_running_member_reads_all_of_the_new_topic(quorumlog_kafka, kind):
     read, stop, client = [], threading.Event(), quorumlog_kafka.client()

@@ -26,6 +26,7 @@ def send(client, prefix, count):
     return values
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("library", [Confluent(), Aiokafka()], ids=["confluent", "aiokafka"])
 def test_a_group_member_resumes_at_the_restored_offset(tmp_path, library):
     read, stop, data = [], threading.Event(), tmp_path / "cluster" / "n1"

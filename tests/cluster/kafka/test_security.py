@@ -148,6 +148,7 @@ def test_a_wrong_password_and_an_unknown_user_get_the_same_refusal(secured, mech
         assert "wrong user, password or token" in error.str()
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("mechanism", MECHANISMS[:2])
 async def test_clients_that_start_together_all_sign_in(secured, mechanism):
     options = secured.python_options("alice", mechanism)

@@ -81,6 +81,7 @@ def test_commits_and_aborts_alternate_in_one_epoch_between_two_producers(wire, p
     assert len(read(wire, "t", isolation_level=0)[0]) == 12
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("limit", [1, 1 << 20])
 def test_a_consumer_passes_more_aborted_batches_than_fit_into_a_response(wire, producer, limit):
     producer.add("t")
@@ -331,6 +332,7 @@ def test_a_transaction_ends_although_its_topic_was_deleted_or_trimmed(quorumlog_
     assert read(wire, "t", offset=1) == ([], 3)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("ending", ["abort", "timeout", "forget"])
 def test_a_transaction_can_be_aborted_on_a_full_disk(start_cluster, ending):
     address = f"127.0.0.1:{free_ports(1)[0]}"

@@ -56,6 +56,7 @@ def judged(cluster: NodeCluster, loads: Sequence[Load], raft_index: int) -> Verd
     return check(history)
 
 
+@pytest.mark.sample(8)
 def test_a_new_cluster_has_the_log_as_of_one_entry(start_cluster: StartCluster, tmp_path: Path) -> None:
     cluster = start_cluster(settings=SETTINGS)
     servers, backups = cluster.bootstrap_servers, str(tmp_path / "backups")
@@ -102,6 +103,7 @@ def test_a_new_cluster_has_the_log_as_of_one_entry(start_cluster: StartCluster, 
         assert load.finish()[0].offset == sum(each.raft_index <= made["raft_index"] for each in promised)
 
 
+@pytest.mark.sample(6)
 def test_one_node_begins_again_when_the_others_are_lost(start_cluster: StartCluster) -> None:
     cluster = start_cluster(settings=SETTINGS)
     survivor, second = cluster["n1"], cluster["n2"]
@@ -141,6 +143,7 @@ def test_one_node_begins_again_when_the_others_are_lost(start_cluster: StartClus
     print(f"\nreset to one node and added another: both have all {len(promised)} records, and take new ones")
 
 
+@pytest.mark.sample(4)
 def test_a_directory_from_before_a_reset_is_refused_and_keeps_its_records(cluster: NodeCluster) -> None:
     """It has no snapshot, so after a start only its log says which cluster it is of."""
     survivor, old = cluster["n1"], cluster["n2"]
@@ -162,6 +165,7 @@ def test_a_directory_from_before_a_reset_is_refused_and_keeps_its_records(cluste
     assert any(b"not at the survivor" in path.read_bytes() for path in old.data.rglob("*.log"))
 
 
+@pytest.mark.sample(6)
 def test_nodes_that_are_restored_from_different_backups_refuse_each_other(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
@@ -183,6 +187,7 @@ def test_nodes_that_are_restored_from_different_backups_refuse_each_other(
         assert not client.check_stop("n2").safe
 
 
+@pytest.mark.sample(2)
 async def test_a_backup_survives_a_failover(cluster: NodeCluster, tmp_path: Path) -> None:
     class Interrupted(ClusterReader):
         reads = 0

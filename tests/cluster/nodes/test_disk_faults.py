@@ -49,6 +49,7 @@ def small_disk(cluster: NodeCluster, node_id: str) -> Iterator[SmallDisk]:
         yield disk
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_a_node_whose_fsync_fails_ends_and_the_cluster_goes_on(
     shims: tuple[NodeCluster, dict[str, Shim]], role: str
@@ -85,6 +86,7 @@ def test_a_node_whose_last_fsync_fails_while_it_stops_says_so(
     check_replica(cluster.replica(victim), TOPIC, [])
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("number", [errno.EIO, errno.EROFS], ids=["EIO", "EROFS"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_a_node_whose_disk_takes_no_writes_is_done_without(
@@ -110,6 +112,7 @@ def test_a_node_whose_disk_takes_no_writes_is_done_without(
     check_logs_are_equal(cluster)
 
 
+@pytest.mark.sample(2)
 def test_a_leader_whose_data_directory_vanishes_is_done_without(start_cluster: StartCluster) -> None:
     """Open files can still be written; the node notices that the directory is gone, and ends."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)
@@ -178,6 +181,7 @@ def test_a_log_that_has_reached_its_limit_goes_on_when_the_limit_is_raised(
         assert cluster["n1"].pid == pid
 
 
+@pytest.mark.sample(2)
 def test_a_follower_with_a_full_disk_does_not_stop_the_others_and_catches_up(
     start_cluster: StartCluster,
 ) -> None:

@@ -14,6 +14,7 @@ from tests.unit.embedded.conftest import Open, open_log, path  # noqa: F401
 from tests.unit.embedded.test_log import values
 
 
+@pytest.mark.sample(2)
 async def test_a_node_serves_the_same_directory_later(open_log: Open, path: Path) -> None:  # noqa: F811
     async with open_log(path) as log:
         await log.ensure_topic("orders")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.conftest import StartCluster
@@ -26,6 +27,7 @@ def addresses(cluster: NodeCluster) -> dict[str, str]:
     return {node.node_id: node.wait_until_serving()["http_address"] for node in cluster}
 
 
+@pytest.mark.sample(2)
 def test_three_nodes_and_a_failover_over_http(start_cluster: StartCluster) -> None:
     cluster = start_cluster(settings={"http.listen": "127.0.0.1:0"})
     at = addresses(cluster)

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import shutil
 
+import pytest
+
 from tests.conftest import StartCluster
 from tests.support.nodes import NodeCluster, NodeProcess
 
 
+@pytest.mark.sample(2)
 def test_a_directory_of_another_node_is_refused(start_cluster: StartCluster) -> None:
     cluster = start_cluster()
     cluster.stop()
@@ -16,6 +19,7 @@ def test_a_directory_of_another_node_is_refused(start_cluster: StartCluster) -> 
     assert_refuses(cluster["n2"], "n1")
 
 
+@pytest.mark.sample(2)
 def test_a_directory_of_another_cluster_is_refused(start_cluster: StartCluster) -> None:
     ours = start_cluster(1)
     ours.stop()

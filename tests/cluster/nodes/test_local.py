@@ -15,7 +15,7 @@ from tests.support.waiting import UNIT_S
 LINES = 5000
 
 
-@pytest.mark.quick
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("options", [[], ["--tls"]])
 def test_all_lines_of_the_input_are_read_back_in_order_though_the_leader_dies(
     tmp_path: Path, options: list[str]

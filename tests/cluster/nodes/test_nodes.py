@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.waiting import UNIT_S, eventually
 
 # Starts a node, says which, and waits to be killed.
@@ -20,6 +22,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.sample(2)
 def test_a_node_ends_when_its_test_process_is_killed(tmp_path: Path) -> None:
     root = Path(__file__).resolve().parents[3]
     with subprocess.Popen(

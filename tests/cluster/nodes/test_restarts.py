@@ -47,6 +47,7 @@ def is_safe_to_stop(cluster: NodeCluster, node_id: str) -> bool:
     return leader.cluster.CheckStop(request, timeout=10 * UNIT_S).safe
 
 
+@pytest.mark.sample(8)
 def test_a_rolling_restart_under_load_fails_no_write(start_cluster: StartCluster) -> None:
     """Every write is acknowledged, by retries of the client; each stop is asked for first."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)

@@ -44,6 +44,7 @@ class Shell:
         return self(line)
 
 
+@pytest.mark.sample(2)
 def test_users_work_on_every_node_and_leave_no_secret_behind(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

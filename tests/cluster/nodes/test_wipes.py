@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 
 import grpc
+import pytest
 
 from quorumlog.proto import service_pb2
 from tests.cluster.nodes.test_crashes import SMALL_SEGMENTS, check_logs_are_equal
@@ -16,6 +17,7 @@ from tests.support.waiting import UNIT_S, eventually
 TOPIC = "events"
 
 
+@pytest.mark.sample(2)
 def test_nodes_that_are_wiped_one_after_the_other_come_back_under_any_leader(
     start_cluster: StartCluster,
 ) -> None:

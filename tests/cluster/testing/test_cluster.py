@@ -32,7 +32,6 @@ def read(cluster: LocalCluster, topic: str, node_id: str) -> list[bytes | None]:
         return [record.value for record in consumer]
 
 
-@pytest.mark.quick
 def test_a_killed_leader_is_replaced_and_comes_back(cluster: LocalCluster) -> None:
     topic = cluster.topic("orders")
     producer = cluster.client().producer()
@@ -46,6 +45,7 @@ def test_a_killed_leader_is_replaced_and_comes_back(cluster: LocalCluster) -> No
     assert read(cluster, topic, leader) == [b"before", b"after"]
 
 
+@pytest.mark.sample(2)
 def test_who_is_cut_off_lags_until_it_is_healed(cluster: LocalCluster) -> None:
     topic = cluster.topic()
     with cluster.client() as client, client.producer() as producer:
@@ -92,6 +92,7 @@ def a_follower(cluster: LocalCluster) -> str:
     return min(set(cluster.node_ids) - {cluster.wait_leader()})
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     "inject",
     [
@@ -115,6 +116,7 @@ def test_a_sick_follower_lags_until_the_reset(
     cluster.wait_caught_up()
 
 
+@pytest.mark.sample(3)
 def test_a_node_reports_its_disk_faults(cluster: LocalCluster) -> None:
     client, follower = cluster.client(), a_follower(cluster)
     cluster.slow_disk(follower, math.inf)

@@ -46,6 +46,7 @@ def test_a_bad_setting_is_refused_before_a_node_starts(tmp_path, key, value):
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.sample(2)
 async def test_every_node_has_the_settings_and_a_certificate(cluster):
     async with cluster.async_client() as client:
         for node_id in cluster.node_ids:
@@ -71,6 +72,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_fault_holds_back_one_follower_under_tls(cluster, fault):
     topic, client = cluster.topic(), cluster.client()
@@ -89,6 +91,7 @@ def test_a_fault_holds_back_one_follower_under_tls(cluster, fault):
     assert [record.value for record in read] == [b"meanwhile"]
 
 
+@pytest.mark.sample(2)
 def test_nodes_fail_and_return_under_tls(cluster):
     client = cluster.client()
     first = cluster.wait_leader()

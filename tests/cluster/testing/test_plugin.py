@@ -37,11 +37,13 @@ def test_the_next_one_finds_it_well(quorumlog_cluster):
 """
 
 
+@pytest.mark.sample(2)
 def test_an_embedded_log_of_its_own_for_each_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(_EMBEDDED)
     pytester.runpytest_subprocess(*PLAIN).assert_outcomes(passed=2)
 
 
+@pytest.mark.sample(6)
 def test_one_cluster_for_all_and_topics_for_each(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(_CLUSTER)
     pytester.runpytest_subprocess(*PLAIN).assert_outcomes(passed=3)

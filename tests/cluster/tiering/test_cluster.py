@@ -80,6 +80,7 @@ def read(client, **options):
         return [each.value for each in consumer]
 
 
+@pytest.mark.sample(8)
 def test_the_how_to_works_as_printed(tmp_path, seaweed, request):
     seaweed.new_bucket("history")
     with seaweed.in_environment(), NodeCluster(tmp_path / "nodes") as cluster:
@@ -89,6 +90,7 @@ def test_the_how_to_works_as_printed(tmp_path, seaweed, request):
         run_page(TIERED_STORAGE, ",".join(cluster.bootstrap_servers), tmp_path)
 
 
+@pytest.mark.sample(8)
 def test_every_replica_and_every_release_reads_remote_records(nodes, client, seaweed, relay):
     fill(client, seaweed)
     expected = [value_of(number) for number in range(COUNT)]
@@ -100,6 +102,7 @@ def test_every_replica_and_every_release_reads_remote_records(nodes, client, sea
     assert client.compare_replicas().equal
 
 
+@pytest.mark.sample(8)
 def test_an_outage_fails_remote_reads_and_delays_no_kafka_partition_beside_them(
     nodes, client, seaweed, relay
 ):
@@ -133,6 +136,7 @@ def test_an_outage_fails_remote_reads_and_delays_no_kafka_partition_beside_them(
         assert wire.list_offset("events", 0).offset == 0
 
 
+@pytest.mark.sample(8)
 @pytest.mark.skipif(not SmallDisk.works(), reason="cannot mount a tmpfs")
 def test_disks_that_fill_up_during_an_outage_recover_under_load(tmp_path, seaweed, relay, request):
     values = []
@@ -167,6 +171,7 @@ def test_disks_that_fill_up_during_an_outage_recover_under_load(tmp_path, seawee
         assert set(values) <= set(read(client))
 
 
+@pytest.mark.sample(2)
 def test_kafka_configs_take_effect_only_when_set_with_a_bucket(nodes, client, seaweed):
     tiered = {"remote.storage.enable": "true", "local.retention.ms": "5000"}
     with Wire(nodes[nodes.wait_for_leader()].addresses.kafka) as wire:

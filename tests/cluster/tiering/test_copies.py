@@ -17,6 +17,7 @@ async def restart(tiered, times=1):
         await tiered.open()
 
 
+@pytest.mark.sample(24)
 @pytest.mark.parametrize("tiered", ["plain", "versioned"], indirect=True)
 @pytest.mark.parametrize("lead", [-1, 0, 1], ids=["earlier-term", "same-term", "later-term"])
 async def test_a_copy_that_deletes_a_topic_leaves_the_objects_to_the_original(
@@ -53,6 +54,7 @@ async def test_a_copy_that_deletes_a_topic_leaves_the_objects_to_the_original(
     await until(lambda: not (tiered.versions() or tiered.alarms))
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("tiered", ["versioned"], indirect=True)
 async def test_successive_leaders_leave_one_claim_and_raise_no_alarm(tiered):
     await tiered.begin()
