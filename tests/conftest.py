@@ -12,7 +12,7 @@ from typing import Protocol
 import docker
 import pytest
 from docker.errors import DockerException
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.proto.invariants import enforce
@@ -23,7 +23,14 @@ from tests.support.object_store import WEED, Seaweed
 pytest_plugins = ["tests.support.seeds", "tests.support.skips", "tests.support.tiers"]
 
 # Speed is not asserted: a busy machine is slow at times, and bench/ measures. A failure shall be repeatable.
-settings.register_profile("quorumlog", deadline=None, print_blob=True)
+# The examples follow from the run's seed, also where Hypothesis has detected a CI system.
+settings.register_profile(
+    "quorumlog",
+    deadline=None,
+    print_blob=True,
+    derandomize=False,
+    suppress_health_check=[HealthCheck.too_slow],
+)
 settings.load_profile("quorumlog")
 
 StartCluster = Callable[..., NodeCluster]

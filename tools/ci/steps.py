@@ -125,7 +125,7 @@ def _always() -> Iterator[Step]:
     yield Step("run", ("make", "run", "ONCE=1"), ("venv", "make"))
     yield Step("test", ("make", "test"), ("venv", "make", "history", *_COMPILER), "PYTEST_ARGS")
     yield _python("newest-python", PYTHONS[-1], _CORE)
-    yield _pytest("compat", "compat", "slow", "history", *_COMPILER, by="worksteal")
+    yield _pytest("compat", "compat", "slow", "history", *_COMPILER, workers="3", by="worksteal")
     yield _pytest("unit", "unit explore", "slow", *_COMPILER, workers="3", by="worksteal")
     yield _cluster("cluster", "slow")
 
