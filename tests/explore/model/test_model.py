@@ -13,7 +13,7 @@ from tests.explore.model.store import OUTAGES
 from tests.support.seeds import seed_for
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 def test_the_drawn_runs_include_uploads():
     runs = Runs()
     runs.run(8, from_seed=8, shrinks=False)

@@ -290,7 +290,7 @@ def check_interrupted_sender(cluster: FakeCluster, dice: random.Random, alarms: 
         assert log == sorted(log, key=int), "out of order"
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("end", ["closed", "second", "fork"])
 async def test_what_cannot_work_any_more_says_so(cluster: FakeCluster, end: str) -> None:
     """Programs of their own: a loop that is closed, a second one, a forked child. They end, and say ok."""

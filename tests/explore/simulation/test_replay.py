@@ -39,7 +39,7 @@ def test_a_seed_repeats_its_run_whatever_pythons_hashes_are(nodes: int) -> None:
     assert in_a_process_of_its_own("1", nodes) == in_a_process_of_its_own("2", nodes)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_a_run_does_not_depend_on_those_before_it_nor_on_being_traced() -> None:
     first = run(SEED, seconds=10.0)
     run(SEED + 1, seconds=5.0)

@@ -29,19 +29,19 @@ def test_three_nodes_under_each_mix_of_faults(mix: str) -> None:
 
 
 @pytest.mark.parametrize("mix", sorted(MIXES))
-@pytest.mark.sample(10)
+@pytest.mark.sample(15)
 def test_five_nodes_under_each_mix_of_faults(mix: str) -> None:
     check(seed_for(f"five nodes {mix}") % SEEDS, 5, mix)
 
 
 @pytest.mark.parametrize("number", range(20))
-@pytest.mark.sample(10)
+@pytest.mark.sample(20)
 def test_the_mix_that_the_seed_chooses(number: int) -> None:
     check(seed_for(f"any mix {number}") % SEEDS, 3)
 
 
 @pytest.mark.parametrize("mix", ["compact", "power"])
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_keys_change_during_faults(mix: str) -> None:
     check(next(filter(is_encrypted, itertools.count(seed_for(f"keys {mix}")))), 3, mix)
 
@@ -61,7 +61,7 @@ def test_bits_flip_in_indexes_and_segments_during_faults() -> None:
     assert all(each.faults["bit-rot"] for each in outcomes)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 def test_the_first_command_of_a_mixed_cluster_stops_no_older_node() -> None:
     """In this run a change of the key comes before any entry has decided the log's feature level."""
     check(25_001_127, 3, "compact")

@@ -123,7 +123,7 @@ def test_a_leader_that_is_alone_for_minutes_while_the_others_drop_what_it_lacks(
     play.end()
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("consistency", ["committed", "session", "linearizable"])
 def test_a_leader_that_wakes_up_after_it_was_replaced(consistency: str) -> None:
     """Hazard 13: cut off, it finds answers to its old heartbeats, and believes to lead."""

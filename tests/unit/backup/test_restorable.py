@@ -103,7 +103,7 @@ async def test_a_backup_without_a_lease_says_why_it_moves_on(log, target, monkey
     assert ["the leader did not postpone retention" in each for each in warnings] == [True]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("cleanup", ["delete", "compact"])
 async def test_redactions_do_not_keep_a_backup_from_ending(log, target, cleanup):
     await log.create_topic("orders", 2, cleanup=cleanup)

@@ -437,7 +437,7 @@ async def test_a_cancelled_delivery_leaves_nothing_behind(cluster: FakeCluster) 
         await producer._stop()
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 async def test_what_was_accepted_is_known_when_sending_many_is_cancelled(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         producer = client.producer(buffer_memory=1000, max_batch_size=100)

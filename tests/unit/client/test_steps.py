@@ -406,7 +406,7 @@ async def test_a_program_that_blocks_the_event_loop_keeps_its_partitions(log, ca
     assert "the assignment was lost" not in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_processor_whose_step_outlasts_the_session_takes_smaller_ones(log, caplog):
     await fill(log, "many", 30)
     async with asyncio.timeout(20 * UNIT_S), log.processor("many", idle_ms=20, **IMPATIENT) as processor:

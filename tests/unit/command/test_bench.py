@@ -22,7 +22,7 @@ def result(done: Done) -> dict[str, Any]:
     return found
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_producing_is_measured_and_its_topic_deleted(cluster: FakeCluster) -> None:
     found = result(await run(cluster, "bench", "produce", "--records", "950", *JSON))
     assert found["produce"]["records"] == 950

@@ -44,7 +44,7 @@ async def test_a_stopped_node_is_a_failure(cluster: FakeCluster) -> None:
     assert "one more failure loses quorum" in done.out
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_missing_leader_is_a_failure(cluster: FakeCluster) -> None:
     cluster.leader = None
     done = await run(cluster, "doctor", "-o", "json")

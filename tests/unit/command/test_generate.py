@@ -91,7 +91,7 @@ async def test_prometheus_scrapes_the_nodes_that_serve_metrics(start_node: Start
     assert alertmanager["static_configs"] == [{"targets": ["alerts:9093"]}]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_cluster_without_http_has_nothing_to_scrape(cluster: FakeCluster) -> None:
     done = await run(cluster, "generate", "prometheus")
     assert (done.code, done.out) == (1, "")

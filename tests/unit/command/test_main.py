@@ -132,7 +132,7 @@ async def test_bytes_that_are_not_text_are_base64_in_json(cluster: FakeCluster) 
     assert "value" not in record
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 async def test_where_to_start_and_when_to_stop(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"".join(b"%d\n" % number for number in range(10)))
     for arguments, expected in [
@@ -219,7 +219,7 @@ async def test_an_unknown_letter_is_reported_with_the_valid_ones(cluster: FakeCl
     )
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 async def test_tail_prints_the_last_ten_and_follows(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"".join(b"%d\n" % number for number in range(20)))
     assert (await run(cluster, "tail", "one", "-e")).out.split() == [str(number) for number in range(10, 20)]
@@ -318,7 +318,7 @@ async def test_verbose_logs_to_stderr(cluster: FakeCluster) -> None:
     assert "responded to ListTopics" in done.err
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 async def test_wide_has_more_columns(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"a\nb\n")
     listed = (await run(cluster, "topic", "ls", "-o", "wide")).out.splitlines()
@@ -399,7 +399,7 @@ async def test_the_state_of_a_cluster_without_a_leader_is_a_failure(cluster: Fak
     assert (await run(cluster, "cluster", "status", "-o", "json")).code == 1
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 async def test_members_and_leadership(cluster: FakeCluster) -> None:
     table = (await run(cluster, "cluster", "members")).out.splitlines()
     assert table[0].split() == ["NODE", "KIND", "PEER", "ADDRESS", "STATE", "LAG"]
@@ -420,7 +420,7 @@ async def test_members_and_leadership(cluster: FakeCluster) -> None:
     assert (await run(cluster, "cluster", "transfer")).out == "n2 is the leader\n"
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 async def test_whether_a_node_can_be_stopped_is_the_exit_code(cluster: FakeCluster) -> None:
     safe = await run(cluster, "cluster", "check-stop", "n1")
     assert (safe.code, safe.out) == (0, "n1: safe to stop: 2 of 3 keep up\n")
@@ -447,7 +447,7 @@ async def test_adding_shows_the_progress_of_the_learner(cluster: FakeCluster) ->
     assert "hint: n4 becomes a voter once it is running and has caught up" in waiting.err
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_reads_can_be_linearizable(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"line\n")
     for node in cluster.nodes.values():
@@ -458,7 +458,7 @@ async def test_reads_can_be_linearizable(cluster: FakeCluster) -> None:
     assert (await run(cluster, "consume", "one", "-e", *linearizable)).out == "line\n"
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_node_that_does_not_answer_is_reported_with_cause_and_advice() -> None:
     (port,) = free_ports(1)
     done = await run(None, "-s", f"127.0.0.1:{port}", "topic", "ls")
@@ -511,7 +511,7 @@ def test_a_bare_command_shows_its_help(
     )
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_version_and_help() -> None:
     assert (await run(None, "version")).out.startswith("quorumlog ")
     assert set((await run(None, "version", "-o", "json")).json[0]) == {"quorumlog", "python"}
@@ -544,7 +544,7 @@ async def test_the_input_may_be_a_file(cluster: FakeCluster, tmp_path: Path) -> 
 # Shared descriptors ---------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_a_pause_of_a_non_blocking_input_is_not_its_end(cluster: FakeCluster) -> None:
     """`(echo 1; sleep 1; echo 2) | quorumlog produce`, if another process has set O_NONBLOCK."""
     reading, writing = os.pipe()

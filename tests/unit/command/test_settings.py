@@ -24,7 +24,7 @@ async def test_settings_are_shown_and_those_of_the_cluster_can_change(cluster: F
     assert (await run(cluster, "cluster", "config", "get", "log.sync")).out == "os\n"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_refused_settings_are_reported_with_advice(cluster: FakeCluster) -> None:
     for key, value, code, message in [
         ("log.sync", "never", 1, "error: bad_request"),  # what the node says
@@ -41,7 +41,7 @@ async def test_refused_settings_are_reported_with_advice(cluster: FakeCluster) -
         assert message in done.err
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_topics_have_sizes_and_times(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", "x", "--count", "30")
     described = (await run(cluster, "topic", "describe", "one", "t")).out.splitlines()
@@ -54,7 +54,7 @@ async def test_topics_have_sizes_and_times(cluster: FakeCluster) -> None:
     assert partition["first_append_time_ms"] == partition["last_append_time_ms"] > 0
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_health_waits_for_a_node_that_starts(cluster: FakeCluster) -> None:
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"

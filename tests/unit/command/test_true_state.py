@@ -34,7 +34,7 @@ def cli(node):
     return output_of
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_a_queue_shows_its_pause_and_settings_but_not_its_delay_topic(node, cli):
     async with AsyncClient(node.address) as client:
         await client.create_topic("mails")

@@ -189,6 +189,7 @@ async def test_an_undo_outlives_its_segments(log, tmp_path, pressure):
     assert await values(log) == sent
 
 
+@pytest.mark.sample(2)
 async def test_redactions_finish_while_more_arrive(log, tmp_path):
     await log.create_topic("orders")
     async with log.producer() as producer:

@@ -152,7 +152,7 @@ async def test_a_key_rotation_rewrites_each_file_once_in_steps(tmp_path, monkeyp
         assert old.isdisjoint(archived(log).files)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("level", [3, 4])
 @in_virtual_time
 async def test_the_size_limit_counts_all_files_of_a_segment_from_level_4(tmp_path, monkeypatch, level):

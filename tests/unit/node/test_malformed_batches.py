@@ -206,7 +206,7 @@ async def test_restoring_a_topic_skips_the_batch_and_reports_it(node, tmp_path):
             assert await values(client) == [b"first", b"last"]
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 async def test_copy_and_kafka_consumers_continue_after_the_suggested_command(start_node):
     def fetch():
         with Wire(address) as wire:

@@ -53,6 +53,7 @@ def run(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=120)
 
 
+@pytest.mark.slow
 def test_nothing_of_pip_is_shown_when_it_succeeds() -> None:
     done = run("pip")
     assert (done.returncode, done.stdout) == (0, "")

@@ -168,7 +168,7 @@ for _ in range(2):
 """
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_a_log_within_a_program_needs_nothing_that_only_linux_has(tmp_path: Path) -> None:
     arguments = [sys.executable, "-c", _PROGRAM, str(tmp_path / "orders.log")]
     done = subprocess.run(

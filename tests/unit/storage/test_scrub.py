@@ -81,7 +81,7 @@ def compared_positions(disk: SimulatedDisk, file: Path) -> list[int]:
     return [position for position in range(size) if file.suffix != ".log" or position not in OWN]
 
 
-@pytest.mark.sample(6)
+@pytest.mark.sample(8)
 @pytest.mark.parametrize(
     "file",
     [
