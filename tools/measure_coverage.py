@@ -1,6 +1,7 @@
 """`make coverage`: runs the tests that CI always runs, and prints the branch coverage of each package.
 
-Its arguments go to pytest. The lines that no test reached are in var/coverage/missing.txt.
+Its arguments go to pytest; `--tier=rest` adds the tests outside the sample.
+The lines that no test reached are in var/coverage/missing.txt.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ def main() -> int:
     OUTPUT.mkdir(parents=True)
     coverage = [sys.executable, "-m", "coverage"]
     tests = ["-m", "pytest", "-q", "--numprocesses=auto", "--dist=loadfile", "--tier=quick", "--tier=slow"]
+    tests.append("--ignore=tests/cluster/compose")  # containers are not measured
     variables = {
         "QUORUMLOG_TEST_TIME_SCALE": "3",  # tracing slows every process down
         **os.environ,

@@ -98,7 +98,7 @@ def test_a_second_cluster_in_the_same_directory_is_refused(dev: Dev) -> None:
     assert dev.status()["running"]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 def test_a_node_that_ends_is_restarted_unless_told_otherwise(dev: Dev) -> None:
     dev.start()
     (node,) = dev.status()["nodes"]
@@ -111,7 +111,7 @@ def test_a_node_that_ends_is_restarted_unless_told_otherwise(dev: Dev) -> None:
     eventually(lambda: dev.status()["nodes"][0]["state"] == "ended", "its end is noticed")
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 def test_the_nodes_of_a_supervisor_that_is_killed_end_with_it(dev: Dev) -> None:
     dev.start()
     (node,) = dev.status()["nodes"]

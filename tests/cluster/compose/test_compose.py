@@ -92,6 +92,7 @@ def cli(address: str, *words: str) -> str:
     return done.stdout
 
 
+@pytest.mark.sample(2)
 def test_doctor_is_clean_on_the_host(nodes: ComposeCluster) -> None:
     checks = [line.split() for line in cli(nodes.addresses["n1"], "doctor").splitlines()]
     assert [each[2] for each in checks if each[:2] == ["ok", "address"]] == list(NODES)
@@ -188,6 +189,7 @@ def test_a_node_that_loses_its_network_catches_up_when_it_is_back(nodes: Compose
         check_replica(nodes.replica(name), "cut-off", promised)
 
 
+@pytest.mark.sample(2)
 def test_nodes_that_come_back_with_other_addresses_are_found_again(nodes: ComposeCluster) -> None:
     """Two nodes swap addresses but keep their names; the others soon resolve the names again."""
     nodes.replica("n1").create_topic("moved")

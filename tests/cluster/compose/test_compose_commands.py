@@ -119,7 +119,7 @@ def test_commands_keep_their_volumes(compose_v2: list[str], clone: Path, options
         assert config["volumes"][mount["source"]]["name"] == f"{project}_{name}"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_both_files_define_the_same_cluster_with_one_build(compose: list[str], clone: Path) -> None:
     for command in (
         (compose, ["docker-compose"]) if shutil.which("docker-compose") else (compose,)

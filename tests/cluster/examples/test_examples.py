@@ -64,7 +64,7 @@ def test_an_account_is_its_events(tmp_path: Path) -> None:
     assert balance == "balance: 29.50"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_a_file_is_shipped_line_by_line_and_once(cluster: LocalCluster, tmp_path: Path) -> None:
     topic, file = cluster.topic("logs"), tmp_path / "app.log"
     file.write_bytes(b"one\ntwo\nhalf a li")

@@ -146,7 +146,7 @@ def test_large_responses_on_many_connections(cluster):
     assert max(sizes) <= RESPONSE_BYTES_MAX + 8
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 def test_requests_with_the_most_elements_on_many_connections(cluster):
     raw = struct.pack(">iih1si", -1, 1, 1, b"t", 99_999) + struct.pack(">iq", 0, -1) * 99_999
 

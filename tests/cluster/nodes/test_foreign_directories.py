@@ -45,7 +45,7 @@ def test_a_directory_without_a_list_of_members_is_not_added(
     assert holds_the_record(other)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 def test_a_restored_cluster_refuses_a_member_that_was_not_restored(
     cluster: NodeCluster, tmp_path: Path
 ) -> None:

@@ -92,7 +92,7 @@ def a_follower(cluster: LocalCluster) -> str:
     return min(set(cluster.node_ids) - {cluster.wait_leader()})
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     "inject",
     [

@@ -126,6 +126,7 @@ async def test_a_missing_object_is_noticed_without_a_reader_and_can_be_trimmed(t
     assert "tiered/notes.txt" in dict(tiered.versions())
 
 
+@pytest.mark.sample(2)
 async def test_verify_does_not_pass_while_the_store_is_down(tiered):
     await tiered.begin()
     tiered.relay.fault = "down"
@@ -140,7 +141,7 @@ async def test_remote_reads_take_no_space_on_a_full_disk(tiered, monkeypatch):
     assert await tiered.read() == tiered.expected()
 
 
-@pytest.mark.sample(6)
+@pytest.mark.sample(8)
 async def test_the_cache_is_bounded_and_forgets_a_replaced_file(tiered, monkeypatch):
     monkeypatch.setattr(remote_cache, "CACHE_BYTES", 200_000)
     monkeypatch.setattr("quorumlog.node.cleaner.tiering.STEP_BYTES", 70_000)
