@@ -67,6 +67,10 @@ class LocalCluster:
     ) -> None:
         if sys.platform == "win32":
             raise OSError("nodes do not run on Windows: run these tests in WSL")
+        if not isinstance(tls, bool):
+            raise TypeError(f"tls: expected True or False, got {tls!r}")
+        if not isinstance(settings, Mapping | None):
+            raise TypeError(f"settings: expected a mapping of dotted keys to values, got {settings!r}")
         self._directory = Path(directory)
         self._count = count
         self._has_kafka = kafka
@@ -287,8 +291,11 @@ class LocalCluster:
             return
         from quorumlog.node.config.node_config import build, known  # slow to import
 
-        if own := [key for key in self._settings if key in _OWN_SETTINGS]:
-            raise ValueError(f"settings: {own[0]}: the cluster sets it; remove it, and see `kafka` and `tls`")
+        for key, value in self._settings.items():
+            if key in _OWN_SETTINGS:
+                raise ValueError(f"settings: {key}: the cluster sets it itself; remove it")
+            if not isinstance(key, str) or isinstance(value, Mapping):
+                raise ValueError(f"settings: {key}: expected a dotted key, such as 'limits.record_bytes'")
         node = self._nodes["n1"]
         build(known(node.own_settings() | self._nodes.settings_of(node.node_id), "settings"))
 

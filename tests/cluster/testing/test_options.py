@@ -38,12 +38,20 @@ def cluster(processes):
         ("login.listen", "127.0.0.1:1"),  # needs TLS
         ("client.listen", "127.0.0.1:1"),
         ("tls.key", "key.pem"),
+        ("log", {"segment_bytes": "1MiB"}),
+        (1, 2),
     ],
 )
 def test_a_bad_setting_is_refused_before_a_node_starts(tmp_path, key, value):
-    with pytest.raises(ValueError, match=key), LocalCluster(tmp_path, settings={key: value}):
+    with pytest.raises(ValueError, match=str(key)), LocalCluster(tmp_path, settings={key: value}):
         pass
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(("name", "value"), [("settings", ["a=b"]), ("settings", "a=b"), ("tls", "no")])
+def test_an_option_of_the_wrong_type_is_refused(tmp_path, name, value):
+    with pytest.raises(TypeError, match=name):
+        LocalCluster(tmp_path, **{name: value})
 
 
 @pytest.mark.sample(2)
