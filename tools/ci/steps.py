@@ -57,7 +57,8 @@ _PLATFORM: Final = (
 _RUNTIME: Final = (
     f"{_CORE} {_PLATFORM} unit/node unit/storage/test_log.py unit/storage/test_offset_index.py "
     "unit/raft/test_transport.py unit/raft/test_transport_tls.py unit/raft/test_recent.py "
-    "unit/raft/test_outcomes.py unit/raft/test_hardstate.py unit/raft/test_accepting.py"
+    "unit/raft/test_outcomes.py unit/raft/test_hardstate.py unit/raft/test_accepting.py "
+    "explore/simulation/test_replay.py"
 )
 
 
@@ -103,8 +104,8 @@ def _pytest(
     return Step(name, program, ("venv", *needs), "arguments", variables)
 
 
-def _python(name: str, version: str, folders: str) -> Step:
-    return _pytest(name, folders, "quick", f"python{version}", by="worksteal", venv=f".venv-{version}")
+def _python(name: str, version: str, folders: str, tiers: str) -> Step:
+    return _pytest(name, folders, tiers, f"python{version}", by="worksteal", venv=f".venv-{version}")
 
 
 def _cluster(name: str, tier: str) -> Step:
@@ -124,7 +125,7 @@ def _always() -> Iterator[Step]:
     yield Step("check", ("make", "check"), ("venv", "make"))
     yield Step("run", ("make", "run", "ONCE=1"), ("venv", "make"))
     yield Step("test", ("make", "test"), ("venv", "make", "history", *_COMPILER), "PYTEST_ARGS")
-    yield _python("newest-python", PYTHONS[-1], _CORE)
+    yield _python("newest-python", PYTHONS[-1], _CORE, "quick")
     yield _pytest("compat", "compat", "slow", "history", *_COMPILER, workers="3", by="worksteal")
     yield _pytest("unit", "unit explore", "slow", *_COMPILER, workers="3", by="worksteal")
     yield _cluster("cluster", "slow")
@@ -146,8 +147,8 @@ def all_steps() -> list[Step]:
         _pytest("unit-rest", "unit", "rest", *_COMPILER, by="worksteal"),
         _pytest("explore-rest", "explore", "rest", by="worksteal"),
         _cluster("cluster-rest", "rest"),
-        _pytest("plain-posix", _PLATFORM, "quick", by="worksteal", variables=plain),
-        *(_python(f"python{version}", version, _RUNTIME) for version in PYTHONS),
+        _pytest("plain-posix", _PLATFORM, "quick slow", by="worksteal", variables=plain),
+        *(_python(f"python{version}", version, _RUNTIME, "quick slow") for version in PYTHONS),
         *(_suite(suite, "rest", "-rest") for suite in in_rotation),
         *(_suite(suite, "quick slow rest") for suite in SUITES if suite not in in_rotation),
         LEFTOVERS,

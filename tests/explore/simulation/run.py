@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import math
 import sys
 import time
@@ -155,6 +156,9 @@ class Run:
     def execute(self) -> Outcome:
         """Run to the end, or to the first violation."""
         began = time.process_time()
+        # Finalizers schedule events, and the collector's own timing does not follow from the seed.
+        gc.collect()
+        gc.disable()
         try:
             self._live()
             self._heal()
@@ -167,6 +171,7 @@ class Run:
         except Violation as violation:
             self.outcome.violation = str(violation)
         finally:
+            gc.enable()
             snapshot.CHUNK_BYTES, proposals.CALM_COUNT = CHUNK_BYTES, CALM_COUNT
             reader.MAX_BATCHES = MAX_BATCHES
         self._sum_up(time.process_time() - began)
