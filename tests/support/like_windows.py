@@ -25,6 +25,7 @@ for name in (
     importlib.import_module(name)
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 importlib.import_module("grpc.aio")
+asyncio.new_event_loop().close()  # Python 3.14 chooses the class at the first call
 
 MISSING = {
     os: "fork register_at_fork getuid geteuid getgid uname killpg setsid fdatasync fchmod fchown pread "
