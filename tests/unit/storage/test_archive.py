@@ -458,3 +458,20 @@ def test_files_that_a_start_finds_survive_a_power_loss() -> None:
     assert path not in disk.stored_names
     Archive(shelf.directory, Quarantine([], lambda _: True)).scan()
     assert path in disk.stored_names
+
+
+def test_the_catalogue_is_complete_when_each_step_reads_one_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorumlog.storage.catalogue.archived.STEP_EXTENTS", 1)
+    shelf, batches = Shelf(), [[Record(bytes([number]))] for number in range(4)]
+    assert len(shelf.rewrite(shelf.write([batches]), file_bytes=1).files) > 1
+    assert shelf.read(0) == offsets(batches)
+
+
+def test_a_missing_file_does_not_hide_a_compacted_earlier_one() -> None:
+    shelf = Shelf()
+    request = shelf.write([[[Record(b"v", b"k")] for _ in range(3)]])
+    rewritten = shelf.rewrite(replace(request, extents=((2, 3),)))
+    shelf.archive.topics = {TOPIC: ArchivedTopic(100, (*rewritten.files, 1), (*rewritten.sizes, 1), 1)}
+    assert shelf.archive.file_at(TOPIC, 0, 0) is shelf.archive.open(rewritten.files[0])
+    with pytest.raises(NotReplicated):
+        shelf.archive.file_at(TOPIC, 0, 3)

@@ -10,6 +10,7 @@ import pytest
 from quorumlog.proto.batch import encode_values
 from quorumlog.storage.archive.archive import no_archive
 from quorumlog.storage.catalogue import segments
+from quorumlog.storage.catalogue.extents import Extents
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.loader import CacheMiss
 from quorumlog.storage.offset_index import ANY_TIMESTAMP, ActiveOffsetIndex, BatchRow, Span
@@ -146,3 +147,52 @@ def test_offset_indexes_of_older_releases_are_scanned_for_timestamps_once():
         filled()[0].offset_indexes.file_spans(1, 0, 0, 0)
     )
     assert not list(offset_indexes.file_spans(1, 0, 0, 1_000))
+
+
+def test_a_partition_has_no_spans_after_its_end_and_no_remote_files_without_an_archive():
+    history = History(0)
+    history.append(0)
+    history.roll()
+    offset_indexes = history.offset_indexes
+    end = offset_indexes.next_offset(1, 0)
+    assert [(span.first, span.end) for span in offset_indexes.block_spans(1, 0, 0)] == [(0, end)]
+    assert offset_indexes.block_spans(1, 0, end) == []
+    assert offset_indexes.remote_end(1, 0) == 0
+
+
+def test_only_a_scan_of_a_whole_file_lowers_its_largest_timestamp():
+    extents = Extents()
+    extents.append(1, 10, 100, ANY_TIMESTAMP)
+    extents.refine(Span(5, 1, 10), 0)
+    assert list(extents.spans(0, 6)) == [Span(ANY_TIMESTAMP, 0, 10)]
+    extents.refine(Span(5, 0, 10), 0)
+    assert list(extents.spans(0, 6)) == []
+
+
+def test_the_catalogue_is_complete_when_each_step_reads_one_segment(monkeypatch):
+    monkeypatch.setattr(segments, "STEP_EXTENTS", 1)
+    history = History(0)
+    for _ in range(4):
+        history.append(0)
+        history.roll()
+    restarted = OffsetIndexSet(history)
+    restarted.begin(history.offset_indexes.active)
+    restarted.load_catalogue()
+    extents = restarted.catalogue.extents((1, 0))
+    assert list(zip(extents.files, extents.ends, strict=True)) == [
+        (base, row.next_offset) for base, row in history.batches[0]
+    ]
+
+
+def test_a_corrupt_offset_index_does_not_hide_earlier_segments():
+    history = History(0)
+    for _ in range(3):
+        history.append(0)
+        history.roll()
+    history.bases, history.files[3] = history.bases[1:], b""
+    restarted = OffsetIndexSet(history)
+    restarted.begin(history.offset_indexes.active)
+    _, (_, intact), (_, lost) = history.batches[0]
+    assert restarted.block_spans(1, 0, 0)[0].first == intact.base_offset
+    with pytest.raises(Corrupt):
+        restarted.block_spans(1, 0, lost.base_offset)

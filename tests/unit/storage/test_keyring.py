@@ -76,3 +76,9 @@ def test_two_keys_with_one_id_are_refused(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(keyring, "key_id_of", lambda _: 7)
     with pytest.raises(BadKeys, match="two keys"):
         Keyring([KEY, bytes(32)])
+
+
+def test_a_hash_secret_needs_its_key() -> None:
+    assert RING.hash_secret(KEY_ID) not in (b"", KEY)
+    with pytest.raises(KeyMissing):
+        NO_KEYS.hash_secret(KEY_ID)

@@ -253,3 +253,8 @@ def test_a_bounded_number_of_files_is_kept_open() -> None:
     assert len(offset_indexes._open) == OPEN_OFFSET_INDEXES
     offset_indexes.forget_before(made[-3].base)
     assert list(offset_indexes._open) == [made[-3].base, made[-2].base]
+
+
+def test_body_bytes_are_counted_by_partition() -> None:
+    for offset_index in both(offset_index_with([1, 2, 3])):
+        assert (offset_index.body_bytes(1, 0), offset_index.body_bytes(1, 1)) == (300, 0)

@@ -48,3 +48,16 @@ def test_each_answer_is_right_or_reported_as_corruption(flags: int, monkeypatch:
             except Corrupt:
                 assert reported.pop()
         data[bit // 8] ^= 1 << bit % 8
+
+
+def test_an_offset_without_a_batch_in_a_segment_is_corruption() -> None:
+    header, _ = encode_values([b"value"], 1)
+    rows = b"".join(OFFSET_INDEX_ROW.pack(*BatchRow.of(header, 1, offset, 100, 0)) for offset in (0, 2))
+    tables = Tables(0, bytearray(rows), array("I", [0, 0, 1]))
+    data = encode_offset_index((1, 9), (100, 100), 0, [((1, 0), 3, tables)])
+    reported: list[Corrupt] = []
+    offset_index = SealedOffsetIndex(memoryview(data), "name", reported.append)
+    assert [row.base_offset for row in offset_index.rows(1, 0, 2, 1, 1)] == [2]
+    with pytest.raises(Corrupt) as raised:
+        offset_index.rows(1, 0, 1, 1, 1)
+    assert reported == [raised.value]

@@ -1,26 +1,32 @@
 """Corruption and I/O errors that the sweeps do not produce: each has its class, and names its file."""
 
 import errno
+import fcntl
 import os
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from quorumlog.proto.batch import Record
-from quorumlog.storage import copy, stamp
+from quorumlog.storage import copy, descriptor_reserve, stamp
 from quorumlog.storage.archive.batch_file import check_body, read_origin, runs
-from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed
+from quorumlog.storage.check import LogCheck, Neighbours, Source
+from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed, Unreadable
 from quorumlog.storage.files import OsFiles, read_exactly
 from quorumlog.storage.format import (
     ARCHIVE_FOOTER_BYTES,
     ARCHIVE_HEADER_BYTES,
     ARCHIVE_MAGIC,
+    FRAME_HEADER_BYTES,
+    SEGMENT_HEADER_BYTES,
     STUB_MAGIC,
     SYNCED_SLOT_POSITIONS,
 )
+from quorumlog.storage.loader import CacheMiss, Loader
 from quorumlog.storage.log import Log
 from quorumlog.storage.memory_file import MemoryFile
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.quarantine import Quarantine, SealedFile
 from quorumlog.storage.segment_directory import SegmentDirectory
 from tests.support.simulated_disk import SimulatedDisk
 from tests.unit.storage.model import GROUP, IDENTITY, OPTIONS, Model, open_log, row_of
@@ -196,3 +202,105 @@ def test_one_read_covers_only_ascending_batches_of_one_file(model):
     located = [("a", first), ("a", second), ("a", first), ("b", second)]
     assert list(runs(located)) == [("a", [first, second]), ("a", [first]), ("b", [second])]
     assert list(runs([])) == []
+
+
+@pytest.mark.parametrize(("error", "raised"), [(errno.ENOSPC, NoSpace), (errno.EIO, SyncFailed)])
+def test_a_backfill_does_not_count_a_snapshot_that_it_cannot_rename(disk, model, error, raised):
+    model.seal()
+    model.drop(1)
+    backfill = model.log.begin_backfill()
+    snapshot = backfill.begin_copy(SealedFile(1, "state"))
+    disk.fail("rename", error)
+    with pytest.raises(raised):
+        backfill.add_snapshot(snapshot)
+    assert not backfill.snapshots
+    assert path_of(1, "state") not in disk.names
+
+
+def test_a_backfill_is_refused_after_the_log_start_has_moved(disk, model):
+    model.seal()
+    files = {SealedFile(1, each): bytes(disk.names[path_of(1, each)].cached) for each in ("log", "view")}
+    model.log.drop_before(2)
+    backfill = model.log.begin_backfill()
+    copies = [backfill.begin_copy(file) for file in files]
+    for made in copies:
+        made.write(files[made.file])
+    backfill.add_segment(*copies)
+    model.log.drop_before(3)
+    with pytest.raises(OutOfLog) as raised:
+        model.log.join(backfill)
+    assert (raised.value.index, model.log.first_index) == (2, 3)
+
+
+def test_a_check_finds_a_segment_start_inside_a_segment(disk, model):
+    start = bytes(disk.names[path_of(1, "log")].cached[: SEGMENT_HEADER_BYTES + FRAME_HEADER_BYTES + 100])
+    second = model.log.read(2)
+    content = MemoryFile(bytearray(start + second.header + bytes(second.payload())))
+    check = LogCheck(Source(content, "file"), IDENTITY, Neighbours(1, 3, None, None))
+    with pytest.raises(Corrupt) as raised:
+        list(check.steps())
+    assert (raised.value.position, raised.value.entry) == (len(start), 2)
+
+
+def test_a_file_that_cannot_be_opened_for_now_is_not_quarantined():
+    quarantine, file = Quarantine([], lambda _: True), SealedFile(1, "log")
+    quarantine.report(Unreadable(file.name, 0, None, "no descriptors"))
+    assert (quarantine.corruptions, list(quarantine.quarantined)) == ([], [])
+    quarantine.report(Corrupt(file.name, 0, None, "checksum"))
+    assert list(quarantine.quarantined) == [file]
+
+
+def test_a_failed_read_in_a_thread_is_raised_by_the_retried_lookup():
+    loader = Loader()
+
+    def lookup():
+        return loader.load("key", lambda: read_exactly(MemoryFile(bytearray()), "file", 0, 1))
+
+    with pytest.raises(CacheMiss) as miss:
+        loader.attempt(lookup, {})
+    results = {miss.value.key: miss.value.run()}
+    with pytest.raises(Corrupt) as raised:
+        loader.attempt(lookup, results)
+    assert raised.value is results["key"]
+
+
+@pytest.mark.parametrize("result", [-1, 0], ids=["statx fails", "no birth time"])
+def test_a_file_has_no_stamp_if_statx_reports_none(monkeypatch, result):
+    monkeypatch.setattr(stamp, "file_system_of", lambda _: "ext4")
+
+    def statx(*arguments):
+        arguments[-1][:40] = (0x100).to_bytes(32, "little") + (7).to_bytes(8, "little")  # only an inode
+        return result
+
+    monkeypatch.setattr(stamp, "_libc", SimpleNamespace(statx=statx))
+    assert stamp.stamp_of(-1) == stamp.NO_STAMP
+
+
+def test_a_file_system_that_cannot_lock_directories_still_locks_the_file(tmp_path, monkeypatch):
+    flock = fcntl.flock
+
+    def only_files(descriptor, operation):
+        if os.path.isdir(descriptor):
+            raise OSError(errno.EBADF, "as on NFS")
+        flock(descriptor, operation)
+
+    monkeypatch.setattr(fcntl, "flock", only_files)
+    lock = OsFiles().lock(tmp_path / "lock")
+    with (tmp_path / "lock").open() as file, pytest.raises(BlockingIOError):
+        flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    lock.release()
+
+
+def test_spare_descriptors_are_given_up_one_by_one_with_one_warning(caplog):
+    reserve, attempts = descriptor_reserve._Reserve(), []
+
+    def opening():
+        attempts.append(reserve.is_in_use)
+        raise OSError(errno.EMFILE, "too many open files")
+
+    with pytest.raises(OSError, check=lambda error: error.errno == errno.EMFILE):
+        reserve.run(opening)
+    assert attempts == [False] + [True] * descriptor_reserve.SPARES
+    assert [each.levelname for each in caplog.records] == ["WARNING"]
+    assert (reserve.run(lambda: "opened"), reserve.is_in_use) == ("opened", False)
+    reserve.close()
