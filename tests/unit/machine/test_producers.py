@@ -208,3 +208,10 @@ def test_a_snapshot_restores_everything_order_of_use_included(side: Side) -> Non
     repeated = restored.check_append(Sequenced(2, 0, 0, 5, KEY), {})
     assert isinstance(repeated, Appended)
     assert repeated.duplicate
+
+
+def test_more_producers_than_the_invariants_recount_get_ids_of_their_own():
+    producers = Producers(Parts([]))
+    for _ in range(102):
+        opened(producers)
+    assert [producer.producer_id for producer in producers] == list(range(1, 103))

@@ -186,3 +186,10 @@ def test_a_stop_in_any_turn_of_a_handshake_leaves_no_guest_untold(
         if run(stopped_amid_a_handshake(authority, with_tls=with_tls, turns=turns))
     )
     assert turns > 2
+
+
+async def test_a_connection_is_closed_while_few_descriptors_are_left(door, authority, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(accepting.resource, "getrlimit", lambda kind: (accepting.HEADROOM, accepting.HEADROOM))
+        await ended(await door.knock())
+    assert door.guests.empty()

@@ -271,3 +271,30 @@ def test_a_write_into_preallocated_space_does_not_clear_the_alarm() -> None:
     empty(node)
     assert alarms.ensure_space(10, 1, rolls=False)
     assert "DISK_FULL" not in alarms.raised
+
+
+def test_a_new_node_is_no_voter_until_it_can_save_that():
+    cluster = Cluster(3, seed=1, options=OPTIONS)
+    node, *rest = cluster.nodes.values()
+    node.start()
+    cluster.run(1.0)
+    take_spares(node)
+    for other in rest:
+        other.start()
+    cluster.run(3.0)
+    assert not up(node).context.hard_state.voter
+    empty(node)
+    cluster.run_until(lambda: up(node).context.hard_state.voter)
+    cluster.await_leader()
+    assert writes(cluster)
+
+
+def test_a_lack_of_descriptors_is_logged_once_and_is_no_full_disk(caplog):
+    alarms = up(grown(nodes=1, segments=1).await_leader()).alarms
+    error = storage_errors.NoSpace()
+    error.__cause__ = OSError(errno.EMFILE, "too many open files")
+    caplog.clear()
+    alarms.disk_full(error)
+    alarms.disk_full(error)
+    assert [record.levelname for record in caplog.records] == ["ERROR"]
+    assert (alarms.raised, alarms.full_count) == (set(), 0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.node.config.retention_limits import RetentionLimits
-from quorumlog.proto.peer_pb2 import SEGMENT_STATE, FetchSegment
+from quorumlog.proto.peer_pb2 import SEGMENT_STATE, SEGMENT_VIEW, FetchSegment
 from quorumlog.raft.maintenance import script_runner, segment_server
 from quorumlog.raft.maintenance.backfill import RETRY_S
 from quorumlog.raft.proposals import Outcome
@@ -255,3 +255,22 @@ def test_a_segment_is_checked_while_it_arrives(
     joining.start()
     check_files(cluster)
     cluster.check()
+
+
+def test_a_segment_whose_offset_index_does_not_arrive_is_fetched_from_another_peer():
+    cluster = filled(count=45)
+    asked = []
+
+    def lose_first_peer_s(sender, receiver, message):
+        if message.HasField("fetch_segment") and message.fetch_segment.file == SEGMENT_VIEW:
+            asked.append(receiver)
+            return receiver == "n1"
+        return False
+
+    cluster.intercept = lose_first_peer_s
+    joining, _ = begin_joining(cluster)
+    cluster.run_until(lambda: "n2" in asked, 60.0)
+    cluster.intercept = None
+    cluster.run_until(lambda: is_voter(cluster), 60.0)
+    assert (asked[0], up(joining).log.first_index) == ("n1", 1)
+    check_files(cluster)

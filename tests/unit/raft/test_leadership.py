@@ -15,7 +15,7 @@ from quorumlog.proto.peer_pb2 import (
     TimeoutNow,
 )
 from quorumlog.raft import read_index
-from quorumlog.raft.base.errors import NotConfirmed, NotLeader, RaftError, TransferFailed
+from quorumlog.raft.base.errors import NotConfirmed, NotLeader, RaftError, Stopping, TransferFailed
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.read_index import ReadOutcome
 from quorumlog.raft.replica import Replica
@@ -570,3 +570,37 @@ class TestLateMessages:
         deliver(cluster, other, node, pre_vote_reply=PreVoteReply(next_term=asked, granted=True))
         assert not up(node).engine.wants_to_campaign
         assert up(node).election.asking == 0
+
+
+def test_a_transfer_without_a_connected_voter_is_refused(cluster):
+    leader = settled(cluster)
+    cluster.isolate(leader.name)
+    outcomes = []
+    with pytest.raises(TransferFailed):
+        up(leader).transfer.begin(None, 5.0, outcomes.append)
+    assert (up(leader).transfer.in_progress, outcomes) == (False, [])
+
+
+def test_a_stopping_leader_commits_what_is_in_flight_and_refuses_new_commands(cluster):
+    leader = settled(cluster)
+    replica = up(leader)
+    leader.disk_delay = (0.05, 0.05)
+    in_flight = cluster.propose(leader)
+    leader.loop.spawn(leader.consensus.stop())
+    cluster.run_until(lambda: replica.proposer.is_stopping)
+    last = replica.raft_log.last_index
+    cluster.propose(leader)
+    assert isinstance(cluster.outcomes[-1], Stopping)
+    cluster.run_until(lambda: bool(in_flight))
+    assert in_flight[0].index == last == replica.raft_log.last_index
+
+
+def test_a_silent_leader_sends_no_new_entry(cluster):
+    leader = settled(cluster)
+    last = up(leader).raft_log.last_index
+    up(leader).leader.is_silent = True
+    outcomes = cluster.propose(leader)
+    cluster.run(0.02)
+    assert up(leader).raft_log.last_index == last + 1
+    assert [up(node).raft_log.last_index for node in others(cluster, leader)] == [last, last]
+    assert outcomes == []

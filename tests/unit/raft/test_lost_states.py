@@ -282,3 +282,50 @@ class TestLostStates:
         lose(node)
         with pytest.raises(SnapshotLost, match="restore that one file"):
             node.start()
+
+
+def test_nothing_is_applied_without_a_snapshot():
+    cluster = shortened()
+    node = follower(cluster)
+    lose(node)
+    cluster.intercept = lambda sender, receiver, message: message.HasField("segment_chunk")
+    node.start()
+    applied = up(node).raft_log.applied_index
+    cluster.run(0.5)
+    up(node).catch_up()
+    assert up(node).lacks_snapshot
+    assert (up(node).raft_log.applied_index, node.machine.time_ms) == (applied, 0)
+
+
+@pytest.mark.slow
+def test_the_leader_s_snapshot_replaces_a_lost_one_and_the_entries_after_it_stay():
+    cluster = shortened()
+    node = follower(cluster)
+    lose(node)
+    base = up(cluster.await_leader()).log.newest_snapshot
+    for other in others(cluster, node):
+        up(other).log.drop_before(base)
+    cluster.intercept = lambda sender, receiver, message: message.HasField("segment_chunk")  # no repair
+    node.start()
+    last = up(node).log.last_index
+    assert up(node).log.first_index < base <= last
+    cluster.run_until(lambda: not up(node).lacks_snapshot)
+    assert (up(node).log.first_index, up(node).snapshots.installs) == (base, 0)
+    assert up(node).log.last_index >= last
+    cluster.run_until(cluster.converged)
+    cluster.check()
+
+
+def test_a_membership_in_the_log_names_the_peers_that_have_the_snapshot():
+    cluster = shortened()
+    leader, node = cluster.await_leader(), follower(cluster)
+    third = next(each for each in others(cluster, node) if each is not leader)
+    removed = []
+    up(leader).changes.remove(third.name, 5.0, removed.append)
+    cluster.run_until(lambda: bool(removed))
+    lose(node)
+    node.members = {node.name: f"{node.name}:1"}
+    node.start()
+    assert up(node).lacks_snapshot
+    assert up(node).members.current.voters == {node.name, leader.name}
+    cluster.run_until(lambda: takes_part(node))

@@ -779,3 +779,25 @@ def test_a_stranger_is_refused_before_the_restored_membership_is_known_as_commit
     members = Members({"n1": "n1:1"})
     members.restore(100, encode([member("n1")]))
     assert members.why_not("n9", PeerIdentity(b"9" * 16, 1), commit_index=0) is not None
+
+
+def test_a_deposed_leader_does_not_confirm_that_a_node_is_a_member():
+    cluster = Cluster(3, seed=1)
+    cluster.start()
+    leader = settled(cluster)
+    cluster.run(1.0)
+    known = others(cluster, leader)[0].name
+    outcomes = []
+
+    async def add_again():
+        try:
+            outcomes.append(await leader.consensus.add_member(known, f"{known}:1", 30.0))
+        except RaftError as error:
+            outcomes.append(error)
+
+    term = up(leader).engine.term
+    cluster.intercept = lambda sender, receiver, message: sender == leader.name and message.term == term
+    leader.loop.spawn(add_again())
+    cluster.run_until(lambda: bool(outcomes))
+    assert isinstance(outcomes[0], NotLeader)
+    assert outcomes[0].leader_id == cluster.await_leader().name != leader.name

@@ -13,15 +13,17 @@ from pathlib import Path
 import pytest
 
 from quorumlog.proto.peer_pb2 import SEGMENT_LOG, FetchSegment, PeerMessage, SegmentChunk
-from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED, Fatal, TransferFailed
+from quorumlog.raft.base.errors import EXIT_BUG, EXIT_DAMAGED, EXIT_SYNC_FAILED, Fatal, TransferFailed
 from quorumlog.raft.maintenance import script_runner, segment_server
 from quorumlog.raft.maintenance.repairer import RETRY_S
 from quorumlog.raft.maintenance.script_runner import REPLY_S
 from quorumlog.raft.maintenance.segment_server import CHUNK_BYTES
 from quorumlog.raft.replica import Replica
+from quorumlog.storage.copy import Copy
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.log import LogOptions
 from quorumlog.storage.quarantine import SealedFile
+from tests.explore.simulation.history import Violation
 from tests.explore.simulation.node import GROUP
 from tests.explore.simulation.script import Cluster, Node
 from tests.support.simulated_disk import PowerCut
@@ -572,3 +574,33 @@ def test_a_follower_that_lacks_what_its_leader_has_fenced_waits_for_the_repair()
     cluster.intercept = None
     cluster.run_until(cluster.converged, 60)
     cluster.check()
+
+
+def broken(*arguments):
+    raise RuntimeError("a bug in the disk worker")
+
+
+@pytest.mark.parametrize("work", ["read_origins", "remove"])
+def test_a_bug_in_the_upkeep_of_the_archive_ends_the_node(work, monkeypatch):
+    cluster = grown(nodes=1, segments=1)
+    node = cluster.await_leader()
+    archive = up(node).log.archive
+    monkeypatch.setattr(type(archive), work, broken)
+    archive.found(77)
+    if work == "remove":
+        archive.origins[77] = (1, 1)
+    with pytest.raises(Violation):
+        cluster.run(5.0)
+    assert node.exit_code == EXIT_BUG
+
+
+def test_a_bug_in_discarding_a_copy_ends_the_node(monkeypatch):
+    cluster = grown(nodes=2, segments=2)
+    node = cluster.await_leader()
+    monkeypatch.setattr(Copy, "discard", broken)
+    cluster.intercept = lambda sender, receiver, message: message.HasField("segment_chunk")
+    spoil(node, SealedFile(1, "view"))
+    notice(node)
+    with pytest.raises(Violation):
+        cluster.run(2 * REPLY_S)
+    assert node.exit_code == EXIT_BUG

@@ -2,7 +2,9 @@
 
 import pytest
 
+from quorumlog.raft.base.errors import EXIT_DAMAGED
 from quorumlog.raft.maintenance import scrubber
+from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.scrub import Scrub
 from tests.explore.simulation.node import GROUP
@@ -68,3 +70,31 @@ def test_the_archive_does_not_wait_for_the_segments():
     log.archive.found(77)
     Scrub(log).step(1)
     assert list(log.quarantined) == [SealedFile(77, "data")]
+
+
+def test_an_error_that_the_scrub_does_not_handle_ends_the_node(monkeypatch):
+    def step(walk, budget):
+        raise Corrupt("manifest", 0, None, "checksum")
+
+    cluster, node = scrubbing(None, 1000.0, segments=2)
+    monkeypatch.setattr(Scrub, "step", step)
+    cluster.run_until(lambda: not node.running)
+    assert node.exit_code == EXIT_DAMAGED
+
+
+def test_a_walk_that_is_abandoned_in_its_last_step_does_not_count(monkeypatch):
+    step, abandoned = Scrub.step, []
+
+    def step_and_abandon(walk, budget):
+        cost = step(walk, budget)
+        if walk.is_done and not abandoned:
+            abandoned.append(walk)
+            up(node).maintenance.scrubber.abandon()
+        return cost
+
+    cluster, node = scrubbing(50_000, 1000.0, segments=3)
+    monkeypatch.setattr(Scrub, "step", step_and_abandon)
+    cluster.run_until(lambda: bool(abandoned))
+    cluster.run(0.005)
+    assert status(node).walks == 0
+    cluster.run_until(lambda: status(node).walks == 1)

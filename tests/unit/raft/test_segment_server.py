@@ -3,9 +3,11 @@
 import pytest
 
 from quorumlog.proto.peer_pb2 import SEGMENT_LOG, SEGMENT_VIEW, FetchSegment
+from quorumlog.raft.base.errors import EXIT_BUG
 from quorumlog.raft.maintenance import segment_server
 from quorumlog.raft.maintenance.fetch_window import FetchWindow
 from quorumlog.storage.log import LogOptions
+from tests.explore.simulation.history import Violation
 from tests.explore.simulation.node import GROUP
 from tests.explore.simulation.script import Cluster
 from tests.unit.raft.test_leadership import deliver, others, sent_by, settled, up
@@ -76,3 +78,11 @@ def test_only_the_current_peer_s_chunks_widen_the_window():
     assert window.chunks("n1", 0.1) == 2
     window.received("n2", window.sent(0.1), 1000, 0.2)
     assert window.chunks("n1", 0.2) == 2
+
+
+def test_a_bug_in_reading_a_chunk_ends_the_node_and_sends_nothing(serving, monkeypatch):
+    monkeypatch.setattr(segment_server.ServedFile, "read", lambda served, position: 1 / 0)
+    serving.fetch(0)
+    with pytest.raises(Violation):
+        serving.served()
+    assert (serving.node.exit_code, serving.chunks) == (EXIT_BUG, [])

@@ -91,3 +91,9 @@ def test_a_slow_disk_of_the_leader_is_seen_in_its_stage_alone() -> None:
     took = {stage: histogram.sum_s - before[stage] for stage, histogram in stages.histograms.items()}
     assert took[Stage.SYNC] >= 0.2
     assert took[Stage.REPLICATE] < 0.1, "the others had written it meanwhile"
+
+
+def test_an_entry_whose_commit_was_not_seen_is_in_no_stage():
+    stages = Stages(Clock(), "n1")
+    stages.count(EntryTimes(appended_s=2.0, applied_s=5.0), 2.0)
+    assert not any(sum(histogram.counts) for histogram in stages.histograms.values())
