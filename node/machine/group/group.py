@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from copy import deepcopy
 from dataclasses import dataclass, field
 from operator import attrgetter
@@ -233,12 +233,6 @@ class Group:
         if not instance_id:
             return None
         return next((each for each in self.members.values() if each.instance_id == instance_id), None)
-
-    def owned_by(self, member_id: int) -> Iterator[tuple[int, int]]:
-        """Yield the topic id and number of each partition that a member owns."""
-        for topic_id, ownership in self.topics.items():
-            for partition in ownership.owned_by(member_id):
-                yield topic_id, partition
 
     @property
     def is_classic(self) -> bool:
