@@ -38,13 +38,12 @@ SUITES: Final = {
     "systemd": (*_DOCKER, "systemd"),
     "typing": (),
 }
-# The seed chooses one of these turns, which take about equally long. A suite in none runs only in `all`.
+# The seed chooses one of these turns, each of one to three minutes. A suite in none runs only in `all`.
 ROTATION: Final = (
-    ("abuse", "shells"),
-    ("aged", "postgres"),
-    ("browser", "monitoring", "typing"),
+    ("abuse", "install", "shells", "systemd"),
+    ("aged",),
+    ("browser", "monitoring", "postgres", "typing"),
     ("docs",),
-    ("install", "systemd"),
     ("kubernetes",),
     ("sick_nodes",),
 )
