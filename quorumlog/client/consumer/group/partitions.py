@@ -134,7 +134,10 @@ class MemberPartitions:
     @property
     def _read(self) -> Collection[TopicPartition]:
         """The partitions being read; none if the external offset store has fenced this consumer."""
-        return () if self._is_undone else self._reading.partitions & self._assignments.keys()
+        if self._is_undone:
+            return ()
+        # Not a set: the order of a commit must not depend on string hashes, or simulated runs would differ.
+        return dict.fromkeys(filter(self._reading.partitions.__contains__, self._assignments))
 
     def _is_read(self, partition: TopicPartition) -> bool:
         return (
