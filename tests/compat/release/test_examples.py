@@ -30,6 +30,7 @@ def run_examples(release: Build, package: Build, directory: Path, *options: str)
     return build.python("-m", "pytest", *own, *options, str(example_tests(release)), units=280)
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_examples_of_a_release_run(commit: str, tmp_path: Path) -> None:
     release = released_build(commit)

@@ -71,7 +71,7 @@ def test_it_fetches_only_the_files_that_it_lacks(restarts):
     play.end()
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 def test_a_file_that_is_known_to_be_corrupt_is_not_kept():
     play = Behind()
     file = archive_file(min(play.kept))

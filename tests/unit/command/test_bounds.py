@@ -98,7 +98,7 @@ async def shell(line: str) -> tuple[int, str]:
     return process.returncode, err.decode()
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 @pytest.mark.parametrize(
     ("line", "code", "message"),
     [

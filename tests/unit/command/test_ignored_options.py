@@ -48,6 +48,7 @@ async def test_kafkas_names_get_a_warning_if_they_delete_more_than_in_kafka(node
     assert ("unlike in Kafka" in done.err) == warns
 
 
+@pytest.mark.sample(2)
 async def test_a_record_limit_is_refused_or_holds(node, start_node):
     create = "topic", "create", "t", "-c", "max_record_bytes=2MB"
     assert "at most 1MiB" in (await run(None, "-s", node.address, *create)).err

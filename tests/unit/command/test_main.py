@@ -74,7 +74,7 @@ def usage_error(arguments: tuple[str, ...], capsys: pytest.CaptureFixture[str]) 
     return err
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 async def test_topics(cluster: FakeCluster) -> None:
     assert (
         await run(cluster, "topic", "create", "new", "-p", "2")
@@ -399,7 +399,7 @@ async def test_the_state_of_a_cluster_without_a_leader_is_a_failure(cluster: Fak
     assert (await run(cluster, "cluster", "status", "-o", "json")).code == 1
 
 
-@pytest.mark.sample(6)
+@pytest.mark.sample(8)
 async def test_members_and_leadership(cluster: FakeCluster) -> None:
     table = (await run(cluster, "cluster", "members")).out.splitlines()
     assert table[0].split() == ["NODE", "KIND", "PEER", "ADDRESS", "STATE", "LAG"]
@@ -458,7 +458,7 @@ async def test_reads_can_be_linearizable(cluster: FakeCluster) -> None:
     assert (await run(cluster, "consume", "one", "-e", *linearizable)).out == "line\n"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_a_node_that_does_not_answer_is_reported_with_cause_and_advice() -> None:
     (port,) = free_ports(1)
     done = await run(None, "-s", f"127.0.0.1:{port}", "topic", "ls")

@@ -109,7 +109,7 @@ def test_ctrl_c_before_the_first_step_leaves_no_unawaited_coroutine(
 # Files and directories ------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("name", ["missing", "."])
 async def test_an_unreadable_file_is_reported_before_the_first_request(tmp_path: Path, name: str) -> None:
     path = tmp_path / name

@@ -78,7 +78,7 @@ def test_a_value_may_be_json() -> None:
     assert JsonFormat().parse(b'{"value": {"a": [1, "\xc3\xa9"]}}').value == '{"a": [1, "é"]}'.encode()
 
 
-@pytest.mark.sample(6)
+@pytest.mark.sample(8)
 async def test_only_matching_records_are_printed(cluster: FakeCluster) -> None:
     lines = b"a=1\nb=10\nab=2\nc=1\n"
     await run(cluster, "produce", "one", "-K", "=", stdin=lines + b"no key\n")
@@ -95,7 +95,7 @@ async def test_only_matching_records_are_printed(cluster: FakeCluster) -> None:
         assert (done.code, done.out.split()) == (0, expected.split()), arguments
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 async def test_topics_by_a_regular_expression(cluster: FakeCluster) -> None:
     for topic in ("logs.a", "logs.b", "xlogs.a"):
         cluster.create(topic, 1)

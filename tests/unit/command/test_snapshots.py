@@ -59,7 +59,7 @@ def test_every_command_has_an_example(program: str) -> None:
         assert f"\n  {program}" in (command.epilog or "") or f"| {program}" in (command.epilog or "")
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 async def test_a_session(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", str(COLUMNS))
     monkeypatch.setenv("TZ", "UTC")

@@ -94,7 +94,7 @@ async def test_a_move_does_not_compact(log):
     assert await values(log) == [b"1", b"2", b"3"]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_a_last_tombstone_in_a_kafka_batch_stays_until_later_records_are_compacted(log, monkeypatch):
     topic = await log.create_topic(
         "orders", 2, cleanup="compact", max_compaction_lag="1s", delete_retention="1s"
@@ -326,6 +326,7 @@ async def test_a_corrupt_archive_file_stays_local(tmp_path):
         assert await values(log) == []
 
 
+@pytest.mark.sample(2)
 async def test_many_topics_share_a_child_process(log, monkeypatch):
     rounds, condense = [], cleaner.Rewriter.rewrite
 

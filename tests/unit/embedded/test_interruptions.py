@@ -11,7 +11,7 @@ import quorumlog
 from tests.support.interruptions import Interruption, interrupted
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited:RuntimeWarning")
 def test_opening_that_is_interrupted_anywhere_leaves_nothing_open(path: Path) -> None:
     points = 0

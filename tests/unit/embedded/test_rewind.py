@@ -77,7 +77,7 @@ async def check_times(log, count):
     return times
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_times_ascend_in_segments_and_archives_and_after_a_restart(tmp_path, clock):
     async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
         await log.create_topic("orders")

@@ -194,7 +194,7 @@ def rows_of(backup: Backup, directory: Path) -> list[BatchRow]:
     return rows
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("is_encrypted", [False, True])
 async def test_backups_begin_and_end_inside_merged_batches(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_encrypted: bool

@@ -36,7 +36,7 @@ async def read_to_the_end(stream):
         pass
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("wire", ["grpc", "fast"])
 async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, wire):
     port, wire_port, far_wire_port = free_ports(3)

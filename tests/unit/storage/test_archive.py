@@ -130,7 +130,7 @@ records = st.builds(
 partitions = st.lists(st.lists(st.lists(records, min_size=1, max_size=6), max_size=8), min_size=1, max_size=3)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(2)
 @given(partitions, st.booleans())
 @settings(deadline=None, max_examples=150)
 def test_what_is_left_is_found_at_its_offset(partitions: Sequence[Batches], is_compaction: bool) -> None:
