@@ -6,6 +6,7 @@ import argparse
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -110,6 +111,7 @@ def main() -> int:
     choice.add_argument("--failed", action="store_true", help="repeat what the last run has not passed")
     choice.add_argument("--only", nargs="+", choices=names, metavar="STEP", help="run only these steps")
     options = parser.parse_args()
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job would ignore it
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # tests start thousands of processes
     directory = TOP / "var" / "ci"
     last = Record.load(directory / "record.json")
