@@ -351,6 +351,7 @@ def test_every_node_describes_the_same_cluster(quorumlog_kafka_cluster):
     roles(cluster)
     for node_id in cluster.node_ids:
         with Wire(cluster.kafka_address(node_id)) as wire:
+            eventually(lambda: wire.call("Metadata", 12, topics=[]).cluster_id, "the node knows the id")
             response, metadata = wire.call("DescribeCluster", 2), wire.call("Metadata", 12)
             (quorum,) = wire.call("DescribeQuorum", 2).topics[0].partitions
         assert (response.cluster_id, response.controller_id) == (metadata.cluster_id, quorum.leader_id)
