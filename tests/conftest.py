@@ -20,7 +20,7 @@ from tests.support.compose import build_image, compose_command
 from tests.support.nodes import NodeCluster
 from tests.support.object_store import WEED, Seaweed
 
-pytest_plugins = ["tests.support.seeds", "tests.support.skips", "tests.support.tiers"]
+pytest_plugins = [f"tests.support.{each}" for each in ("constants", "seeds", "skips", "tiers")]
 
 # Speed is not asserted: a busy machine is slow at times, and bench/ measures. A failure shall be repeatable.
 # The examples follow from the run's seed, also where Hypothesis has detected a CI system.

@@ -10,8 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.node.cleaner import compaction_steps, planner
-
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Processes are killed amid their work, and runs end amid it: some coroutines have not begun by then."""
@@ -31,10 +29,3 @@ def _silence() -> Iterator[None]:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         gc.collect()
-
-
-@pytest.fixture(autouse=True)
-def _restore_step_sizes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A run sets them for its whole process."""
-    monkeypatch.setattr(compaction_steps, "GROUP_BYTES", compaction_steps.GROUP_BYTES)
-    monkeypatch.setattr(planner, "STEP_S", planner.STEP_S)

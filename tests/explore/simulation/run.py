@@ -8,10 +8,12 @@ import gc
 import math
 import sys
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from types import ModuleType
 from typing import Final
+from unittest.mock import patch
 
 from quorumlog.client.base.errors import NotCaughtUp, OffsetOutOfRange, QuorumlogError, TopicExists
 from quorumlog.node.cleaner import cleaner, compaction_steps, planner
@@ -38,13 +40,6 @@ from tests.explore.simulation.transactions import Relay, Teller
 
 TOPIC: Final = "t"
 SECONDS: Final = 30.0
-CLEANER_PAUSE_S: Final = cleaner.PAUSE_S
-LEAST_BYTES: Final = planner.COMPACT_BYTES
-STEP_SIZES: Final = compaction_steps.GROUP_BYTES, planner.STEP_S
-FRONT_BYTES: Final = planner.FREED_BYTES
-CHUNK_BYTES: Final = snapshot.CHUNK_BYTES
-MAX_BATCHES: Final = reader.MAX_BATCHES
-CALM_COUNT: Final = proposals.CALM_COUNT
 # Once everything heals: until a node leads and a write is acknowledged; until all nodes are level.
 SERVES_WITHIN_S: Final = 10.0
 LEVEL_WITHIN_S: Final = 60.0
@@ -91,6 +86,7 @@ class Run:
         self.mix = mix or self._random.choice(sorted(MIXES))
         self.outcome.mix = self.mix
         self._seconds = seconds * 5 if self.mix == "exile" else seconds
+        self._constants = defaultdict[ModuleType, dict[str, float]](dict)  # in force while it executes
         self._draw_world()
         self._producers: list[Producer] = []
         self._consumers: list[Consumer] = []
@@ -105,7 +101,7 @@ class Run:
         self.rolls_back = False  # the nodes go through an upgrade, a rollback and another upgrade
 
     def _draw_world(self) -> None:
-        cluster, draw = self.cluster, self._random
+        cluster, draw, constants = self.cluster, self._random, self._constants
         slow = draw.choice((0.002, 0.005, 0.02, 0.05))
         cluster.conditions.network_delay = (0.0002, slow)
         cluster.conditions.disk_delay = (0.0002, draw.choice((0.001, 0.005, 0.02)))
@@ -120,13 +116,15 @@ class Run:
             cluster.retention = RetentionLimits(size, draw.choice((None, 3.0, 20.0)))
         if self.mix in ("members", "wiped", "everything") and cluster.seed % 2:  # new nodes get files
             cluster.retention = replace(cluster.retention, replay_bytes=10_000)
-        proposals.CALM_COUNT = CALM_COUNT if cluster.seed % 3 == 0 else 0  # the runs are seldom calm for long
-        cleaner.PAUSE_S = 0.5 if self.mix in ("clean", "compact") else CLEANER_PAUSE_S
-        planner.FREED_BYTES = 1 if self.mix in ("clean", "compact") else FRONT_BYTES
-        undo_s = draw.choice((0.0, 3.0)) if self.mix == "compact" else 0.0
-        planner.COMPACT_BYTES = 1 if self.mix == "compact" else LEAST_BYTES
-        compaction_steps.GROUP_BYTES, planner.STEP_S = (1, 0) if self.mix == "compact" else STEP_SIZES
+        if cluster.seed % 3:  # the runs are seldom calm for long
+            constants[proposals].update(CALM_COUNT=0)
+        if self.mix in ("clean", "compact"):
+            constants[cleaner].update(PAUSE_S=0.5)
+            constants[planner].update(FREED_BYTES=1)
         if self.mix == "compact":
+            constants[planner].update(COMPACT_BYTES=1, STEP_S=0)
+            constants[compaction_steps].update(GROUP_BYTES=1)
+            undo_s = draw.choice((0.0, 3.0))
             size = 2 * cluster.log_options.segment_bytes if cluster.seed % 4 == 1 else None
             replay_bytes = draw.choice((0, 2_000, 20_000))
             cluster.retention = RetentionLimits(size, replay_bytes=replay_bytes, clean_undo_s=undo_s)
@@ -135,10 +133,11 @@ class Run:
             cluster.log_options = replace(cluster.log_options, segment_entries=draw.choice((5, 10)))
         if self.mix == "snapshots":
             cluster.retention = RetentionLimits(draw.choice((1, 20_000)))
-            snapshot.CHUNK_BYTES = draw.choice((32, 128))
+            constants[snapshot].update(CHUNK_BYTES=draw.choice((32, 128)))
         if self.mix == "transactions":  # aborts exceed one response, and the cleaner removes their records
-            reader.MAX_BATCHES = draw.choice((4, MAX_BATCHES))
-            cleaner.PAUSE_S, planner.COMPACT_BYTES = 0.5, 1
+            constants[reader].update(MAX_BATCHES=draw.choice((4, reader.MAX_BATCHES)))
+            constants[cleaner].update(PAUSE_S=0.5)
+            constants[planner].update(COMPACT_BYTES=1)
             cluster.retention = replace(
                 cluster.retention, replay_bytes=20_000, clean_undo_s=draw.choice((0.0, 3.0))
             )
@@ -159,7 +158,10 @@ class Run:
         # Finalizers schedule events, and the collector's own timing does not follow from the seed.
         gc.collect()
         gc.disable()
+        patches = contextlib.ExitStack()
         try:
+            for module, values in self._constants.items():
+                patches.enter_context(patch.multiple(module, **values))
             self._live()
             self._heal()
             if self.mix == "clocks":
@@ -172,8 +174,7 @@ class Run:
             self.outcome.violation = str(violation)
         finally:
             gc.enable()
-            snapshot.CHUNK_BYTES, proposals.CALM_COUNT = CHUNK_BYTES, CALM_COUNT
-            reader.MAX_BATCHES = MAX_BATCHES
+            patches.close()
         self._sum_up(time.process_time() - began)
         return self.outcome
 
