@@ -90,7 +90,7 @@ class ActiveSegment(Segment):
     def sync_data(self) -> None:
         """Make everything appended durable. Raises SyncFailed, after which nothing may be trusted."""
         try:
-            self.store.file.fdatasync()
+            self.store.sync_data()
         except OSError as error:
             raise SyncFailed(f"{self.name}: fdatasync: {error}") from error
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from threading import Condition
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.storage.errors import NoSpace, SyncFailed
@@ -15,13 +16,17 @@ class Store:
 
     - An append is all-or-nothing.
     - Only zeros follow `end`: the remains of a failed append are truncated before any other operation.
-    - One thread appends, truncates and allocates; any thread may read.
+    - One thread appends, truncates and allocates; any thread may read and sync.
+    - A sync succeeds only if every sync before it, or beside it, has succeeded.
     """
 
     def __init__(self, file: File, end: int, allocated: int) -> None:
         self.file = file
         self.end = end
         self.allocated = allocated  # the file's size: writing below it needs no more space
+        self._synced = Condition()
+        self._sync_count = 0  # in flight
+        self._sync_error: OSError | None = None
 
     def append(self, buffers: Sequence[Buffer], size: int) -> int:
         """Append `buffers`, of `size` bytes in total, and return their position.
@@ -55,7 +60,7 @@ class Store:
         """Durably truncate a failed append, so that it cannot reappear after a power loss."""
         try:
             self.file.truncate(self.end)
-            self.file.fsync()
+            self._sync(self.file.fsync)
         except OSError as worse:
             raise SyncFailed(f"cannot undo a failed append: {worse}") from error
         self.allocated = self.end
@@ -80,10 +85,30 @@ class Store:
         assert end <= self.end or self.allocated >= end, f"cannot truncate {self.end} bytes to {end}"
         try:
             self.file.truncate(end)
-            self.file.fsync()
+            self._sync(self.file.fsync)
         except OSError as error:
             raise SyncFailed(f"truncate: {error}") from error
         self.end = self.allocated = end
+
+    def sync_data(self) -> None:
+        """Make the appended bytes durable. Raises OSError."""
+        self._sync(self.file.fdatasync)
+
+    def _sync(self, call: Callable[[], None]) -> None:
+        """Linux reports lost pages to only one sync of an open file, which may be another thread's."""
+        with self._synced:
+            self._sync_count += 1
+        try:
+            call()
+        except OSError as error:
+            self._sync_error = error
+        finally:
+            with self._synced:
+                self._sync_count -= 1
+                self._synced.notify_all()
+                self._synced.wait_for(lambda: not self._sync_count)
+        if self._sync_error is not None:
+            raise self._sync_error
 
     def read(self, position: int, size: int) -> bytes:
         """Read bytes, which the caller verifies; fewer at the end of the file."""

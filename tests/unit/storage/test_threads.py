@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -9,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.storage.errors import OutOfLog
+from quorumlog.storage.errors import OutOfLog, SyncFailed
+from quorumlog.storage.files import OsFile
 from quorumlog.storage.log import Log, LogOptions
-from tests.unit.storage.model import IDENTITY, fill, offset_index_of, payload_of, snapshot_of
+from tests.unit.storage.model import IDENTITY, fill, next_frame, offset_index_of, payload_of, snapshot_of
 
 OPTIONS = LogOptions(segment_bytes=32 * 1024, segment_entries=50, reserve_bytes=0, open_segments=2)
 
@@ -150,3 +152,32 @@ def test_a_segment_that_a_truncation_has_cut_meanwhile_is_not_corrupt(tmp_path: 
         sealed.get(log.bases, 0, log._active, lambda whole=is_whole: whole)  # type: ignore[misc]
         assert bool(log.corruptions) == is_whole
     log.close()
+
+
+@pytest.mark.parametrize("beside", ["roll", "truncation"])
+def test_an_error_that_only_the_sync_thread_gets_fails_the_sync_beside_it(tmp_path, monkeypatch, beside):
+    """Linux reports lost pages to one sync of a descriptor, and lets the others succeed."""
+    log = Log.open(tmp_path, IDENTITY, options=OPTIONS)
+    fill(log, 3)
+    pending, durable_index = log.begin_sync(), log.durable_index
+    has_begun, has_succeeded = threading.Event(), threading.Event()
+
+    def fail_late(_file):
+        has_begun.set()
+        has_succeeded.wait()
+        raise OSError(errno.EIO, "lost pages")
+
+    log.prepare_next()
+    monkeypatch.setattr(OsFile, "fdatasync", fail_late)
+    monkeypatch.setattr(
+        OsFile, "fsync", lambda file: file is pending.segment.store.file and has_succeeded.set()
+    )
+    frame = next_frame(log, b"next", rolls=True)
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(pending.run)
+        has_begun.wait()
+        with pytest.raises(SyncFailed):
+            log.append([frame]) if beside == "roll" else log.truncate_from(3)
+    assert log.durable_index == durable_index
+    assert log.bases == (1,)
+    log.abandon()
