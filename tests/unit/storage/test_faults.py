@@ -70,7 +70,7 @@ def test_no_space_at_any_call_changes_nothing_and_passes(operation: str) -> None
                 model.maybe = model.maybe[: model.log.last_index]
                 step()  # there is room again
             except SyncFailed:
-                # If the watermark could not be written: a failed sync stays failed, whatever the cause.
+                # The previous segment could not be marked as followed, which a sync must not skip.
                 assert operation == "pwritev"
                 break
             else:
@@ -305,3 +305,20 @@ def test_a_file_that_a_truncation_has_deleted_is_no_sign_of_a_directory_that_is_
     with pytest.raises(SyncFailed, match="Input/output"):
         log.append([next_frame(log, b"the new leader's", term=2, rolls=False)])
     log.check_directory()
+
+
+def test_a_sync_succeeds_without_space_for_the_watermark():
+    """On a full copy-on-write file system, overwriting the header fails."""
+    model = Model(disk := SimulatedDisk())
+    for _ in range(2):
+        model.append(100)
+        model.sync()
+    model.append(100)
+    disk.fail("pwritev", errno.ENOSPC)
+    model.sync()
+    assert [fault.times for fault in disk.faults] == [0]
+    assert model.log.durable_index == 3
+    model.check_recovered(disk.after_power_loss(random.Random(1)))
+    model.append(100)
+    model.sync()
+    model.check_recovered(disk.after_power_loss(random.Random(2)))
