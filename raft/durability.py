@@ -20,6 +20,7 @@ class Durability:
         self._log = log
         self._machine = machine
         self._engine = engine
+        self._weak_through: dict[int, int] = {}  # by policy: the last entry that may count under it
 
     @property
     def policy(self) -> int:
@@ -32,6 +33,18 @@ class Durability:
             return self.leader_policy
         policy = self._machine.sync_policy
         return policy if policy == SYNC_ALWAYS or self._engine.is_leader_ready else SYNC_ALWAYS
+
+    def relaxed(self, policy: int, last_index: int) -> None:
+        """Record that a weak policy is in effect while the leader's log ends at `last_index`."""
+        self._weak_through[policy] = last_index
+
+    def weakest_for(self, index: int) -> int:
+        """Return the weakest policy that has been in effect since the leader appended entry `index`."""
+        weakest = self.policy
+        for policy, last_index in self._weak_through.items():
+            if index <= last_index:
+                weakest = max(weakest, policy)
+        return weakest
 
     def countable(self, index: int) -> int:
         """Return `index`, capped at the last fsynced entry if the sync policy is `always`."""

@@ -202,6 +202,8 @@ class Leader:
         if index < self._engine.no_op_index:
             return
         is_strict = policy == _SYNC_ALWAYS
+        if not is_strict:
+            self._durability.relaxed(policy, self._raft_log.last_index)
         if is_strict != (self._strict_after is not None):
             self._strict_commit = self.strict_commit
             self._strict_after = self._raft_log.last_index if is_strict else None

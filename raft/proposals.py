@@ -388,7 +388,7 @@ class Proposer:
         if results is None:
             self.proposals.dropped(index, term)
             return
-        self.proposals.committed(index, term, results, self._durability.policy, times)
+        self.proposals.committed(index, term, results, self._durability.weakest_for(index), times)
         self._stages.count(times, began)
 
 

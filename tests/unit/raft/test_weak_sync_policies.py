@@ -43,3 +43,23 @@ def test_who_remembers_what_a_majority_lost_stops_and_the_majority_goes_on(seed:
     witness.start()
     cluster.run_until(lambda: cluster.leader is leader and cluster.converged())
     cluster.check()
+
+
+def test_an_acknowledgement_names_a_weak_policy_that_came_and_went_while_it_was_in_flight():
+    cluster = Cluster(3, 1)
+    cluster.start()
+    leader = settled(cluster)
+    first = up(leader).raft_log.last_index + 1
+    policies = {first: entry_pb2.SYNC_OS, first + 1: entry_pb2.SYNC_ALWAYS}
+    machine, apply = leader.machine, leader.machine.apply
+
+    def apply_with_policy(frame):
+        machine.sync_policy = policies.get(frame.index, machine.sync_policy)
+        return apply(frame)
+
+    machine.apply = apply_with_policy
+    outcomes = [cluster.propose(leader, size=300_000) for _ in range(3)]  # an entry each, pipelined
+    cluster.run_until(lambda: all(outcomes))
+    ((last,),) = outcomes[2:]
+    assert (last.index, last.sync_policy) == (first + 2, entry_pb2.SYNC_OS)
+    assert write(cluster, leader).sync_policy == entry_pb2.SYNC_ALWAYS
