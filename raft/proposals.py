@@ -20,8 +20,17 @@ from typing import Final
 from quorumlog.proto.entry import entry_parts
 from quorumlog.proto.entry_pb2 import SYNC_ALWAYS
 from quorumlog.proto.invariants import checked
+from quorumlog.proto.protocol import ENTRY_BYTES_MAX
 from quorumlog.raft.base.alarms import Alarms
-from quorumlog.raft.base.errors import Busy, Dropped, OutcomeUnknown, RaftError, Stopping, Unsupported
+from quorumlog.raft.base.errors import (
+    Busy,
+    Dropped,
+    OutcomeUnknown,
+    RaftError,
+    Stopping,
+    TooLarge,
+    Unsupported,
+)
 from quorumlog.raft.base.fair_queue import FairQueue
 from quorumlog.raft.base.messages import SMALL_BYTES
 from quorumlog.raft.base.proposal import Committed, Proposal
@@ -36,7 +45,7 @@ from quorumlog.storage.frame import Frame
 
 GROUP_BYTES_MAX: Final = 256 << 10  # enough that another command would not make the entry cheaper
 PIPELINE_BYTES: Final = 64 << 10  # a producer's full batch, and less, is worth a round trip of its own
-ENTRY_BYTES_MAX: Final = 16 << 20  # bound of an entry; a single command is at most half of it
+COMMAND_BYTES_MAX: Final = ENTRY_BYTES_MAX - 64  # the rest is for the time and level in the entry's header
 IN_FLIGHT_BYTES_MAX: Final = 16 << 20  # proposed and not committed
 QUEUE_BYTES_MAX: Final = 64 << 20  # waiting; beyond it callers get Busy
 OWN_BYTES: Final = 4 << 20  # of these, for the cluster's own commands alone
@@ -291,6 +300,11 @@ class Proposer:
             raise Stopping("this node is shutting down")
         if not self._engine.is_leader:
             raise self._transfer.not_leader()
+        if proposal.size > COMMAND_BYTES_MAX:
+            raise TooLarge(
+                f"the change does not fit into one log entry: expected at most {COMMAND_BYTES_MAX} bytes, "
+                f"got {proposal.size}"
+            )
         now, frame = self._clock(), None
         if self._is_alone(proposal) and self._may_append():
             pending = self.proposals.watch(now + timeout_s, resolve, proposal)

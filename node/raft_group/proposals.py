@@ -42,6 +42,8 @@ def proposal_of(
     Raises Refusal (UNSUPPORTED) if the cluster's feature level is too low for an operation, or KeyMissing.
     """
     command = entry_pb2.Command(operations=operations)
+    if not bodies:  # a later release may know such a field of a client, and would replay it differently
+        command.DiscardUnknownFields()
     machine = raft_group.machine
     level = machine.level_of(command)
     if level > machine.feature_level and (unsupported := machine.why_unsupported(command)) is not None:

@@ -5,6 +5,7 @@
         NotLeader            ask the leader that it names, if any
         Dropped              another leader's entry took the place
         Busy                 the queue of proposals is full
+        TooLarge             the command does not fit into an entry
         Unsupported          the log's feature level is too low for the command
         NoSpace              the disk is full (storage's error, translated)
         Stopping             this node is shutting down
@@ -65,6 +66,10 @@ class Dropped(NotProposed):
 
 class Busy(NotProposed):
     """The queue of proposals is full."""
+
+
+class TooLarge(NotProposed):
+    """The command does not fit into an entry."""
 
 
 class Unsupported(NotProposed):

@@ -18,13 +18,13 @@ from functools import partial
 from typing import Final
 
 from quorumlog.proto.peer_pb2 import CheckSpace, CheckSpaceReply, PeerMessage
+from quorumlog.proto.protocol import ENTRY_BYTES_MAX
 from quorumlog.raft import quorum
 from quorumlog.raft.base.alarms import FREE_BYTES_MIN, Alarm
 from quorumlog.raft.base.errors import TransferFailed
 from quorumlog.raft.base.stages import EntryTimes
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
-from quorumlog.raft.proposals import ENTRY_BYTES_MAX
 from quorumlog.raft.syncer import Syncer
 from quorumlog.raft.transfer import Transfer, TransferOutcome
 

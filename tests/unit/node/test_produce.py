@@ -323,3 +323,13 @@ async def test_large_bodies_reach_the_log_as_they_are(node: LocalNode) -> None:
     assert len(frame.parts) == 2, "header and body were not joined"
     assert frame.parts[1] == batch.body
     assert crc32c(frame.parts[1]) == batch.header.body_crc32c
+
+
+async def test_fields_that_the_node_does_not_know_are_not_replicated(start_node):
+    node = await start_node()
+    request = service_pb2.SetQuotaRequest(quota={"clients": "orders", "requests_per_s": 1})
+    request.quota.MergeFromString(b"\xa2\x06\x05later")
+    await node.cluster.SetQuota(request)
+    payload = bytes(node.engine.entries[-1].payload())
+    assert b"orders" in payload
+    assert b"later" not in payload
