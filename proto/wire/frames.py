@@ -46,6 +46,7 @@ class Kind(IntEnum):
 
 
 MESSAGE: Final = Kind.MESSAGE  # looking up a member of an enum is slow in Python 3.11
+SKIPPED: Final = 256  # not sent: it stands for a frame that is too large, whose header is its payload
 
 
 class BadFrame(Exception):
@@ -65,6 +66,8 @@ class Splitter:
 
     def __init__(self) -> None:
         self.limit = PAYLOAD_BYTES_MAX
+        self.skips = False  # a frame beyond the limit is reported as SKIPPED, instead of raising BadFrame
+        self._skipping = 0  # the bytes of such a frame that are still to come
         self._header = b""  # the start of a header that is incomplete
         self._begun = 0, 0  # kind and call of the frame whose payload is incomplete
         self._payload = BytesIO()  # its getvalue() does not copy
@@ -80,16 +83,22 @@ class Splitter:
             if not self._missing:
                 frames.append(Frame(*self._begun, self._payload.getvalue()))
                 self._payload = BytesIO()
+        elif self._skipping:
+            at = min(self._skipping, len(data))
+            self._skipping -= at
         elif self._header:
             data, self._header = self._header + data, b""
         end = len(data)
         while end - at >= HEADER.size:
             size, kind, call = HEADER.unpack_from(data, at)
-            if size > self.limit:
-                raise BadFrame(f"frame too large: {size} bytes")
             begin = at + HEADER.size
             at = begin + size
-            if at > end:
+            if size > self.limit:
+                if not self.skips:
+                    raise BadFrame(f"frame too large: {size} bytes")
+                frames.append(Frame(SKIPPED, call, HEADER.pack(size, kind, call)))
+                self._skipping = max(0, at - end)
+            elif at > end:
                 self._begun, self._missing = (kind, call), at - end
                 self._payload.write(memoryview(data)[begin:])
             else:

@@ -123,8 +123,29 @@ async def test_what_no_client_sends_ends_the_connection(node: LocalNode, connect
         wire.begin(7, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
     assert await wire.ends()
     wire = await connect(node.wire.address)
-    wire.send_raw(HEADER.pack(MESSAGE_BYTES_MAX + 7, Kind.CALL, 1))
+    wire.send_raw(HEADER.pack(MESSAGE_BYTES_MAX + 7, Kind.PING, 0))
     assert await wire.has_ended()
+
+
+async def test_a_call_that_is_too_large_is_refused_alone(wire):
+    wire.send(Kind.CALL, 1, bytes(CALL_HEADER.size + MESSAGE_BYTES_MAX + 1))
+    wire.begin(2, Method.STATUS, STATUS)
+    failure = await wire.failure()
+    assert failure.reason == "BAD_REQUEST"
+    assert str(MESSAGE_BYTES_MAX) in failure.message
+    assert (await wire.read())[:2] == (Kind.RESPONSE, 2)
+
+
+async def test_a_message_that_is_too_large_ends_its_stream_after_the_earlier_ones(node, wire):
+    request = service_pb2.ProduceRequest(batches=[batch_of("orders")]).SerializeToString()
+    wire.begin(1, Method.PRODUCE_STREAM, service_pb2.ProduceRequest(), kind=Kind.OPEN)
+    for message in (request, request, bytes(MESSAGE_BYTES_MAX + MIB), request):
+        wire.send(Kind.MESSAGE, 1, message)
+    assert [(await wire.read()).kind for _ in range(3)] == [Kind.ACCEPTED, Kind.MESSAGE, Kind.MESSAGE]
+    assert (await wire.failure()).reason == "BAD_REQUEST"
+    wire.begin(2, Method.STATUS, STATUS)
+    assert (await wire.read()).kind == Kind.RESPONSE
+    assert (await node.fetch("orders", 0)).high_watermark == 2
 
 
 async def test_random_bytes_harm_no_one(node: LocalNode, wire: RawWire, connect: Connect) -> None:
@@ -191,15 +212,22 @@ async def test_a_stream_waits_for_its_reader_and_no_other_does(node: LocalNode, 
     assert (await wire.read()).call == 1
 
 
+@pytest.mark.parametrize(("size", "count"), [(MIB, 40), (0, 40_000)])
 async def test_who_sends_beyond_its_windows_is_cut(
-    node: LocalNode, monkeypatch: pytest.MonkeyPatch, connect: Connect
+    node: LocalNode, monkeypatch: pytest.MonkeyPatch, connect: Connect, size, count
 ) -> None:
     monkeypatch.setattr(module, "_UNREAD_BYTES_MAX", 2 * MIB)
     wire = await connect(node.wire.address)
     wire.begin(1, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
-    for _ in range(40):
-        wire.send(Kind.MESSAGE, 1, bytes(MIB))
+    wire.send_raw((HEADER.pack(size, Kind.MESSAGE, 1) + bytes(size)) * count)
     assert await wire.ends()
+
+
+async def test_small_calls_count_towards_the_pending_requests(wire, monkeypatch):
+    monkeypatch.setattr(module, "_UNREAD_BYTES_MAX", 10_000)
+    for number in range(20):
+        wire.begin(number, Method.FETCH, service_pb2.FetchRequest(topic="orders", max_wait_ms=20_000))
+    assert (await wire.failure()).reason == "BUSY"
 
 
 @pytest.mark.sample(4)
