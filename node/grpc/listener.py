@@ -23,6 +23,7 @@ from quorumlog.node.grpc.health import Health
 from quorumlog.node.observe.host import open_descriptors
 from quorumlog.node.peers.channels import MESSAGE_BYTES_MAX
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.service.refusal_table import drop_frames
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method, Streaming
@@ -226,7 +227,14 @@ def _handler(method: Method, runner: CallRunner, budget: ResponseBudget) -> Any:
     reads_requests = method.streaming is Streaming.BOTH
 
     async def handle(request: bytes, context: Context) -> bytes | None:
-        return await runner.run(method, b"" if reads_requests else request, GrpcCall(context, budget, runner))
+        call = GrpcCall(context, budget, runner)
+        try:
+            return await runner.run(method, b"" if reads_requests else request, call)
+        except grpc.aio.AbortError as abort:
+            # gRPC keeps this exception in the context, so its frames are in a cycle with the request.
+            drop_frames(abort)
+            del request
+            raise
 
     if reads_requests:
         return grpc.stream_stream_rpc_method_handler(handle)

@@ -36,7 +36,8 @@ class MemberRelay:
         request_type = getattr(service_pb2, f"{method.short_name}Request")
 
         async def handle(raw: bytes, call: StreamCall) -> bytes | None:
-            if (address := self._address(parse(request_type, raw).node_id, call)) is None:
+            request = await parse(request_type, raw)
+            if (address := self._address(request.node_id, call)) is None:
                 return await here(raw, call)
             channel, timeout_s = self._channels.to(address), _timeout_s(call)
             with _translated(address):

@@ -37,7 +37,7 @@ class AccessService:
     @handles(Method.CHANGE_ACCESS)
     async def change(self, raw: bytes, call: Call) -> bytes:
         """Add or remove a grant, or change a named role or a user."""
-        request = parse(pb.ChangeAccessRequest, raw)
+        request = await parse(pb.ChangeAccessRequest, raw)
         kind = request.WhichOneof("change")
         if kind is None:
             raise Refusal(Reason.BAD_REQUEST, "the request must specify a grant, role or user to change")
@@ -96,7 +96,7 @@ class AccessService:
     @handles(Method.DESCRIBE_ACCESS)
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """List all replicated grants, named roles and users, from this node's state."""
-        request = parse(pb.DescribeAccessRequest, raw)
+        request = await parse(pb.DescribeAccessRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
         await self._raft_group.freshness.ensure_current(request, deadline)
@@ -112,7 +112,7 @@ class AccessService:
     @handles(Method.CHECK_ACCESS)
     async def check(self, raw: bytes, call: Call) -> bytes:
         """Report the caller's identity, or whether a client has a permission and why."""
-        request = parse(pb.CheckAccessRequest, raw)
+        request = await parse(pb.CheckAccessRequest, raw)
         asked = raft_index_after(self._machine, request.after)
         await self._raft_group.freshness.ensure_current(request, deadline_of(call, WAIT_S))
         await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))

@@ -14,10 +14,12 @@ from google.protobuf.message import DecodeError, Message
 
 from quorumlog.node.config.grants import Grant
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.identity import Identity
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.request_limits import UNCHECKED_BYTES, LimitExceeded, check_in_steps
 
 _MARGIN_S: Final = 0.1
 _MARGIN_SHARE: Final = 0.1
@@ -207,9 +209,20 @@ def deadline_of(call: Call, default_s: float) -> Deadline:
     return Deadline.after(call.time_left_s(default_s), asyncio.get_running_loop().time)
 
 
-def parse(kind: type[_Request], raw: bytes) -> _Request:
-    """Parse a request. Raises Refusal if it is malformed."""
+async def parse(kind: type[_Request], raw: bytes) -> _Request:
+    """Parse a request. Raises Refusal if it is malformed, or exceeds a limit of proto/request_limits.py.
+
+    Only a large request lets other tasks run.
+    """
     try:
-        return kind.FromString(raw)
+        if len(raw) <= UNCHECKED_BYTES:
+            return kind.FromString(raw)
+        for _ in check_in_steps(kind, raw):
+            await yield_now()
+        request = kind.FromString(raw)
+        request.DiscardUnknownFields()  # a handler would copy them several times
+    except LimitExceeded as error:
+        raise Refusal(Reason.BAD_REQUEST, str(error)) from error
     except DecodeError as error:
         raise Refusal(Reason.BAD_REQUEST, f"invalid {kind.DESCRIPTOR.name}: {error}") from error
+    return request

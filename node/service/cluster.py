@@ -96,7 +96,7 @@ class ClusterService:
     @handles(Method.STATUS)
     async def status(self, raw: bytes, call: Call) -> bytes:
         """Return the status of this node, and of every other node that responds in time."""
-        request = parse(service_pb2.StatusRequest, raw)
+        request = await parse(service_pb2.StatusRequest, raw)
         asked_s = min(request.timeout_ms / 1000, _TIMEOUT_S_MAX) if request.timeout_ms else _TIMEOUT_S
         if request.local and request.replaced_leader:
             await self._wait_for_successor(
@@ -114,7 +114,7 @@ class ClusterService:
     @handles(Method.ADD_MEMBER)
     async def add_member(self, raw: bytes, call: Call) -> bytes:
         """Add a node, and wait until it is a voter."""
-        request = parse(service_pb2.AddMemberRequest, raw)
+        request = await parse(service_pb2.AddMemberRequest, raw)
         audit_request(call.caller, request)
         node_id, address = _checked(request)
 
@@ -157,7 +157,7 @@ class ClusterService:
     @handles(Method.REMOVE_MEMBER)
     async def remove_member(self, raw: bytes, call: Call) -> bytes:
         """Remove a node; return when that is committed."""
-        request = parse(service_pb2.RemoveMemberRequest, raw)
+        request = await parse(service_pb2.RemoveMemberRequest, raw)
         audit_request(call.caller, request)
 
         async def apply(left_s: float) -> bytes:
@@ -170,7 +170,7 @@ class ClusterService:
     @handles(Method.SET_MEMBER_ADDRESS)
     async def set_member_address(self, raw: bytes, call: Call) -> bytes:
         """Change a member's peer address; return when that is committed."""
-        request = parse(service_pb2.SetMemberAddressRequest, raw)
+        request = await parse(service_pb2.SetMemberAddressRequest, raw)
         audit_request(call.caller, request)
         node_id, address = _checked(request)
 
@@ -212,7 +212,7 @@ class ClusterService:
     @handles(Method.TRANSFER_LEADERSHIP)
     async def transfer_leadership(self, raw: bytes, call: Call) -> bytes:
         """Transfer leadership; return when the other node leads."""
-        request = parse(service_pb2.TransferLeadershipRequest, raw)
+        request = await parse(service_pb2.TransferLeadershipRequest, raw)
         audit_request(call.caller, request)
 
         async def apply(left_s: float) -> bytes:
@@ -233,7 +233,7 @@ class ClusterService:
     @handles(Method.CHECK_STOP)
     async def check_stop(self, raw: bytes, call: Call) -> bytes:
         """Return whether the cluster would stay available without a node."""
-        request = parse(service_pb2.CheckStopRequest, raw)
+        request = await parse(service_pb2.CheckStopRequest, raw)
 
         async def apply(left_s: float) -> bytes:
             leadership = Leadership(self._consensus)

@@ -45,7 +45,7 @@ class KeyService:
     @handles(Method.USE_KEY)
     async def use(self, raw: bytes, call: Call) -> bytes:
         """Switch the cluster to another encryption key, if every node has that key."""
-        request = parse(service_pb2.UseKeyRequest, raw)
+        request = await parse(service_pb2.UseKeyRequest, raw)
         use = entry_pb2.UseKey(key_id=_parse_id(request.key_id), rewrite=request.rewrite)
         audit_request(call.caller, request)
 

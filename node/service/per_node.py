@@ -57,7 +57,7 @@ class SegmentChecksums:
     @handles(Method.SUM_SEGMENTS)
     async def sum_segments(self, raw: bytes, call: StreamCall) -> None:
         """Stream the checksums of this node's segments, oldest first, up to the requested Raft index."""
-        request = parse(service_pb2.SumSegmentsRequest, raw)
+        request = await parse(service_pb2.SumSegmentsRequest, raw)
         asked = request.bytes_per_second or _BYTES_PER_S
         rate = min(max(asked, _BYTES_PER_S_MIN), _BYTES_PER_S_MAX)
         log = self._log
@@ -211,7 +211,7 @@ class SnapshotExport:
 
         Retention and compaction are paused first, so that the backup can then fetch the matching records.
         """
-        request = parse(service_pb2.ReadStateRequest, raw)
+        request = await parse(service_pb2.ReadStateRequest, raw)
         is_leased = False
         if request.lease_step == service_pb2.LEASE_STEP_RELEASE:
             self._leases.release(request.lease_id)
@@ -238,7 +238,7 @@ class DiagnosisService:
     @handles(Method.DIAGNOSE)
     async def describe(self, raw: bytes, _call: Call) -> bytes:
         """Return the process's recent log lines, its files, and details of its host."""
-        parse(service_pb2.DiagnoseRequest, raw)
+        await parse(service_pb2.DiagnoseRequest, raw)
         return service_pb2.DiagnoseResponse(
             log=map(_printable, list(recent)),
             files=await asyncio.to_thread(_files, self._data),

@@ -7,6 +7,7 @@ result of a command     ->  Refused                              ->  Failure in 
 from __future__ import annotations
 
 import logging
+from dataclasses import replace
 from typing import Final
 
 from quorumlog.node.machine.result import Refused
@@ -20,11 +21,12 @@ from quorumlog.storage.quarantine import SealedFile
 logger = logging.getLogger(__name__)
 
 # HTTP/2 carries the message in a trailer, and again in the details: some proxies stop at 8 KiB of headers.
-MESSAGE_LENGTH_MAX: Final = 1024
+MESSAGE_LENGTH_MAX: Final = 1024  # in bytes
 
 _REASONS: Final[tuple[tuple[type[Exception], Reason], ...]] = (
     (raft_errors.Dropped, Reason.DROPPED),
     (raft_errors.Busy, Reason.BUSY),
+    (raft_errors.TooLarge, Reason.BAD_REQUEST),
     (raft_errors.NoSpace, Reason.NO_SPACE),
     (raft_errors.Unsupported, Reason.UNSUPPORTED),
     (raft_errors.Stopping, Reason.SHUTTING_DOWN),
@@ -44,7 +46,33 @@ _REASONS: Final[tuple[tuple[type[Exception], Reason], ...]] = (
 
 
 def refused_for(error: Exception) -> Refused:
-    """Map an exception to an error response. An unexpected exception is logged and reported as INTERNAL."""
+    """Map an exception to an error response. An unexpected exception is logged and reported as INTERNAL.
+
+    The exception loses its traceback, and the response is cut to a size that every listener can send.
+    """
+    refused = _translated(error)
+    drop_frames(error)
+    metadata = tuple((name, _clipped(value)) for name, value in refused.metadata)
+    return replace(refused, message=_clipped(refused.message), metadata=metadata)
+
+
+def drop_frames(error: BaseException) -> None:
+    """Free the request that the frames of an exception hold.
+
+    One of them often holds the exception too, and only a rare garbage collection would free that cycle.
+    """
+    causes = error.__cause__, error.__context__
+    error.__traceback__ = error.__cause__ = error.__context__ = None
+    for cause in causes:
+        if cause is not None:
+            drop_frames(cause)
+
+
+def _clipped(text: str) -> str:
+    return text[:MESSAGE_LENGTH_MAX].encode(errors="replace")[:MESSAGE_LENGTH_MAX].decode(errors="ignore")
+
+
+def _translated(error: Exception) -> Refused:
     if isinstance(error, Refusal):
         return error.refused
     if isinstance(error, raft_errors.NotLeader):

@@ -64,7 +64,7 @@ class SettingsService:
     @handles(Method.SET_SETTING)
     async def set(self, raw: bytes, call: Call) -> bytes:
         """Change a cluster-wide setting through the replicated log."""
-        request = parse(service_pb2.SetSettingRequest, raw)
+        request = await parse(service_pb2.SetSettingRequest, raw)
         if request.key == BUCKET:
             self._bucket.operation(request.value)  # a URL with credentials must not reach the audit log
         audit_request(call.caller, request)
@@ -86,7 +86,7 @@ class SettingsService:
     @handles(Method.SET_SYNC_POLICY)
     async def set_sync_policy(self, raw: bytes, call: Call) -> bytes:
         """Change the cluster-wide setting `log.sync`. This RPC is deprecated in favour of SetSetting."""
-        request = parse(service_pb2.SetSyncPolicyRequest, raw)
+        request = await parse(service_pb2.SetSyncPolicyRequest, raw)
         names = {number: name for name, number in _POLICIES.items()}
         value = names.get(request.policy, str(request.policy))
         audit_request(call.caller, service_pb2.SetSettingRequest(key=SYNC, value=value))
@@ -101,7 +101,7 @@ class SettingsService:
     @handles(Method.DESCRIBE_SETTINGS)
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """List the replicated settings, and those of this node's configuration."""
-        request = parse(service_pb2.DescribeSettingsRequest, raw)
+        request = await parse(service_pb2.DescribeSettingsRequest, raw)
         asked = raft_index_after(self._machine, request.after)
         await self._raft_group.freshness.ensure_current(request, deadline_of(call, WAIT_S))
         await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))
@@ -210,7 +210,7 @@ class QuotaService:
     @handles(Method.SET_QUOTA)
     async def set(self, raw: bytes, call: Call) -> bytes:
         """Set or remove the quota of the clients that match a pattern."""
-        request = parse(pb.SetQuotaRequest, raw)
+        request = await parse(pb.SetQuotaRequest, raw)
         audit_request(call.caller, request)
 
         async def apply(left_s: float) -> bytes:
@@ -223,7 +223,7 @@ class QuotaService:
     @handles(Method.LIST_QUOTAS)
     async def list(self, raw: bytes, call: Call) -> bytes:
         """List all quotas from this node's state."""
-        request = parse(pb.ListQuotasRequest, raw)
+        request = await parse(pb.ListQuotasRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
         await self._raft_group.freshness.ensure_current(request, deadline)

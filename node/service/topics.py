@@ -49,7 +49,7 @@ class TopicService:
     @handles(Method.CREATE_TOPIC)
     async def create(self, raw: bytes, call: Call) -> bytes:
         """Create a topic and describe it."""
-        request = parse(service_pb2.CreateTopicRequest, raw)
+        request = await parse(service_pb2.CreateTopicRequest, raw)
         call.caller.require(request.name)
         require_changeable(call.caller, self._machine, request.name)
         if not is_user_topic(self._machine.topics.named(request.name)):  # else the result is TOPIC_EXISTS
@@ -72,7 +72,7 @@ class TopicService:
     @handles(Method.CONFIGURE_TOPIC)
     async def configure(self, raw: bytes, call: Call) -> bytes:
         """Change a topic's settings or undo its last compaction, and return the topic's description."""
-        request = parse(service_pb2.ConfigureTopicRequest, raw)
+        request = await parse(service_pb2.ConfigureTopicRequest, raw)
 
         def change(topic: Topic) -> entry_pb2.Operation:
             if topic.name == AUDIT_TOPIC and request.settings.retention_bytes:
@@ -89,7 +89,7 @@ class TopicService:
     @handles(Method.ADD_PARTITIONS)
     async def add_partitions(self, raw: bytes, call: Call) -> bytes:
         """Give a topic more partitions, and describe it."""
-        request = parse(service_pb2.AddPartitionsRequest, raw)
+        request = await parse(service_pb2.AddPartitionsRequest, raw)
 
         def change(topic: Topic) -> entry_pb2.Operation:
             added = entry_pb2.AddPartitions(
@@ -102,7 +102,7 @@ class TopicService:
     @handles(Method.TRIM_TOPIC)
     async def trim(self, raw: bytes, call: Call) -> bytes:
         """Delete the records before some offsets, and describe the topic."""
-        request = parse(service_pb2.TrimTopicRequest, raw)
+        request = await parse(service_pb2.TrimTopicRequest, raw)
 
         def change(topic: Topic) -> entry_pb2.Operation:
             starts = [0] * len(topic.partitions)
@@ -118,7 +118,7 @@ class TopicService:
     @handles(Method.REDACT)
     async def redact(self, raw: bytes, call: Call) -> bytes:
         """Redact records, which hides them now and erases them later. Return the topic's description."""
-        request = parse(service_pb2.RedactRequest, raw)
+        request = await parse(service_pb2.RedactRequest, raw)
         call.caller.require(request.name)
         require_changeable(call.caller, self._machine, request.name)
         if not request.records:
@@ -176,7 +176,7 @@ class TopicService:
     @handles(Method.DELETE_TOPIC)
     async def delete(self, raw: bytes, call: Call) -> bytes:
         """Delete a topic and describe it as it was."""
-        request = parse(service_pb2.DeleteTopicRequest, raw)
+        request = await parse(service_pb2.DeleteTopicRequest, raw)
         call.caller.require(request.name)
         if self._is_auditing:
             require_changeable(call.caller, self._machine, request.name)
@@ -194,7 +194,7 @@ class TopicService:
     @handles(Method.DESCRIBE_TOPIC)
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """Describe a topic from this node's state."""
-        request = parse(service_pb2.DescribeTopicRequest, raw)
+        request = await parse(service_pb2.DescribeTopicRequest, raw)
         require_topic(call.caller, self._machine, request.name)
         deadline = deadline_of(call, WAIT_S)
         await self._fresh(request, deadline)
@@ -225,7 +225,7 @@ class TopicService:
     @handles(Method.LIST_TOPICS)
     async def list(self, raw: bytes, call: Call) -> bytes:
         """Describe all topics from this node's state."""
-        request = parse(service_pb2.ListTopicsRequest, raw)
+        request = await parse(service_pb2.ListTopicsRequest, raw)
         await self._fresh(request, deadline_of(call, WAIT_S))
         applied_index = self._machine.applied_index
         topics, budget = [], YieldBudget()
@@ -240,7 +240,7 @@ class TopicService:
     @handles(Method.MEASURE_TOPIC)
     async def measure(self, raw: bytes, call: Call) -> bytes:
         """Return how much of a topic this node stores, and its time range."""
-        request = parse(service_pb2.MeasureTopicRequest, raw)
+        request = await parse(service_pb2.MeasureTopicRequest, raw)
         call.caller.require(request.name)
         asked = raft_index_after(self._machine, request.after)
         await self._freshness.ensure_current(request, deadline_of(call, WAIT_S))

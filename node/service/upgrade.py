@@ -30,7 +30,7 @@ class UpgradeService:
     @handles(Method.UPGRADE)
     async def upgrade(self, raw: bytes, call: Call) -> bytes:
         """Raise the level to the requested one, or to the highest that all members support."""
-        request = parse(service_pb2.UpgradeRequest, raw)
+        request = await parse(service_pb2.UpgradeRequest, raw)
 
         async def apply(left_s: float) -> bytes:
             await Leadership(self._raft_group.consensus).confirm(left_s / 2)

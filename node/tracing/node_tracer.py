@@ -27,6 +27,7 @@ from quorumlog.node.machine.result import Refused
 from quorumlog.proto.encode import TRACES_TAG
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import SPAN_SCHEMA
+from quorumlog.proto.request_limits import LimitExceeded, check_in_steps
 from quorumlog.proto.service_pb2 import BatchTrace, ProduceRequest, RequestTraces, TransactRequest
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.base.stages import EntryTimes
@@ -69,8 +70,10 @@ class NodeTracer:
         Return (request, spans). The returned request makes the leader's spans children of the new ones.
         """
         try:
+            for _ in check_in_steps(RequestTraces, raw):
+                pass  # it reads only the top level, where the limits allow few steps
             parents = parents_in(RequestTraces.FromString(raw).traces)
-        except DecodeError:  # the leader reports the error
+        except (DecodeError, LimitExceeded):  # the leader reports the error
             return raw, []
         spans = {
             at: self._tracer.start_span(

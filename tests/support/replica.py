@@ -41,6 +41,7 @@ class Replica:
 
     def __init__(self, channel: grpc.Channel) -> None:
         self.log = service_pb2_grpc.LogStub(channel)  # type: ignore[no-untyped-call]
+        self.groups = service_pb2_grpc.GroupsStub(channel)
         self.topics = service_pb2_grpc.TopicsStub(channel)  # type: ignore[no-untyped-call]
         self.cluster = service_pb2_grpc.ClusterStub(channel)  # type: ignore[no-untyped-call]
 

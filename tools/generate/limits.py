@@ -40,6 +40,15 @@ ROWS = {
     "grants (ACLs)": "node.machine.access:MAX_GRANTS",
     "quotas": "node.machine.settings:MAX_QUOTAS",
     "request or response": "proto.protocol:MESSAGE_BYTES_MAX",
+    "size of any string or bytes field, except a batch's body, a guard's key and a job's failure reason": (
+        "proto.request_limits:FIELD_BYTES_MAX"
+    ),
+    "elements of any repeated field, except records to redact and ranges of jobs": (
+        "proto.request_limits:FIELD_ELEMENTS_MAX"
+    ),
+    "elements of all repeated fields, unknown fields and bytes of packed numbers together": (
+        "proto.request_limits:REQUEST_ELEMENTS_MAX"
+    ),
     "batches in a request": "proto.protocol:PRODUCE_BATCHES_MAX",
     "members of a cluster, including learners": "raft.membership:MEMBERS_MAX",
 }

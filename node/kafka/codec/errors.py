@@ -11,7 +11,7 @@ from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.machine.group.offsets import METADATA_IS_FULL
 from quorumlog.node.machine.producer.kafka_transactions import INVALID_STATE
 from quorumlog.node.service.group.classic.rebalance import GroupError
-from quorumlog.node.service.refusal_table import MESSAGE_LENGTH_MAX, refused_for
+from quorumlog.node.service.refusal_table import MESSAGE_LENGTH_MAX, drop_frames, refused_for
 from quorumlog.proto.reason import Reason
 
 Area: TypeAlias = Mapping[Reason, ErrorCode]
@@ -106,4 +106,5 @@ def failure(error: Exception, area: Area) -> Fields:
             code = ErrorCode.concurrent_transactions
         elif is_about_groups and refused.full_table and refused.reason is Reason.BAD_REQUEST:
             code = ErrorCode.group_max_size_reached  # these responses have no field for the message
+    drop_frames(error)
     return {"error_code": code, "error_message": message[:MESSAGE_LENGTH_MAX] or None}

@@ -30,7 +30,6 @@ from quorumlog.node.service.appending.append_request import (
     writable_topic,
 )
 from quorumlog.node.service.throttle import WRITING
-from quorumlog.proto.batch import BatchError
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import NotConfirmed, NotLeader
 from quorumlog.raft.base.proposal import Committed
@@ -222,8 +221,6 @@ class ProduceHandler:
         if isinstance(error, MissingKeys):
             fields["invalid"] = error.positions[: _RECORD_ERRORS_MAX - self._record_errors]
             self._record_errors += len(fields["invalid"])
-        if isinstance(error, BatchError):  # a reference cycle through these would hold the decompressed batch
-            error.__traceback__ = error.__cause__ = error.__context__ = None
         return fields
 
     def _count_down(self) -> None:

@@ -31,6 +31,7 @@ from quorumlog.node.service.authorization import (
 )
 from quorumlog.node.service.batch_contents import BatchContents
 from quorumlog.node.service.call import Caller
+from quorumlog.node.service.refusal_table import drop_frames
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.batch import (
     ENCODING_KAFKA,
@@ -299,5 +300,5 @@ async def check_all_contents(
         except Exception as error:  # noqa: BLE001 - each batch has its own outcome
             appends[position] = error
             if isinstance(error, BatchError):  # its tracebacks hold the decompressed batch
-                error.__traceback__ = error.__cause__ = error.__context__ = None
+                drop_frames(error)
         await budget.spend(BATCH_US)

@@ -28,7 +28,7 @@ class ProducerService:
     @handles(Method.OPEN_PRODUCER)
     async def open(self, raw: bytes, call: Call) -> bytes:
         """Allocate a producer id, or a new epoch for an existing one."""
-        request = parse(service_pb2.OpenProducerRequest, raw)
+        request = await parse(service_pb2.OpenProducerRequest, raw)
         if request.raft_group != RAFT_GROUP:
             raise Refusal(Reason.BAD_REQUEST, f"raft_group: expected {RAFT_GROUP}, got {request.raft_group}")
 
@@ -65,7 +65,7 @@ class ProducerService:
     @handles(Method.LIST_PRODUCERS)
     async def list(self, raw: bytes, call: Call) -> bytes:
         """List the named producers, each with its id, epoch and last published row of a database outbox."""
-        request = parse(service_pb2.ListProducersRequest, raw)
+        request = await parse(service_pb2.ListProducersRequest, raw)
         deadline = deadline_of(call, WAIT_S)
         asked = raft_index_after(self._machine, request.after)
         await self._raft_group.freshness.ensure_current(request, deadline)
@@ -90,7 +90,7 @@ class ProducerService:
     @handles(Method.FORGET_PRODUCER)
     async def forget(self, raw: bytes, call: Call) -> bytes:
         """Delete a named producer with its mark, or a transactional id whose transaction aborts."""
-        request = parse(service_pb2.ForgetProducerRequest, raw)
+        request = await parse(service_pb2.ForgetProducerRequest, raw)
         audit_request(call.caller, request)
 
         async def apply(left_s: float) -> bytes:

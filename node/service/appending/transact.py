@@ -47,7 +47,7 @@ class TransactService:
         """Append all batches, or none. Only the leader parses the request."""
 
         async def apply(left_s: float) -> bytes:
-            request = parse(service_pb2.TransactRequest, raw)
+            request = await parse(service_pb2.TransactRequest, raw)
             if request.timeout_ms:
                 left_s = min(left_s, request.timeout_ms / 1000)
             return await self._apply(request, left_s, call)

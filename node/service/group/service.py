@@ -46,7 +46,7 @@ class GroupService:
     @handles(Method.COMMIT_OFFSETS)
     async def commit(self, raw: bytes, call: Call) -> bytes:
         """Commit offsets for partitions that are not assigned to a member."""
-        request = parse(pb.CommitOffsetsRequest, raw)
+        request = await parse(pb.CommitOffsetsRequest, raw)
         self._check_offsets(request.group, request.offsets, call)
 
         async def operation(left_s: float) -> entry_pb2.Operation:
@@ -66,7 +66,7 @@ class GroupService:
         offsets in its own database uses that number to tell whether the reset is newer than its stored
         offsets.
         """
-        request = parse(pb.SeekGroupRequest, raw)
+        request = await parse(pb.SeekGroupRequest, raw)
         self._check_offsets(request.group, request.offsets, call)
 
         async def apply(left_s: float) -> bytes:
@@ -84,7 +84,7 @@ class GroupService:
     @handles(Method.CONFIGURE_GROUP)
     async def configure(self, raw: bytes, call: Call) -> bytes:
         """Set a group's settings."""
-        request = parse(pb.ConfigureGroupRequest, raw)
+        request = await parse(pb.ConfigureGroupRequest, raw)
         call.caller.require_group(request.group)
 
         async def operation(left_s: float) -> entry_pb2.Operation:
@@ -106,7 +106,7 @@ class GroupService:
     @handles(Method.DELETE_GROUP)
     async def delete(self, raw: bytes, call: Call) -> bytes:
         """Delete a group that has no members."""
-        request = parse(pb.DeleteGroupRequest, raw)
+        request = await parse(pb.DeleteGroupRequest, raw)
         call.caller.require_group(request.group)
 
         async def operation(left_s: float) -> entry_pb2.Operation:
@@ -120,7 +120,7 @@ class GroupService:
     @handles(Method.DESCRIBE_GROUP)
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """Describe a group's members, offsets and lag, from a consistent view of this node's state."""
-        request = parse(pb.DescribeGroupRequest, raw)
+        request = await parse(pb.DescribeGroupRequest, raw)
         call.caller.require_group(request.group)
         await self._fresh(request, call)
         group = await self._raft_group.freshness.find(
@@ -167,7 +167,7 @@ class GroupService:
     @handles(Method.LIST_GROUPS)
     async def list(self, raw: bytes, call: Call) -> bytes:
         """List all groups, with members and lag."""
-        request = parse(pb.ListGroupsRequest, raw)
+        request = await parse(pb.ListGroupsRequest, raw)
         await self._fresh(request, call)
         response = pb.ListGroupsResponse(token=token_at(self._machine, self._machine.applied_index))
         budget = YieldBudget()

@@ -75,7 +75,7 @@ class MemberSession:
     async def run(self) -> None:
         """Serve the member until it leaves, disconnects or is removed."""
         raw = await self._call.read()
-        message = parse(pb.MemberMessage, raw or b"")
+        message = await parse(pb.MemberMessage, raw or b"")
         if not message.HasField("join"):
             raise Refusal(Reason.BAD_REQUEST, "a member's first message must be `join`")
         await self._join(message.join)
@@ -193,12 +193,12 @@ class MemberSession:
 
     async def _read(self) -> None:
         while (raw := await self._call.read()) is not None:
+            message = await parse(pb.MemberMessage, raw)
             member = self._member()
             if member is None:
                 return
             self._check_rights()
             self._manager.on_heartbeat(member)
-            message = parse(pb.MemberMessage, raw)
             kind = message.WhichOneof("message")
             if kind == "alive":
                 self._manager.on_poll_delay(self._group_id, member, message.alive.busy_ms)

@@ -13,6 +13,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from google.protobuf.message import DecodeError
+
 from quorumlog.node.config.data_directory import COMPLETE, DirectoryRefused, Identity
 from quorumlog.node.kafka.apis import APIS
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
@@ -37,6 +39,7 @@ from quorumlog.proto.kafka import records as kafka_records
 from quorumlog.proto.kafka import validation
 from quorumlog.proto.peer_pb2 import AppendEntries, Hello, PeerMessage
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
+from quorumlog.proto.request_limits import LimitExceeded, check_in_steps
 from quorumlog.proto.token import BadToken, Token
 from quorumlog.proto.wire import frames as client_wire
 from quorumlog.proto.wire.frames import Splitter
@@ -282,7 +285,7 @@ def _decode_client_wire(raw: bytes) -> object:
     splitter, frames = Splitter(), []
     for begin in range(0, len(raw), 11):
         frames += splitter.feed(raw[begin : begin + 11])
-    return [(kind, number, parse(service_pb2.WireHello, payload)) for kind, number, payload in frames]
+    return [(kind, number, _parsed(service_pb2.WireHello, payload)) for kind, number, payload in frames]
 
 
 def _decode_stranger(raw: bytes) -> object:
@@ -340,7 +343,20 @@ def _identify(raw: bytes) -> object:
 
 def _requests(raw: bytes) -> object:
     kind = service_pb2.ProduceRequest if len(raw) % 2 else service_pb2.ConsumeRequest
-    return parse(kind, raw)
+    try:
+        list(check_in_steps(kind, raw))  # parse() checks only large requests
+    except (DecodeError, LimitExceeded):
+        return None
+    return _parsed(kind, raw)
+
+
+def _parsed(kind, raw):
+    parsing = parse(kind, raw)
+    try:
+        while True:
+            parsing.send(None)
+    except StopIteration as done:
+        return done.value
 
 
 def _read_kafka_request(raw: bytes) -> object:

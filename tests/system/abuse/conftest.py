@@ -120,6 +120,10 @@ class Abused:
         """Bytes that a node has resident."""
         return _memory(self.cluster[node_id or self.leader].pid, "VmRSS")
 
+    def heap_bytes(self):
+        """The resident memory of each node, without its mapped files."""
+        return [_memory(node.pid, "RssAnon") for node in self.cluster]
+
     def wait_for_descriptors(self, at_most: int) -> None:
         """Wait until what strangers opened is closed again."""
         eventually(lambda: self.descriptors() <= at_most, f"at most {at_most} descriptors")

@@ -49,7 +49,7 @@ class QueueInspection:
     @handles(Method.INSPECT_QUEUE)
     async def inspect(self, raw: bytes, call: Call) -> bytes:
         """List a queue's ready, delayed and in-flight jobs by partition. The leader answers the request."""
-        request = parse(pb.InspectQueueRequest, raw)
+        request = await parse(pb.InspectQueueRequest, raw)
         call.caller.require_group(request.group)
 
         async def apply(_left_s: float) -> bytes:

@@ -136,7 +136,7 @@ class DelayService:
     @handles(Method.OPEN_DELAYS)
     async def open(self, raw: bytes, call: Call) -> bytes:
         """Return the name of a queue's delay topic, creating the topic and the queue if necessary."""
-        request = parse(pb.OpenDelaysRequest, raw)
+        request = await parse(pb.OpenDelaysRequest, raw)
         call.caller.require_group(request.group)
         return await self._router.submit(Method.OPEN_DELAYS, raw, call, partial(self._open, request, call))
 

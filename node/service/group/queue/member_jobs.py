@@ -25,6 +25,7 @@ from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 
 _RECORDS_MAX: Final = 100_000  # per message
+_REASON_LENGTH_MAX: Final = 65_536  # a longer one is cut: it must fit into a dead letter
 _SETTLES_MAX: Final = 4  # in flight; a client sends them one at a time
 _AT_ONCE: Final = 200  # failed records handled concurrently; each may become a dead letter
 # These errors affect one partition, whose jobs the member has lost. Its other outcomes still count.
@@ -181,7 +182,7 @@ class MemberJobs:
     async def _fail(self, where: AckTarget, failed: service_pb2.FailedJob) -> None:
         records = Range(failed.offset, 1, failed.attempt)
         delay_ms = failed.delay_ms if failed.HasField("delay_ms") else None
-        why = failed.reason or "rejected by its worker"
+        why = failed.reason[:_REASON_LENGTH_MAX] or "rejected by its worker"
         await self._manager.fail(where, records, why, delay_ms, final=failed.final)
 
     def _check_offsets(self, jobs: service_pb2.SettledJobs, runs: Iterable[Run]) -> None:
