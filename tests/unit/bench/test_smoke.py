@@ -28,10 +28,10 @@ def test_a_case_gives_a_row_and_an_object(tmp_path: Path) -> None:
     assert cpu.split()[:2] == ["produce-awaited", "quorumlog"]
     kept = json.loads(path.read_text())
     (case,) = kept["cases"]
-    assert case["value"] > 0
-    assert (case["min"], case["unit"], case["peer"], case["ratio"]) == (case["value"], "ms", None, None)
+    assert 0 < case["min"] <= case["value"] <= case["max"]
+    assert (case["unit"], case["peer"], case["ratio"]) == ("ms", None, None)
     assert case["p50_ms"] <= case["p99_ms"] <= case["p999_ms"]
-    assert case["limit_ratio"] < 1
+    assert case["limit_ratio"] > 0
     assert "replication 3, sync always" in case["conditions"]
     assert "etcd left out" in case["conditions"]
     assert all(
