@@ -903,7 +903,7 @@ OURS: Final[Sequence[Mutant]] = (
         before="context.staged[key] = True",
         after="context.staged[key], settle.require_open = True, False",
         tests=("tests/unit/machine/test_queues.py",),
-        runs=Runs("calm", 40, first=36),
+        runs=Runs("calm", 40),
     ),
     # Compaction and archive files.
     Mutant(

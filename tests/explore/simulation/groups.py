@@ -160,7 +160,7 @@ class Workers:
 class Processors(Workers):
     """Processes that write a result for each record, together with the offsets.
 
-    T2  each record has one result, whatever dies
+    T2  each record has one result, in one command with its offset, whatever dies
     """
 
     group = PROCESSORS

@@ -251,6 +251,8 @@ class History:
             self.transactions.appended(appended, frame.index)
             for value, _ in appended:
                 if value.startswith(b"="):
+                    if not commits:
+                        self.fail(f"entry {frame.index}: the result {value!r} comes without its offset")
                     self.groups[PROCESSORS].result(value, frame.index)
             if copied and not settles:
                 self.queue.delayed(copied)

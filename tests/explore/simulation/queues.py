@@ -15,7 +15,7 @@ import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.errors import AlreadyDone, QuorumlogError
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.node.machine.group.settled import runs_of
@@ -119,9 +119,11 @@ class QueueWorkers(Workers):
         self._queue_history.acknowledges(job)
         if self._is_working and program.random.random() < 0.1:  # another consumer gets it meanwhile
             await asyncio.sleep(1.5 * _HANDLER_TIMEOUT_MS / 1000)
-        async with program.client.transaction() as transaction:
-            transaction.send("results", value)
-            transaction.ack(job)
+        for _ in range(1 if record.offset % 4 else 2):  # again, as a second holder of the job would
+            with contextlib.suppress(AlreadyDone):
+                async with program.client.transaction() as transaction:
+                    transaction.send("results", value)
+                    transaction.ack(job)
 
     @property
     def _queue_history(self) -> QueueHistory:
