@@ -64,7 +64,7 @@ async def test_one_hanging_request_does_not_stop_other_downloads(tiered):
             return tiered.group.log.archive.open_remote(other)
 
     await until(is_open)
-    assert store.pending == 1
+    await until(lambda: store.pending == 1)  # a download ends a little after its file can be read
 
 
 @pytest.mark.sample(8)
