@@ -123,6 +123,7 @@ class Method(StrEnum):
         self.is_stream = streaming is not Streaming.NONE
         self.permission = Permission(scope, frozenset(roles), _NODES in flags, _AUDITED in flags)
         self.is_read_only = _READ_ONLY in flags
+        self.is_hedged = self.is_read_only  # a client may send it to several nodes at once
         self.is_throttled = _THROTTLED in flags
         self.is_per_node = _PER_NODE in flags
 

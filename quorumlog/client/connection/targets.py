@@ -8,15 +8,24 @@ import time
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
+from google.protobuf.message import Message
+
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.connection.endpoints import Endpoints, Route, Target
 from quorumlog.client.connection.stale_reads import is_stale_refusal
+from quorumlog.proto.methods import Method
 
 _Answer = TypeVar("_Answer")
 
 # The hedging delay. A healthy node responds to lookups within a few milliseconds.
 SILENCE_S = 0.3
+_NEVER_HEDGED = frozenset(f"{each.short_name}Request" for each in Method if not each.is_hedged)
+
+
+def is_hedged(request: Message) -> bool:
+    """Return whether a request may be in flight to several nodes at once."""
+    return request.DESCRIPTOR.name not in _NEVER_HEDGED
 
 
 class Targets:
@@ -67,14 +76,16 @@ class Targets:
 
     def _next(self) -> Target | None:
         now_s = time.monotonic()
+        no_forward = False
         if self._leader_by is not None:
             target = self._endpoints.for_write(now_s, self._leader_by)
             if self._may_ask(target.address, now_s):
                 return target
+            no_forward = target.no_forward  # a redirect to an unreachable leader would end all attempts
         left = (each for each in self._endpoints.for_reads(now_s, self._spread) if self._may_ask(each, now_s))
         # Prefer nodes that were not asked yet.
         address = min(left, key=self._asked.__contains__, default=None)
-        return None if address is None else Target(address, no_forward=self._leader_by == "leader")
+        return None if address is None else Target(address, no_forward=no_forward)
 
     def _may_ask(self, address: str, now_s: float) -> bool:
         return self._asked.get(address, -math.inf) <= now_s
