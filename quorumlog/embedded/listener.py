@@ -154,7 +154,7 @@ class LocalListener:
         runner = self.runner()
         if path == _HEALTH:
             runner.admit(*cluster)
-            return self._check_health(raw)
+            return await self._check_health(raw)
         try:
             async with asyncio.timeout(timeout_s) as scope:
                 end = partial(_expire, scope)
@@ -191,8 +191,8 @@ class LocalListener:
     def leader(self) -> tuple[str, str] | None:
         return self._runner.leader() if self._runner is not None else None
 
-    def _check_health(self, raw: bytes) -> bytes:
-        service = parse(health_pb2.HealthCheckRequest, raw).service
+    async def _check_health(self, raw: bytes) -> bytes:
+        service = (await parse(health_pb2.HealthCheckRequest, raw)).service
         assert self._raft_group is not None, "the log is not open"
         if service in READS:
             serves = True
