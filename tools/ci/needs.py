@@ -101,7 +101,7 @@ class Installer:
         if name in _CONDA:
             return self._conda.submit(_install_conda, name, *_CONDA[name])
         if (version := name.removeprefix("python")) in PYTHONS:
-            return self._conda.submit(_install_python, version, TOP / f".venv-{version}", "dev")
+            return self._conda.submit(_install_python, version, TOP / f".venv-{version}", "dev", "sqlalchemy")
         if name == "venv":
             return self._conda.submit(_install_python, _OLDEST_PYTHON, TOP / ".venv", "dev,integration")
         if name == "compose-plugin":
@@ -177,13 +177,14 @@ def _uv() -> Path:
     return venv / "bin" / "uv"
 
 
-def _install_python(version: str, venv: Path, extras: str) -> Provided:
+def _install_python(version: str, venv: Path, extras: str, *packages: str) -> Provided:
     """The interpreters of conda-forge are optimized builds, which those of pyenv are not."""
     if not (venv / "bin" / "python").exists():
         (programs,) = _install_conda(f"python{version}", f"python={version}").path
         _run(_uv(), "venv", "--clear", "--python", programs / "python", venv)
     pinned = "--python", venv, "--constraint", CONSTRAINTS, "--build-constraint", CONSTRAINTS
-    _run(_uv(), "pip", "install", *pinned, "pip", "setuptools", "wheel", "--editable", f".[{extras}]")
+    wanted = "pip", "setuptools", "wheel", *packages, "--editable", f".[{extras}]"
+    _run(_uv(), "pip", "install", *pinned, *wanted)
     for stamp in (".runs", ".installed"):  # the Makefile's
         (venv / stamp).touch()
     return Provided()
