@@ -129,6 +129,11 @@ def test_a_node_reports_its_disk_faults(cluster: LocalCluster) -> None:
 
 
 def test_a_removed_leader_rejoins_at_the_reset(cluster: LocalCluster) -> None:
+    def are_all_connected():  # after an earlier test's partition, the followers may still be redialling
+        nodes = cluster.client().status().nodes
+        return sum(peer.connected for node in nodes for peer in node.peers) == 6
+
+    eventually(are_all_connected, "every node has a session with each peer")
     leader = cluster.wait_leader()
     cluster.remove(leader)
     cluster.topic()
