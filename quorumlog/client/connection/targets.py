@@ -15,6 +15,7 @@ from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.connection.endpoints import Endpoints, Route, Target
 from quorumlog.client.connection.stale_reads import is_stale_refusal
 from quorumlog.proto.methods import Method
+from quorumlog.proto.service_pb2 import OpenProducerRequest
 
 _Answer = TypeVar("_Answer")
 
@@ -25,6 +26,8 @@ _NEVER_HEDGED = frozenset(f"{each.short_name}Request" for each in Method if not 
 
 def is_hedged(request: Message) -> bool:
     """Return whether a request may be in flight to several nodes at once."""
+    if isinstance(request, OpenProducerRequest) and not (request.name or request.producer_id):
+        return True  # a copy only allocates an unused id, and the hedge finds a new leader sooner
     return request.DESCRIPTOR.name not in _NEVER_HEDGED
 
 

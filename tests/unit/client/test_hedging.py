@@ -125,9 +125,12 @@ async def test_nothing_goes_on_when_the_caller_is_cancelled() -> None:
     assert [racer.cancelled for racer in racers] == [True, True]
 
 
-def test_only_reads_are_hedged():
+def test_a_request_whose_copy_would_have_an_effect_is_not_hedged():
     assert is_hedged(service_pb2.DescribeTopicRequest())
-    assert not is_hedged(service_pb2.OpenProducerRequest())
+    assert is_hedged(service_pb2.OpenProducerRequest())
+    assert not is_hedged(service_pb2.OpenProducerRequest(name="relay"))
+    assert not is_hedged(service_pb2.OpenProducerRequest(producer_id=7))
+    assert not is_hedged(service_pb2.DeleteTopicRequest())
 
 
 async def test_a_forwarded_request_outlasts_its_hedges_while_the_leader_is_unreachable():
