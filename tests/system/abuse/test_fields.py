@@ -30,7 +30,7 @@ from tests.system.abuse.conftest import MIB, SETTINGS, Abused
 
 CAP_BYTES = 1536 * MIB  # of address space, which includes the stacks of threads
 PEAK_BYTES = 300 * MIB  # with the mapped pages of the log
-KEPT_BYTES = 64 * MIB
+KEPT_BYTES = 128 * MIB  # the allocator keeps the buffers of a few large requests for the next ones
 BEYOND_AN_ENTRY = 17 * MIB
 TIMEOUT_S = 20 * UNIT_S
 WAITING_S = 0.5  # a valid request may ask to wait, or for thousands of commits; it is then given up
@@ -212,7 +212,7 @@ async def test_refused_writes_are_freed(abused, send):
         (Method.PRODUCE, pb.ProduceRequest(batches=[large])),
     ):
         before = abused.heap_bytes()
-        for _ in range(30):
+        for _ in range(60):
             outcome, _ = await send(address, method, [request.SerializeToString()], TIMEOUT_S)
             assert outcome in ("GUARD_FAILED", "BAD_CHECKSUM")
             assert all(
