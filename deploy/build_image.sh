@@ -46,5 +46,6 @@ mv "$stage/wheels" "$stage/context/wheels"
 install -m 0644 "$top/deploy/healthcheck.py" "$stage/context/deploy/"
 docker build --quiet --force-rm --build-arg "BASE=$base" --tag "$tag" --file "$top/deploy/Dockerfile" "${@:2}" \
     "$stage/context" >/dev/null
-docker image prune --force --filter label=quorumlog.stage=build >/dev/null
+# The engine refuses this while another build prunes; the next build then removes what is left.
+docker image prune --force --filter label=quorumlog.stage=build >/dev/null || true
 echo "$tag"
