@@ -16,6 +16,7 @@ def slow(tmp_path_factory):
     with LocalCluster(tmp_path_factory.mktemp("slow"), settings=settings) as cluster:
         with cluster.client() as client:
             client.create_topic("orders")
+            client.create_topic("rows")
         for node_id in cluster.node_ids:
             cluster.slow_disk(node_id, 3 * SILENCE_S)
         yield cluster
@@ -39,11 +40,11 @@ async def test_a_producer_starts_although_only_followers_reach_the_leader(slow, 
         for endpoint in client._connection.endpoints:
             endpoint.reached = endpoint.reached and endpoint.address != leader
         async with client.producer(delivery_timeout_ms=15_000) as producer:
-            assert (await producer.send("orders", b"first")).offset >= 0
+            assert (await producer.send("orders", b"first")).offset == 0
 
 
 async def test_a_named_producer_is_opened_once(slow):
     async with AsyncClient(slow.servers, route="any") as client:
         async with client.outbox("relay") as outbox:
-            await outbox.send("orders", b"row", mark=1)
+            await outbox.send("rows", b"row", mark=1)
         assert [each.epoch for each in await client.list_producers()] == [0]
