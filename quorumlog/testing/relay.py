@@ -18,6 +18,7 @@ node, and dials with that of the connecting node. It can also stand before any o
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
 import ssl
 import struct
@@ -36,6 +37,7 @@ _RETRANSMISSION_S: Final = 0.2  # the minimum on Linux
 _HELLO_BYTES_MAX: Final = 64 * 1024
 
 Link = tuple[str, str]  # from, to
+_Chunk = tuple[float, int, bytes]  # when it is due, the relay's count of heals when it arrived, and its data
 
 
 @dataclass(slots=True)
@@ -74,6 +76,7 @@ class Relay:
     refused: set[Link] = field(default_factory=set)
     pipes: set[Pipe] = field(default_factory=set)
     changed: asyncio.Condition = field(default_factory=asyncio.Condition)
+    _heal_count: int = 0
     _servers: list[asyncio.Server] = field(default_factory=list)
     _joining: set[asyncio.Task[None]] = field(default_factory=set)
 
@@ -170,7 +173,7 @@ class Relay:
         self, pipe: Pipe, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         """Forward one direction of a connection with its faults. Raises at EOF, to close both directions."""
-        chunks: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_CHUNKS_MAX)
+        chunks: asyncio.Queue[_Chunk] = asyncio.Queue(_CHUNKS_MAX)
         if pipe.delivers_at_eof:
             writer.transport.set_write_buffer_limits(0)  # drain() then waits for the last byte
         async with asyncio.TaskGroup() as both:
@@ -178,12 +181,14 @@ class Relay:
             both.create_task(self._give(link, chunks, writer))
 
     async def _take(
-        self, pipe: Pipe, link: Link, reader: asyncio.StreamReader, chunks: asyncio.Queue[tuple[float, bytes]]
+        self, pipe: Pipe, link: Link, reader: asyncio.StreamReader, chunks: asyncio.Queue[_Chunk]
     ) -> None:
         loop = asyncio.get_running_loop()
-        due_s = 0.0
+        due_s, heal_count = 0.0, self._heal_count
         while received := await reader.read(_CHUNK_BYTES):
             chunk = await self.intercept(pipe, link, received)
+            if heal_count != self._heal_count:
+                due_s, heal_count = 0.0, self._heal_count
             shape = self.shape(link)
             late_s = shape.delay_s + self.dice.uniform(0, shape.jitter_s)
             if self.dice.random() < shape.stall:
@@ -192,23 +197,27 @@ class Relay:
                 late_s += len(chunk) / shape.rate
                 due_s = max(due_s, loop.time())
             due_s = max(due_s + (len(chunk) / shape.rate if shape.rate else 0.0), loop.time() + late_s)
-            await chunks.put((due_s, chunk))
+            await chunks.put((due_s, heal_count, chunk))
         if pipe.delivers_at_eof:
             await chunks.join()
         raise ConnectionResetError("the node closed the proxied connection")
 
-    async def _give(
-        self, link: Link, chunks: asyncio.Queue[tuple[float, bytes]], writer: asyncio.StreamWriter
-    ) -> None:
+    async def _give(self, link: Link, chunks: asyncio.Queue[_Chunk], writer: asyncio.StreamWriter) -> None:
         loop = asyncio.get_running_loop()
         while True:
-            due_s, chunk = await chunks.get()
-            if (late_s := due_s - loop.time()) > 0:
-                await asyncio.sleep(late_s)
+            due_s, heal_count, chunk = await chunks.get()
+            if due_s > loop.time():
+                await self._delay(due_s, heal_count)
             await self._released(link)
             writer.write(chunk)
             await writer.drain()
             chunks.task_done()
+
+    async def _delay(self, due_s: float, heal_count: int) -> None:
+        """Wait until a chunk is due, or until the faults that delay it are cleared."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout_at(due_s), self.changed:
+                await self.changed.wait_for(lambda: self._heal_count != heal_count)
 
     async def _released(self, link: Link) -> None:
         async with self.changed:
@@ -217,6 +226,7 @@ class Relay:
     async def obey(self, command: Mapping[str, Any]) -> int:
         """Set or clear the network faults that `command` describes; return how many connections were cut."""
         if command.get("heal"):
+            self._heal_count += 1
             self.shapes.clear()
             self.refused.clear()
         links = [tuple(link) for link in command.get("links", [])]

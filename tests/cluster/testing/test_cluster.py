@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import os
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from quorumlog.client import QuorumlogError, UnknownTopic
 from quorumlog.testing.cluster import LocalCluster
-from tests.support.waiting import eventually
+from quorumlog.testing.relay import Relay
+from tests.support.waiting import UNIT_S, eventually
 
 
 @pytest.fixture(scope="module")
@@ -114,6 +117,34 @@ def test_a_sick_follower_lags_until_the_reset(
     assert all(node.is_running for node in cluster._nodes)
     cluster.reset()
     cluster.wait_caught_up()
+
+
+@pytest.mark.parametrize("fault", [{"delay_s": 600}, {"rate": 0.001}])
+async def test_healing_delivers_the_data_that_a_slow_link_still_holds(fault) -> None:
+    received, taken = asyncio.Queue(), asyncio.Event()
+
+    class Watched(Relay):
+        async def intercept(self, pipe, link, chunk):
+            taken.set()
+            return chunk
+
+    async def receive(reader, writer):
+        with closing(writer):
+            while data := await reader.read(1):
+                received.put_nowait(data)
+
+    async with await asyncio.start_server(receive, "127.0.0.1", 0) as server, Watched() as relay:
+        target = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        host, port = (await relay.serve("b", "127.0.0.1:0", target, dialler="a")).split(":")
+        await relay.obey({"links": [("a", "b")], "shape": fault})
+        _, writer = await asyncio.open_connection(host, int(port))
+        with closing(writer):
+            writer.write(b"1")
+            await taken.wait()
+            await relay.obey({"heal": True})
+            writer.write(b"2")
+            async with asyncio.timeout(10 * UNIT_S):
+                assert [await received.get(), await received.get()] == [b"1", b"2"]
 
 
 @pytest.mark.sample(3)
