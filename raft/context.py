@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from quorumlog.raft.base.alarms import Alarms
 from quorumlog.raft.base.host import Host
@@ -15,6 +15,7 @@ from quorumlog.raft.engine import Engine, EngineDelegate
 from quorumlog.raft.hard_state import HardState
 from quorumlog.raft.log import RaftLog
 from quorumlog.raft.membership import Members
+from quorumlog.raft.outbox import Outbox
 from quorumlog.raft.peers import Peers
 from quorumlog.raft.snapshot_loader import SnapshotLoader
 from quorumlog.storage.log import Log
@@ -25,7 +26,8 @@ class ReplicaContext:
     """The objects that all components of a replica share, such as the log and the election engine."""
 
     config: RaftConfig
-    host: Host
+    host: Host  # its network is the outbox
+    outbox: Outbox
     log: Log
     hard_state: HardState
     machine: Machine
@@ -38,6 +40,11 @@ class ReplicaContext:
     alarms: Alarms
     stages: Stages
     wake: Callable[[], None]  # requests a full tick; host.wake requests one for replication only
+
+    @property
+    def may_append(self) -> bool:
+        """Whether entries may be written now: the term is durable, and no roll or truncation is running."""
+        return self.log.change is None and self.hard_state.is_saved
 
     @property
     def lacks_files(self) -> bool:
@@ -71,9 +78,11 @@ class ReplicaContext:
         raft_log.start_at(snapshot_loader.base)
         engine = Engine(config, members.current.voters - {config.node_id}, raft_log, hard_state, replica)
         peers = Peers(config.node_id, config.directory_id, members, hard_state, machine.newest_feature_level)
+        outbox = Outbox(host.network, hard_state, peers.sessions)
         return cls(
             config,
-            host,
+            replace(host, network=outbox),
+            outbox,
             log,
             hard_state,
             machine,

@@ -7,6 +7,9 @@ not disrupt the others when it returns.
 A voter grants a PreVote if the sender's log is up to date (§5.4.1), and it has not heard from a leader for
 STICKY times the minimum election timeout. If two nodes ask at once, the one with the better log, or else the
 lower id, goes first. This avoids split votes.
+
+On slow disks an election outlasts the timeout. So a node neither asks for nor grants a PreVote while it saves
+a term or vote, nor for as long again afterwards, which is when the voters save theirs.
 """
 
 from __future__ import annotations
@@ -21,7 +24,6 @@ from quorumlog.raft import quorum
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.hard_state import SPARES
-from quorumlog.raft.leader import Leader
 from quorumlog.raft.transfer import Transfer
 from quorumlog.storage.errors import NoSpace
 
@@ -36,6 +38,7 @@ FOUND_S: Final = (0.05, 0.15)
 # checks again; that check must not be late too.
 RECHECK_S: Final = 0.02
 STALLED_S: Final = 0.1
+SAVING_S_MAX: Final = 5.0  # of the wait for the others' saves: this node's disk may have been hung
 RETRY: Final = 0.5  # fraction of an election timeout after which a refused PreVote is repeated
 
 
@@ -43,11 +46,11 @@ class Election:
     """Runs the PreVote phase. `asking` is the term for which this node requests PreVotes, or 0."""
 
     def __init__(
-        self, context: ReplicaContext, may_save: Callable[[], bool], defers: Callable[[], bool]
+        self, context: ReplicaContext, may_vote: Callable[[], bool], defers: Callable[[], bool]
     ) -> None:
         """Set up the PreVote phase for this node.
 
-        `may_save()` says whether a vote could be written to disk now. `defers()` says whether this node
+        `may_vote()` says whether a vote could be written to disk now. `defers()` says whether this node
         should let others campaign first, because its disk is unhealthy.
         """
         self.asking = 0
@@ -59,8 +62,9 @@ class Election:
         self._network = context.host.network
         self._hard_state = context.hard_state
         self._clock = context.host.clock
-        self._may_save = may_save
+        self._may_vote = may_vote
         self._defers = defers
+        self._saving_until = -math.inf  # the other nodes may still be saving their votes
         self._sticky_s = STICKY * context.config.election_timeout_s_min
         self._heard_leader_at = -math.inf
         self._granted: set[str] = set()
@@ -76,7 +80,18 @@ class Election:
         """Record a message from the current leader."""
         self._heard_leader_at = now
         self._recheck_at = None
+        self._saving_until = -math.inf
         self.asking = 0
+
+    def saved(self, took_s: float) -> None:
+        """Record that the term and vote have become durable, after `took_s`."""
+        if self._engine.term and self._engine.leader_id is None:
+            self._saving_until = self._clock() + min(took_s, SAVING_S_MAX)
+
+    @property
+    def _is_undecided(self) -> bool:
+        """Whether the last election may still be waiting for a disk."""
+        return not self._hard_state.is_saved or self._clock() < self._saving_until
 
     def lost_leader(self) -> None:
         """Shorten the election timeout, because the connection to the leader has closed."""
@@ -116,7 +131,9 @@ class Election:
         """
         self._engine.postpone_election(RETRY)
         self._engine.forget_leader()
-        if not self._hard_state.voter or not self._members.is_voter(self._node_id) or self._defers():
+        if not self._hard_state.voter or not self._members.is_voter(self._node_id):
+            return None
+        if self._is_undecided or self._defers():
             return None
         self.asking = self._engine.term + 1
         self._granted = {self._node_id}
@@ -133,7 +150,7 @@ class Election:
     def answer_requests(self) -> None:
         """Reply to the queued PreVotes. They were queued so that pending heartbeats are read first."""
         requests, self._requests = self._requests, []
-        if requests and not self._may_save():
+        if requests and (self._is_undecided or not self._may_vote()):
             return
         for peer_id, session, request in requests:
             if self._peers.sessions.get(peer_id) == session:
@@ -189,9 +206,9 @@ class Voting:
     """Filters the votes and vote requests that reach pysyncobj, and decides when this node may vote."""
 
     def __init__(
-        self, context: ReplicaContext, election: Election, transfer: Transfer, may_save: Callable[[int], bool]
+        self, context: ReplicaContext, election: Election, transfer: Transfer, may_save: Callable[[], bool]
     ) -> None:
-        """Set up RequestVote handling. `may_save(n)` tells if the disk can take n writes of term and vote."""
+        """Set up RequestVote handling. `may_save()` tells if the disk has space for the term and vote."""
         self._engine = context.engine
         self._raft_log = context.raft_log
         self._peers = context.peers
@@ -246,7 +263,7 @@ class Voting:
         """Allow a node with a new data directory to vote, once that is safe (see membership.py)."""
         if self._snapshot_loader.is_lost:
             return
-        if not self._hard_state.voter and not self._may_save(1):
+        if not self._hard_state.voter and not self._may_save():
             return
         if self._peers.make_voter(self._raft_log):
             logger.info("this node is now a voter")
@@ -320,32 +337,15 @@ PREPARE_S: Final = 1.0  # how often to retry while the disk is full
 
 
 class HardStateReserve:
-    """Checks that the disk can persist the term and vote, before an election message is handled.
+    """Keeps disk space for the term and vote, so that elections work on a full disk."""
 
-    That write blocks the event loop and must not fail: a hung disk would freeze the node, and a full one end
-    it.
-    """
-
-    def __init__(
-        self,
-        context: ReplicaContext,
-        leader: Leader,
-        would_block: Callable[[], bool],
-        is_slow: Callable[[], bool],
-    ) -> None:
-        """Set up the disk space reserve for saving votes. `would_block()` tells if the disk is stalled."""
+    def __init__(self, context: ReplicaContext) -> None:
         self._hard_state = context.hard_state
         self._alarms = context.alarms
-        self._leader = leader
-        self._would_block = would_block
-        self._is_slow = is_slow
-        self._term = context.hard_state.term  # at the last tick
         self._prepare_at = 0.0
 
-    def has(self, saves: int = SPARES) -> bool:
-        """Return whether term and vote can be saved `saves` times: the disk is neither full nor stalled."""
-        if self._would_block():
-            return False
+    def has(self, saves: int = 1) -> bool:
+        """Return whether there is disk space to save the term and vote `saves` times."""
         try:
             self._hard_state.prepare(saves)
         except NoSpace as error:
@@ -354,13 +354,10 @@ class HardStateReserve:
         return True
 
     def deadline(self) -> float:
-        """Return when to preallocate files for saving votes. A leader skips it, to keep heartbeats prompt."""
-        return math.inf if self._leader.leads_others or self._hard_state.is_prepared else self._prepare_at
+        """Return when to preallocate files for saving votes."""
+        return math.inf if self._hard_state.is_prepared or not self._hard_state.is_saved else self._prepare_at
 
     def tick(self, now: float) -> None:
-        """Preallocate spare term files, so that a vote can be saved even on a full disk."""
-        self._prepare_at = now + PREPARE_S
-        has_just_saved, self._term = self._term != self._hard_state.term, self._hard_state.term
-        # On a slow disk both block the event loop for seconds, so clients get a turn between them.
-        if not (has_just_saved and self._is_slow()):
-            self.has()
+        """Preallocate the spare term files."""
+        if not self.has(SPARES):
+            self._prepare_at = now + PREPARE_S

@@ -7,7 +7,7 @@ pysyncobj 0.3.17 keeps roles, terms and votes (§5.2, §5.4.1), and deposes a le
     __getEntries                    nothing, so it commits nothing: Leader.advance_commit has the commit rule
     __sendAppendEntries             nothing: Leader.replicate sends
     __applyLogEntries               nothing: Applier.apply applies
-    __onBecomeLeader                the same, but it steps down if the disk has no space for the no-op
+    __onBecomeLeader                the same once the term is durable; steps down if the no-op has no space
     __deleteEntriesFrom             never called: RaftLog truncates
     __doApplyCommand, __parseChangeClusterRequest, __loadDumpFile    never called: they unpickle
     __tryLogCompaction              nothing: retention deletes segments
@@ -166,7 +166,7 @@ class _Journal:
         self._raft_log.append_new(Draft(KIND_NO_OP, (), 0), term)
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        self._hard_state.save(term, votedForNodeId)
+        self._hard_state.change(term, votedForNodeId)
 
     def getCurrentTerm(self) -> int:
         return self._hard_state.term
@@ -225,6 +225,8 @@ class Engine(SyncObj):  # type: ignore[misc]
         self._peers: dict[str, PeerNode] = {}
         self._delegate = delegate
         self._raft_log = raft_log
+        self._hard_state = hard_state
+        self._won_term = 0  # a sole voter wins before its term is durable
         self.term = 0
         self.role = Role.FOLLOWER
         self.is_leader = False
@@ -285,7 +287,7 @@ class Engine(SyncObj):  # type: ignore[misc]
     # Calls by the replica -------------------------------------------------------------------------
 
     def heard_leader(self, peer_id: str, term: int, now: float, redraws: bool) -> bool:
-        """Accept the sender as the leader, persist a new term, and restart the election timeout (§5.2).
+        """Accept the sender as the leader, adopt its term, and restart the election timeout (§5.2).
 
         Returns True if the heartbeat was passed to pysyncobj. That slow call is normally made only for a new
         leader or term; `redraws` forces it, so that pysyncobj picks a new random election timeout.
@@ -324,6 +326,17 @@ class Engine(SyncObj):  # type: ignore[misc]
         """Become a candidate in this call, before another message of the leader can prevent it."""
         self.campaign()
         self.doTick()
+
+    def take_office(self) -> None:
+        """Become the leader, if this node has won the election and its term is durable."""
+        if self.role is not Role.CANDIDATE or self._won_term != self.term or not self._hard_state.is_saved:
+            return
+        try:
+            super()._SyncObj__onBecomeLeader()
+            self.no_op_index = self._SyncObj__noopIDx
+        except NoSpace as error:  # no peer has heard of this leadership: the term stays without a leader
+            self.step_down()
+            self._delegate.engine_found_disk_full(error)
 
     def postpone_election(self, part: float = 1.0) -> None:
         """Restart the election timer, with a random timeout multiplied by the fraction `part`."""
@@ -401,12 +414,8 @@ class Engine(SyncObj):  # type: ignore[misc]
         return []  # its commit loop takes that for "not yet"
 
     def _SyncObj__onBecomeLeader(self) -> None:
-        try:
-            super()._SyncObj__onBecomeLeader()
-            self.no_op_index = self._SyncObj__noopIDx
-        except NoSpace as error:  # no peer has heard of this leadership: the term stays without a leader
-            self.step_down()
-            self._delegate.engine_found_disk_full(error)
+        self._won_term = self.term
+        self.take_office()
 
     def _SyncObj__sendAppendEntries(self) -> None:
         pass

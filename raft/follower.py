@@ -2,11 +2,15 @@
 
 A follower replies at once if the leader asks for it, as each heartbeat does, or if more entries have become
 durable. Otherwise it replies after its next fsync.
+
+While the disk worker saves a term, starts a segment or truncates the log, messages wait here in order. The
+leader's flow control window bounds them.
 """
 
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -18,7 +22,6 @@ from quorumlog.raft.base.messages import Append, short_ack
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.log import Rejected
 from quorumlog.storage.errors import NoSpace
-from quorumlog.storage.format import STARTS_SEGMENT
 from quorumlog.storage.frame import BadFrame, Frame, decode_frames
 
 logger = logging.getLogger(__name__)
@@ -58,6 +61,8 @@ class Follower:
         self._append_reply = self._message.append_reply
         self._reported_voter = False  # at the last protobuf reply, this node was a voter and not a learner
         self._match: MatchState | None = None
+        self._waiting: deque[tuple[Append, Sequence[Frame]]] = deque()
+        self._waiting_from = "", 0, 0  # leader, session and term
 
     def forget_match(self) -> None:
         """Forget how far this log matches the leader's, after this node is elected or its log replaced."""
@@ -68,29 +73,64 @@ class Follower:
         self, peer_id: str, session: int, append: Append, attachment: Buffer | None
     ) -> None:
         """Handle AppendEntries of the current leader (Figure 2). Raises BadFrame."""
-        previous_index, previous_term, count, leader_commit, round_number, sync_policy = append
+        previous_index, _, count, leader_commit, round_number, _ = append
         frames = decode_frames(attachment, previous_index + 1) if attachment else ()
         if len(frames) != count:
             raise BadFrame(0, "frames", count, len(frames))
-        self._durability.leader_policy = sync_policy
         if leader_commit > self.leader_commit:
             self.leader_commit = leader_commit
+        if self._context.may_append and self._handle(peer_id, session, append, frames):
+            return
+        waiting, source = self._waiting, (peer_id, session, self._engine.term)
+        if source != self._waiting_from:
+            self._waiting_from = source
+            waiting.clear()
+        if waiting and not frames and not waiting[-1][1]:
+            waiting.pop()  # only the newest heartbeat matters
+        waiting.append((append, frames))
+        if round_number:
+            self._reply(peer_id, AppendReply.ALIVE, 0, round_number)
+
+    def resume(self, *, had_space: bool) -> None:
+        """Handle the messages that have waited for the disk worker."""
+        waiting, (peer_id, session, term) = self._waiting, self._waiting_from
+        if term != self._engine.term or self._sessions.get(peer_id) != session:
+            waiting.clear()
+        if waiting and not had_space:
+            waiting.clear()
+            self._reply(peer_id, AppendReply.NO_SPACE, 0, 0)
+        while waiting and self._context.may_append and self._handle(peer_id, session, *waiting[0]):
+            waiting.popleft()
+
+    def _handle(self, peer_id: str, session: int, append: Append, frames: Sequence[Frame]) -> bool:
+        """Handle a message. Return False if it must be handled again after a roll or truncation."""
+        previous_index, previous_term, _, leader_commit, round_number, sync_policy = append
+        self._durability.leader_policy = sync_policy
         checked = self._raft_log.check_append(previous_index, previous_term, frames)
         if isinstance(checked, Rejected):
             self._reply(peer_id, AppendReply.RESET, checked.hint, round_number)
-            return
+            return True
         if checked.truncate_from is not None:  # before the space check, since it may free space
             logger.info("replacing conflicting entries from index %d", checked.truncate_from)
             self._raft_log.truncate_from(checked.truncate_from)
-        if checked.frames and not self._append(checked.frames):
-            self._reply(peer_id, AppendReply.NO_SPACE, 0, round_number)
-            return
+            return False
+        rest = checked.frames
+        while rest:
+            run = _first_run(rest)
+            has_space = self._has_space(run)
+            if has_space and not self._log.make_way(starts_segment=run[0].starts_segment):
+                return False
+            if not (has_space and self._append(run)):
+                self._reply(peer_id, AppendReply.NO_SPACE, 0, round_number)
+                return True
+            rest = rest[len(run) :]
         self._raft_log.follow_commit(leader_commit, checked.verified_index)
         match = self._match_for(peer_id, session, self._engine.term)
         if checked.verified_index > match.index:
             match.index = checked.verified_index
         if round_number or not checked.frames or sync_policy != SYNC_ALWAYS:  # else after their fsync
             self._acknowledge(match, round_number)
+        return True
 
     def refuse_entries(self, peer_id: str, append: Append, *, wants_snapshot: bool) -> None:
         """Answer AppendEntries without appending, as this node is installing a snapshot or has lost its own.
@@ -117,15 +157,15 @@ class Follower:
         if match is not None and self._is_current(match) and not self.reported_waiters:
             self._acknowledge(match, always=True)
 
-    def _append(self, frames: Sequence[Frame]) -> bool:
-        """Write the new entries. Return False, with nothing written, if the disk is full."""
-        size = rolls = 0
+    def _has_space(self, frames: Sequence[Frame]) -> bool:
+        size, rolls = 0, frames[0].starts_segment
         for frame in frames:
             size += frame.size
-            rolls |= frame.flags & STARTS_SEGMENT
         needs_space = rolls or self._alarms.raised or not self._log.fits(size)
-        if needs_space and not self._alarms.ensure_follower_space(size, len(frames), rolls=bool(rolls)):
-            return False
+        return not needs_space or self._alarms.ensure_follower_space(size, len(frames), rolls=rolls)
+
+    def _append(self, frames: Sequence[Frame]) -> bool:
+        """Write the new entries. Return False, with nothing written, if the disk is full."""
         try:
             self._raft_log.append(frames)
         except NoSpace as error:  # a copy-on-write file system can refuse allocated space
@@ -174,3 +214,11 @@ class Follower:
         self._reported_voter = self._hard_state.voter and not is_learner
         self._message.term = self._engine.term
         self._network.send(peer_id, self._message)
+
+
+def _first_run(frames: Sequence[Frame]) -> Sequence[Frame]:
+    """Return the first entries, as far as they belong to one segment."""
+    for number in range(1, len(frames)):
+        if frames[number].starts_segment:
+            return frames[:number]
+    return frames

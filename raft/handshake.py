@@ -8,6 +8,7 @@ from quorumlog.proto.birth_id import birth_id_of, may_be_same
 from quorumlog.raft.base.errors import EXIT_DAMAGED, Fatal
 from quorumlog.raft.base.peer_identity import PeerIdentity
 from quorumlog.raft.context import ReplicaContext
+from quorumlog.raft.loop_guard import blocking_allowed
 from quorumlog.raft.maintenance.confirmation_exchange import ConfirmationExchange
 from quorumlog.raft.snapshot_loader import WHY_NOT_VOTING
 
@@ -30,7 +31,7 @@ class Handshake:
         context = self._context
         return PeerIdentity(
             context.config.directory_id,
-            context.engine.term,
+            context.hard_state.saved_term,
             context.members.current.index,
             context.hard_state.incarnation,
             context.log.durable_index,
@@ -130,5 +131,6 @@ class Handshake:
 
     def forget(self, peer_id: str, reason: str) -> NoReturn:
         """Mark the data directory as unusable and exit: a peer found that it has lost acknowledged data."""
-        self._context.hard_state.forget()
+        with blocking_allowed():  # the node has ceased to serve: nothing else may happen before the exit
+            self._context.hard_state.forget()
         raise Fatal(EXIT_DAMAGED, f"{peer_id} refuses this node: {reason}")

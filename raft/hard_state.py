@@ -16,8 +16,8 @@ unreadable or from another directory, the node refuses to start, because it coul
 
 A *stale* directory has lost entries or votes that it acknowledged to a peer. No node opens it again.
 
-Each save replaces the whole file: temporary file, fsync, rename, directory fsync. That blocks the event loop,
-since it is rare (about 0.8 ms per election) and no message may be sent before it is durable.
+Each save replaces the whole file: temporary file, fsync, rename, directory fsync. In a running node the disk
+worker does that (syncer.py), while messages (outbox.py) and appends wait.
 
 A full disk must neither lose a vote nor end the process. So `prepare` preallocates spare files,
 `term.spare-N.tmp`. If even that fails, the replica drops messages that would need a save.
@@ -28,15 +28,18 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
+from threading import Lock
 from typing import Final
 
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.raft.base.errors import CorruptHardState, StaleDirectory
 from quorumlog.raft.config import NODE_ID_BYTES_MAX
 from quorumlog.storage.errors import NoSpace, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, read_file, replace_file, write_all
+from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, read_file, write_all
 from quorumlog.storage.manifest import NO_DIRECTORY
+from quorumlog.storage.procedure import DiskSteps, Procedure
 from quorumlog.storage.stamp import NO_STAMP, Stamp
 
 MAGIC: Final = b"QLTERM\0\0"
@@ -46,7 +49,7 @@ _DIRECTORY: Final = struct.Struct("<16sQ16s")
 _VOTER: Final = 1
 _FORGOTTEN: Final = 2
 _CRC: Final = struct.Struct("<I")
-# Files that are preallocated while there is disk space. One message may need two: a new term and a vote.
+# Files that are preallocated while there is disk space. A vote may arrive while a new term is being saved.
 SPARES: Final = 2
 SPARE_BYTES: Final = 4096
 
@@ -107,9 +110,10 @@ class Saved:
 
 
 class HardState:
-    """Raft's persistent term and vote. The attributes change only after the new values are on disk.
+    """Raft's persistent term and vote. The attributes change at once, and `saving` makes them durable.
 
-    The term never decreases, and the vote is set at most once per term.
+    - The term never decreases, and the vote is set at most once per term.
+    - Unless `is_saved`, nothing that relies on the attributes may leave this process or reach the log.
     """
 
     def __init__(self, files: FileSystem, path: Path, directory_id: bytes, *, is_new: bool) -> None:
@@ -125,9 +129,14 @@ class HardState:
         self._directory_id = directory_id
         self._spares = [path.with_name(f"{path.name}.spare-{number}.tmp") for number in range(SPARES)]
         self._ready: list[Path] = []
+        self._in_use: Path | None = None  # the spare that is being written
+        self._renaming = Lock()
+        self._is_forgotten = False
         self.term = 0
         self.vote: str | None = None
         self.voter = False
+        self.is_saved = True
+        self.on_changed: Callable[[], None] = lambda: None
         saved = load(files, path, directory_id, is_new=is_new)
         if saved is not None:
             if saved.forgotten:
@@ -140,30 +149,47 @@ class HardState:
             found = files.open(path, writable=False).stamp()
             if saved.stamp.differs(found):
                 self.copied = f"the identity of the file {path.name} changed from {saved.stamp} to {found}"
+        self.saved_term = self.term
         if saved is None or saved.directory_id != directory_id:
-            self._write(self.term, self.vote, self.voter)
+            self.save()
 
-    def save(self, term: int, vote: str | None) -> None:
-        """Fsync the term and vote, and only then update them in memory. Raises NoSpace, SyncFailed."""
+    def change(self, term: int, vote: str | None) -> None:
+        """Set the term and vote."""
         assert term >= self.term, f"the term must not decrease, but would go from {self.term} to {term}"
         assert term > self.term or self.vote in (None, vote), (
             f"a node may vote once per term, but this node cast a second vote in term {term}"
         )
         assert vote is None or self.voter, f"only a voter may vote, but this non-voter voted in term {term}"
         if (term, vote) != (self.term, self.vote):
-            self._write(term, vote, self.voter)
-            self.term, self.vote = term, vote
+            self.term, self.vote, self.is_saved = term, vote, False
+            self.on_changed()
 
     def become_voter(self) -> None:
-        """Persist that this node may vote in elections. Raises NoSpace or SyncFailed."""
+        """Allow this node to vote in elections."""
         if not self.voter:
-            self._write(self.term, self.vote, True)
-            self.voter = True
+            self.voter, self.is_saved = True, False
+            self.on_changed()
+
+    def save(self) -> None:
+        """Like `saving`, but block until it is done."""
+        Procedure(self.saving()).finish()
+
+    def saving(self) -> DiskSteps:
+        """Make the attributes durable as they are now. Raises NoSpace with the file unchanged, SyncFailed."""
+        saved = self._as_saved()
+        spare = self._in_use = self._ready.pop() if self._ready else None
+        path = spare or self.path.with_name(f"{self.path.name}.tmp")
+        try:
+            yield partial(self._write, saved, path, create=spare is None)
+            yield partial(self._put_in_place, path)
+        finally:
+            self._in_use = None
+        self.saved_term, self.is_saved = saved.term, saved == self._as_saved()
 
     def adopt(self, directory_id: bytes) -> None:
         """Save a new data directory id beside the term and vote. Raises NoSpace or SyncFailed."""
         self._directory_id = directory_id
-        self._write(self.term, self.vote, self.voter)
+        self.save()
 
     def begin_life(self, drawn: int) -> None:
         """Save a new incarnation number, which lets peers tell this process from earlier ones.
@@ -173,17 +199,25 @@ class HardState:
         before, self.incarnation = self.incarnation, ((self.incarnation >> 32) + 1 << 32) | drawn
         try:
             try:
-                self._write(self.term, self.vote, self.voter)
+                self.save()
             except NoSpace:
                 self.prepare(1)  # an earlier process may have left a spare
-                self._write(self.term, self.vote, self.voter)
+                self.save()
         except NoSpace:
             self.incarnation = before
 
     def forget(self) -> None:
-        """Record that this data directory has lost data, so no node opens it again. Raises SyncFailed."""
+        """Durably record that this data directory has lost data, so no node opens it again.
+
+        It blocks, and overrides a save that is in flight. Raises SyncFailed.
+        """
+        with self._renaming:
+            self._is_forgotten = True
+        spare = self._ready.pop() if self._ready else None
+        path = spare or self.path.with_name(f"{self.path.name}.stale.tmp")
         try:
-            self._write(self.term, self.vote, self.voter, forgotten=True)
+            self._write(replace(self._as_saved(), forgotten=True), path, create=spare is None)
+            self._rename(path)
         except NoSpace as error:
             raise SyncFailed(f"cannot record that this data directory has lost data: {error}") from error
         self.voter = False
@@ -196,13 +230,14 @@ class HardState:
     def prepare(self, needed: int = SPARES) -> None:
         """Preallocate spare files, so that the term or vote can be saved `needed` times on a full disk.
 
-        Raises NoSpace, in which case the caller must not change the term or vote, or SyncFailed.
+        It needs no fsync. Raises NoSpace, in which case the caller must not change the term or vote, or
+        SyncFailed.
         """
         if len(self._ready) >= needed:
             return  # at once: elections wait for this
         problem: NoSpace | None = None
         for path in self._spares:
-            if path not in self._ready:
+            if path not in self._ready and path != self._in_use:
                 try:
                     self._make_spare(path)
                     self._ready.append(path)
@@ -211,38 +246,42 @@ class HardState:
         if problem is not None and len(self._ready) < needed:
             raise problem
 
+    def _as_saved(self) -> Saved:
+        return Saved(self.term, self.vote, self.voter, self._directory_id, self.incarnation)
+
     def _make_spare(self, path: Path) -> None:
         try:
             # Keep the space of a file that an earlier process left: it might not be available again.
-            file = self.files.open(path, create=not self.files.exists(path))
-            file.allocate(0, SPARE_BYTES)
-            file.fsync()
+            self.files.open(path, create=not self.files.exists(path)).allocate(0, SPARE_BYTES)
         except OSError as error:
             raise self._translated(error) from error
 
-    def _write(self, term: int, vote: str | None, voter: bool, *, forgotten: bool = False) -> None:
-        saved = Saved(term, vote, voter, self._directory_id, self.incarnation, forgotten)
-
-        def content(stamp: Stamp) -> bytes:
-            return replace(saved, stamp=stamp).encode()
-
+    def _write(self, saved: Saved, path: Path, *, create: bool) -> None:
+        """Write and fsync a temporary file. Into a preallocated one, that works on a full disk."""
         try:
-            if self._ready:
-                self._use_spare(self._ready.pop(), content)
-            else:
-                replace_file(self.files, self.path, content)
+            file = self.files.open(path, create=create)
+            data = replace(saved, stamp=file.stamp()).encode()
+            write_all(file, data, 0)
+            if not create:
+                file.truncate(len(data))
         except OSError as error:
             raise self._translated(error) from error
-
-    def _use_spare(self, spare: Path, content: Callable[[Stamp], bytes]) -> None:
-        """Write `content` to a preallocated file and rename it into place, which works on a full disk."""
-        file = self.files.open(spare)
-        data = content(file.stamp())
-        write_all(file, data, 0)
-        file.truncate(len(data))
         try:
             file.fsync()
-            self.files.rename(spare, self.path)
+        except OSError as error:
+            raise SyncFailed(f"{self.path}: {error}") from error
+
+    def _put_in_place(self, path: Path) -> None:
+        with self._renaming:
+            if not self._is_forgotten:
+                self._rename(path)
+
+    def _rename(self, path: Path) -> None:
+        try:
+            self.files.rename(path, self.path)
+        except OSError as error:
+            raise self._translated(error) from error
+        try:
             self.files.sync_directory(self.path.parent)
         except OSError as error:
             raise SyncFailed(f"{self.path}: {error}") from error

@@ -108,7 +108,7 @@ class Draft:
     kind: int
     parts: Sequence[Buffer]
     size: int  # of the parts together
-    rolls: bool = False  # it starts a segment, even if the active one is not full
+    rolls: bool = False  # it asks for a new segment, even if the active one is not full
 
 
 class RaftLog:
@@ -208,10 +208,6 @@ class RaftLog:
         """Let the entry cache evict entries up to `index`, which are applied and replicated."""
         self._recent.release(index)
 
-    def next_rolls(self, payload_size: int) -> bool:
-        """Return whether this leader's next entry would start a segment."""
-        return self.log.should_roll(payload_size)
-
     def check_append(
         self, previous_index: int, previous_term: int, frames: Sequence[Frame]
     ) -> Accepted | Rejected:
@@ -245,18 +241,18 @@ class RaftLog:
         return Accepted((), None, verified)
 
     def truncate_from(self, index: int) -> None:
-        """Delete a conflicting entry and all that follow it (§5.3)."""
+        """Delete a conflicting entry and all that follow it (§5.3). The files follow in `log.change`."""
         assert index > self.commit_index, (
             f"cannot truncate entry {index}: the log up to entry {self.commit_index} is committed"
         )
-        self.log.truncate_from(index)
+        self.log.begin_truncate(index)
         self._recent.truncate_from(index)
         self.members.truncated_from(index)
         self._follow_log()
 
     def append(self, frames: Sequence[Frame]) -> None:
-        """Append entries in one write. Raises storage's NoSpace with nothing changed, or SyncFailed."""
-        self.log.append(frames)  # it asserts that they continue the log
+        """Append entries to the active segment. Raises storage's NoSpace or SyncFailed, as Log.write."""
+        self.log.write(frames)  # it asserts that they continue the log
         for frame in frames:
             if frame.kind == layout.KIND_MEMBERSHIP:
                 self.members.appended(frame.index, bytes(frame.payload()))
@@ -265,7 +261,7 @@ class RaftLog:
 
     def append_new(self, draft: Draft, term: int, on_applied: AppliedCallback | None = None) -> Frame:
         """Create an entry from `draft` on the leader, and append it. Raises NoSpace or SyncFailed."""
-        flags = layout.STARTS_SEGMENT if draft.rolls or self.log.should_roll(draft.size) else 0
+        flags = layout.STARTS_SEGMENT if self.log.is_segment_empty else 0
         frame = Frame.build(self.last_index + 1, term, draft.kind, draft.parts, flags, self._last_chain)
         self.append((frame,))
         if on_applied is not None:

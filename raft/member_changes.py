@@ -46,6 +46,7 @@ class MemberChanges:
         self._node_id = context.config.node_id
         self._engine = context.engine
         self._raft_log = context.raft_log
+        self._log = context.log
         self._alarms = context.alarms
         self._durability = context.durability
         self._identities = context.peers.identities  # of this node and of all peers with a session
@@ -155,7 +156,7 @@ class MemberChanges:
 
     def advance(self) -> None:
         """Make the next automatic change: record members' data directory ids, or promote a learner."""
-        if self.is_pending:
+        if self.is_pending or self._log.change is not None:
             return
         bound = {
             name: with_directory(member, self._identities[name].directory_id)
@@ -206,6 +207,7 @@ class MemberChanges:
             raise MembershipRefused("this leader has not committed its first entry yet: try again")
         if self._transfer.in_progress:
             raise MembershipRefused("a leadership transfer is in progress")
+        assert self._log.change is None, "a membership change must wait for a segment roll"
         self._wake()
         return self._proposer.proposals.watch(self._clock() + timeout_s, resolve)
 
@@ -224,20 +226,16 @@ class MemberChanges:
         )
         assert changed <= 1, "a membership change must add or remove at most one voter"
         payload = encode(members.values(), self._current.next_number)
-        rolls = self._raft_log.next_rolls(len(payload))
         index, term = self._raft_log.last_index + 1, self._engine.term
         on_applied = partial(self._on_applied, pending, index, term)
-        has_space = self._alarms.ensure_space(len(payload), 1, rolls=rolls)
-        if not (
-            has_space
-            and self._proposer.append(Draft(layout.KIND_MEMBERSHIP, (payload,), len(payload)), on_applied)
-        ):
+        if not self._alarms.ensure_space(len(payload), 1, rolls=False):
             if pending is not None:
                 pending.resolve(self._alarms.refusal())
             return
+        draft = Draft(layout.KIND_MEMBERSHIP, (payload,), len(payload))
+        if self._proposer.append(draft, on_applied, () if pending is None else (pending,)) is None:
+            return
         self._is_own = pending is None
-        if pending is not None:
-            pending.proposed = True
         self._appended()
 
     def _on_applied(self, pending: PendingProposal | None, index: int, term: int, results: object) -> None:

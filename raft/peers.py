@@ -96,7 +96,7 @@ class Peers:
         return "the data directory is new: waiting for the leader to register it in the cluster's membership"
 
     def make_voter(self, raft_log: RaftLog) -> bool:
-        """Persist that this node may vote, if that is now safe. Return whether it did. Raises NoSpace."""
+        """Allow this node to vote, if that is now safe. Return whether it did."""
         if self._hard_state.voter:
             return False
         members, me = self._members, self._node_id

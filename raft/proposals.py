@@ -94,6 +94,7 @@ class ProposalSet:
 
     def __init__(self) -> None:
         self._queue = FairQueue[PendingProposal](TURN_BYTES)
+        self._returned: Sequence[PendingProposal] = ()  # dequeued, but their entry waits for a new segment
         self._in_flight: dict[tuple[int, int], tuple[Sequence[PendingProposal], int, int]] = {}
         self._in_flight_bytes = 0
         self._deadlines: list[tuple[float, int, PendingProposal]] = []
@@ -115,7 +116,7 @@ class ProposalSet:
 
     @property
     def queued_count(self) -> int:
-        return self._queue.count
+        return self._queue.count + len(self._returned)
 
     @property
     def in_flight_count(self) -> int:
@@ -124,7 +125,7 @@ class ProposalSet:
     @property
     def is_empty(self) -> bool:
         """Whether nothing is queued or in flight."""
-        return not (self._in_flight or self._queue.count)
+        return not (self._in_flight or self._queue.count or self._returned)
 
     def offer(
         self, proposal: Proposal, deadline: float, resolve: Callable[[Outcome], None]
@@ -163,6 +164,8 @@ class ProposalSet:
 
     def next_group(self) -> list[PendingProposal]:
         """Dequeue the commands for the next entry; none if they should wait for the entries in flight."""
+        if self._returned and (returned := self.take_returned()):
+            return returned
         if not self._queue.count or self._in_flight_bytes >= IN_FLIGHT_BYTES_MAX:
             return []
         if self._in_flight and self._queue.size < PIPELINE_BYTES:
@@ -181,6 +184,16 @@ class ProposalSet:
             if first.proposal.solo:
                 break
         return group
+
+    def put_back(self, group: Sequence[PendingProposal]) -> None:
+        """Make these commands the next group again."""
+        assert not self._returned, "only one entry can wait for a new segment"
+        self._returned = group
+
+    def take_returned(self) -> list[PendingProposal]:
+        """Dequeue the commands that were put back, and have not timed out."""
+        returned, self._returned = self._returned, ()
+        return [pending for pending in returned if not pending.done]
 
     def proposed(self, index: int, term: int, group: Sequence[PendingProposal], sync_policy: int) -> None:
         """Record that these commands were appended as entry `index` of `term`, under `sync_policy`."""
@@ -211,7 +224,7 @@ class ProposalSet:
     def refuse_queued(self, error: RaftError) -> None:
         """Fail all queued commands with that error."""
         queue, self._queue = self._queue, FairQueue[PendingProposal](TURN_BYTES)
-        for pending in queue:
+        for pending in (*self.take_returned(), *queue):
             pending.resolve(error)
 
     def hasten(self, deadline: float) -> None:
@@ -286,6 +299,7 @@ class Proposer:
         self._wake = context.host.wake
         self._transfer = transfer
         self._log = context.log
+        self._undone: Sequence[PendingProposal] = ()  # their write failed, and its remains are being removed
         self._crowded = 0  # commands that must still arrive alone; see CALM_COUNT
 
     def propose(
@@ -323,21 +337,36 @@ class Proposer:
         while proposals.queued_count and self._may_append() and (group := proposals.next_group()):
             self._append_group(group)
 
-    def append(self, draft: Draft, on_applied: AppliedCallback) -> Frame | None:
-        """Append an entry in the current term (§5.3). Return None, with nothing changed, if the disk is full.
+    def append(
+        self, draft: Draft, on_applied: AppliedCallback, group: Sequence[PendingProposal]
+    ) -> Frame | None:
+        """Append the entry of `group` in the current term (§5.3). Return None if the disk is full.
 
-        Despite preallocation, a full disk can fail the write on a copy-on-write file system.
+        Despite preallocation, a full disk can fail the write on a copy-on-write file system. The commands are
+        then refused in `log_changed`, once no power loss can bring the entry back.
         """
         assert self._engine.is_leader, "only the leader may create new entries"
+        for pending in group:
+            pending.proposed = True
         try:
             return self._raft_log.append_new(draft, self._engine.term, on_applied)
         except NoSpace as error:
             self._alarms.disk_full(error)
+            self._undone = group
             return None
+
+    def log_changed(self, *, had_space: bool) -> None:
+        """Refuse the commands whose write has been undone, or whose new segment found no space."""
+        refused, self._undone = self._undone, ()
+        if not had_space:
+            refused = (*refused, *self.proposals.take_returned())
+        _refuse_for_space(refused, self._alarms, keeps_urgent=False)
 
     def _may_append(self) -> bool:
         """Return whether this node may append commands now."""
         if self._transfer.in_progress:  # the target has to reach the end of this log
+            return False
+        if self._log.change is not None:
             return False
         if self._engine.is_leader_ready:
             return True
@@ -372,17 +401,22 @@ class Proposer:
             if not group or not self._has_space(draft, self._alarms.ensure_urgent_space):
                 _refuse_for_space(group, self._alarms, keeps_urgent=False)
                 return None
+        if needs_space and self._rolls(draft) and not self._log.make_way(starts_segment=True):
+            self.proposals.put_back(group)
+            return None
         index, term, now = self._raft_log.last_index + 1, self._engine.term, self._clock()
-        frame = self.append(draft, partial(self._on_applied, index, term, now))
-        if frame is None:
-            _refuse_for_space(group, self._alarms, keeps_urgent=False)
-        else:
+        frame = self.append(draft, partial(self._on_applied, index, term, now), group)
+        if frame is not None:
             self._stages.appended(index, group[0].queued_at, now)
             self.proposals.proposed(index, term, group, self._durability.policy)
         return frame
 
     def _has_space(self, draft: Draft, ensure: Callable[..., bool]) -> bool:
-        return ensure(draft.size, 1, rolls=draft.rolls or self._log.should_roll(draft.size))
+        return ensure(draft.size, 1, rolls=self._rolls(draft))
+
+    def _rolls(self, draft: Draft) -> bool:
+        """Return whether the entry starts a segment. No other kind does, so elections wait for no roll."""
+        return draft.rolls or self._log.should_roll(draft.size)
 
     def _draft_of(self, group: Sequence[PendingProposal], level: int) -> Draft:
         fragments: list[bytes] = []

@@ -29,9 +29,10 @@ from quorumlog.proto.peer_pb2 import InstallSnapshot, PeerMessage, SnapshotReply
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.progress import Progress, SnapshotProgress, State
-from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
+from quorumlog.storage.errors import Corrupt, NoSpace
 from quorumlog.storage.frame import BadFrame
 from quorumlog.storage.installation import Installation
+from quorumlog.storage.procedure import Procedure
 from quorumlog.storage.segment_header import SegmentHeader
 
 logger = logging.getLogger(__name__)
@@ -228,18 +229,29 @@ class SnapshotReceiver:
     def _keep_log(self, incoming: Incoming) -> None:
         """Replace this node's lost snapshot with the leader's, and keep the log entries after it.
 
-        The entries are kept because this node may have acknowledged them. The disk write blocks the event
-        loop, which is harmless: a node without a snapshot serves no clients.
+        The entries are kept because this node may have acknowledged them.
         """
-        base = incoming.header.base
-        try:
-            self._log.begin_with(incoming.header, bytes(incoming.data))
-        except NoSpace as error:
-            self._alarms.disk_full(error)  # the leader's next request tries again
-            return
-        except SyncFailed as error:
+        self.is_installing = True
+        procedure = Procedure(self._log.beginning_with(incoming.header, bytes(incoming.data)))
+        self._continue_keeping(incoming, procedure, None)
+
+    def _continue_keeping(
+        self, incoming: Incoming, procedure: Procedure, error: BaseException | None
+    ) -> None:
+        if error is not None:
             fail(error)
-        self._incoming = None
+        try:
+            procedure.advance()
+        except NoSpace as problem:
+            self._alarms.disk_full(problem)
+            self.is_installing = False  # the leader's next request tries again
+            self._found_snapshot()  # a repair may have ended meanwhile
+            return
+        if not procedure.is_done:
+            self._worker.submit(procedure.run, partial(self._continue_keeping, incoming, procedure))
+            return
+        base = incoming.header.base
+        self._incoming, self.is_installing = None, False
         logger.warning("no peer retains the entries before %d: this log now starts there", base)
         self._found_snapshot()
         self._reply(incoming.leader_id, base, incoming.size, installed=True)

@@ -1,10 +1,15 @@
-"""Runs fdatasync in a worker thread. Each call covers all entries appended before it."""
+"""The disk worker: it runs the fsyncs of appends, rolls, truncations, term and vote, one at a time.
+
+The term and vote go first, then a roll or truncation, then the entries. An fsync of entries covers all that
+were appended before it.
+"""
 
 from __future__ import annotations
 
 import logging
 import math
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from quorumlog.proto import entry_pb2
@@ -13,6 +18,7 @@ from quorumlog.raft.base.histogram import Histogram
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.storage.errors import NoSpace
 from quorumlog.storage.log import PendingSync
+from quorumlog.storage.procedure import Procedure
 
 logger = logging.getLogger(__name__)
 
@@ -20,26 +26,43 @@ INTERVAL_S: Final = 1.0  # of the policy `interval`
 # A segment's watermark lags one fsync behind. After this idle time one more fsync updates it, so that
 # recovery can tell corruption of the newest entries from a torn tail.
 IDLE_S: Final = 0.5
+RETRY_S: Final = 1.0  # after the disk had no space for the term and vote
 
 
 class Syncer:
-    """Fsyncs the log in a worker thread as the sync policy requires, and calls `on_durable` afterwards.
+    """Gives the worker thread its next fsync, and reports what has become durable.
 
-    The thread also preallocates the next segment's files, so that a segment roll does not block the loop.
+    The thread also preallocates the next segment's files.
     """
 
-    def __init__(self, context: ReplicaContext, on_durable: Callable[[], bool]) -> None:
-        self.histogram = Histogram()  # of the syncs themselves, without the way to and from the worker
-        self.last_s = 0.0  # the duration of the last sync, including its wait for the worker
+    def __init__(
+        self,
+        context: ReplicaContext,
+        on_durable: Callable[[], bool],
+        on_saved: Callable[[float], None],
+        on_changed: Callable[[bool], None],
+    ) -> None:
+        """`on_durable` follows an fsync of entries, and `on_saved(took_s)` a save of the term and vote.
+
+        `on_changed(had_space)` follows a roll or truncation. A roll without space has changed nothing.
+        """
+        self.histogram = Histogram()  # of the entries' syncs, without the way to and from the worker
+        self.last_s = 0.0  # the duration of the last fsync, including its wait for the worker
         self.busy = False  # an fsync is running
         self._log = context.log
         self._raft_log = context.raft_log
+        self._hard_state = context.hard_state
         self._durability = context.durability
+        self._alarms = context.alarms
         self._worker = context.host.sync_worker
         self._clock = context.host.clock
         self._on_durable = on_durable
+        self._on_saved = on_saved
+        self._on_changed = on_changed
         self._ticket: PendingSync | None = None
-        self._began = self._clock()
+        self._saving: Procedure | None = None
+        self._save_at = -math.inf
+        self._began = self._save_began = self._clock()
         self._took_s = 0.0  # written by the worker, read when it is done
         self._mark_is_behind = False
         self._preparing = False
@@ -51,12 +74,12 @@ class Syncer:
 
     @property
     def began(self) -> float:
-        """The time at which the most recent fsync of the log started."""
+        """The time at which the most recent fsync started."""
         return self._began
 
     def busy_s(self, now: float) -> float:
         """Return how long the running fsync has taken."""
-        return now - self._began if self._ticket is not None else 0.0
+        return now - self._began if self.busy else 0.0
 
     def start(self) -> None:
         """Begin an fsync if one is due and none is running."""
@@ -64,16 +87,22 @@ class Syncer:
             self.begin()
 
     def begin(self) -> None:
-        """Begin an fsync, unless one is running."""
-        if self._ticket is None:
-            self._began = self._clock()
-            self._ticket, self.busy = self._log.begin_sync(), True
-            self._worker.submit(self._run, self._done)
+        """Begin the next fsync, unless one is running."""
+        if self.busy:
+            return
+        if self._log.change is not None or not self._hard_state.is_saved:
+            self.continue_changes()
+            return
+        self._began = self._clock()
+        self._ticket, self.busy = self._log.begin_sync(), True
+        self._worker.submit(self._run, self._done)
 
     def deadline(self) -> float:
         """Return when the next fsync is due; infinite if there is nothing to sync, or one is running."""
-        if self._ticket is not None:
+        if self.busy:
             return math.inf
+        if self._log.change is not None or not self._hard_state.is_saved:
+            return self.changes_deadline()
         if self._log.durable_index >= self._raft_log.last_index:
             return self._began + IDLE_S if self._mark_is_behind else math.inf
         policy = self._durability.policy
@@ -81,11 +110,58 @@ class Syncer:
             return math.inf
         return -math.inf if policy == entry_pb2.SYNC_ALWAYS else self._began + INTERVAL_S
 
+    # Term, vote, rolls and truncations
+
+    def changes_deadline(self) -> float:
+        """Like `deadline`, but ignore the entries."""
+        if self.busy:
+            return math.inf
+        if not self._hard_state.is_saved:
+            return self._save_at
+        return math.inf if self._log.change is None else -math.inf
+
+    def continue_changes(self) -> None:
+        """Like `start`, but ignore the entries."""
+        now = self._clock()
+        if self.changes_deadline() > now:
+            return
+        if self._saving is None and not self._hard_state.is_saved:
+            self._saving, self._save_began = Procedure(self._hard_state.saving()), now
+            self._saving.advance()
+        procedure = self._saving or self._log.change
+        assert procedure is not None
+        self._began, self.busy = now, True
+        self._worker.submit(procedure.run, partial(self._stepped, procedure))
+
+    def _stepped(self, procedure: Procedure, error: BaseException | None) -> None:
+        if error is not None:
+            fail(error)
+        now, had_space = self._clock(), True
+        self.busy, self.last_s = False, now - self._began
+        try:
+            procedure.advance()
+        except NoSpace as problem:
+            self._alarms.disk_full(problem)
+            had_space = False
+        if procedure is not self._saving:
+            if procedure.is_done:
+                self._on_changed(had_space)
+        elif procedure.is_done:
+            self._saving, self._save_at = None, -math.inf if had_space else now + RETRY_S
+            if self._hard_state.is_saved:
+                self._on_saved(now - self._save_began)
+        self.continue_changes()
+
+    # Entries
+
     def _run(self) -> None:
         ticket, began = self._ticket, self._clock()
         assert ticket is not None
-        ticket.run()
+        ticket.run(self._progressed)
         self._took_s = self._clock() - began
+
+    def _progressed(self) -> None:
+        self._began = self._clock()  # two slow fsyncs are not a hung one
 
     def _done(self, error: BaseException | None) -> bool:
         ticket, self._ticket, self.busy = self._ticket, None, False
@@ -96,7 +172,9 @@ class Syncer:
         log, before = self._log, self._log.durable_index
         self._mark_is_behind = log.finish_sync(ticket) > before
         took_s = self._took_s
-        if log.durable_index < self._raft_log.last_index:
+        if log.change is not None or not self._hard_state.is_saved:
+            self.continue_changes()
+        elif log.durable_index < self._raft_log.last_index:
             self.start()
         needs_timer = self._on_durable()  # before the bookkeeping, because a writer waits for it
         self.histogram.add(took_s)

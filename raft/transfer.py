@@ -10,6 +10,7 @@ import logging
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Final
 
 from quorumlog.proto.peer_pb2 import PeerMessage, TimeoutNow
 from quorumlog.raft.base.errors import NotLeader, RaftError, TransferFailed
@@ -17,6 +18,8 @@ from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 
 logger = logging.getLogger(__name__)
+
+ELECTION_SYNCS: Final = 6  # the candidate and a voter each wait for a running fsync, then need two
 
 TransferOutcome = str | RaftError  # the new leader's id
 
@@ -35,7 +38,8 @@ class Attempt:
 class Transfer:
     """Runs one leadership transfer at a time. It ends with the new leader's id, or with TransferFailed."""
 
-    def __init__(self, context: ReplicaContext, leader: Leader) -> None:
+    def __init__(self, context: ReplicaContext, leader: Leader, sync_s: Callable[[], float]) -> None:
+        """`sync_s()` is the duration of this node's last fsync."""
         self.campaign_term = 0  # the term in which this node campaigns after TimeoutNow
         self.in_progress = False  # then nothing may be proposed: the target has to reach the end of this log
         self._node_id = context.config.node_id
@@ -46,6 +50,7 @@ class Transfer:
         self._clock = context.host.clock
         self._wake = context.wake
         self._settles_s = 2 * context.config.election_timeout_s_max  # by then the target has won, or will not
+        self._sync_s = sync_s
         self._leader = leader
         self._attempt: Attempt | None = None
 
@@ -124,7 +129,7 @@ class Transfer:
             self._fail(f"the connection to {attempt.target} closed; this node remains the leader")
         elif progress.match >= self._raft_log.last_index:
             attempt.told = True
-            attempt.deadline = min(attempt.deadline, now + self._settles_s)
+            attempt.deadline = min(attempt.deadline, now + self._settles_s + ELECTION_SYNCS * self._sync_s())
             self._network.send(attempt.target, PeerMessage(term=self._engine.term, timeout_now=TimeoutNow()))
 
     def _fail(self, reason: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 from quorumlog.proto.checksum import Buffer
@@ -10,6 +11,7 @@ from quorumlog.storage.errors import SyncFailed
 from quorumlog.storage.format import FRAME_HEADER_BYTES, STARTS_SEGMENT
 from quorumlog.storage.frame import BadFrame, Frame, check_link
 from quorumlog.storage.index import Index
+from quorumlog.storage.procedure import DiskSteps
 from quorumlog.storage.segment import Segment
 from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.store import Store
@@ -73,19 +75,26 @@ class ActiveSegment(Segment):
         """Return the file size needed to append `count` entries with `payload_bytes` in total."""
         return self.store.end + payload_bytes + count * FRAME_HEADER_BYTES
 
-    def cut_after(self, index: int, term: int, chain: int) -> None:
-        """Durably truncate the entries after `index`. Raises SyncFailed or OSError.
-
-        `term` and `chain` are the term and hash of entry `index`. The fsynced position in the header is
-        lowered first, so that recovery after a power loss does not take the shorter file for corruption.
-        """
-        end = self.end_of(index)
-        if end < self.watermark.position:
-            self.watermark.set_both(end)
-            self.sync_data()
+    def forget_after(self, index: int, term: int, chain: int) -> None:
+        """Drop the entries after `index` from memory. `term` and `chain` are that entry's term and hash."""
         self.index.cut(index - self.base + 1)
-        self.store.cut(end)
         self.last_term, self.last_chain = term, chain
+
+    def cutting(self) -> DiskSteps:
+        """Durably truncate the file after the last entry. Raises SyncFailed or OSError.
+
+        The fsynced position in the header is lowered first, so that recovery after a power loss does not take
+        the shorter file for corruption.
+        """
+        end = self.end_of(self.last_index)
+        if end < self.watermark.position:
+            yield partial(self.lower_watermark, end)
+        yield partial(self.store.cut, end)
+
+    def lower_watermark(self, position: int) -> None:
+        """Durably record that the file is fsynced up to `position`, and has no successor."""
+        self.watermark.set_both(position)
+        self.sync_data()
 
     def sync_data(self) -> None:
         """Make everything appended durable. Raises SyncFailed, after which nothing may be trusted."""

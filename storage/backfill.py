@@ -19,8 +19,6 @@ from quorumlog.storage.check import (
     check_snapshot,
 )
 from quorumlog.storage.copy import Copy
-from quorumlog.storage.errors import NoSpace, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.manifest import LogIdentity, Manifest
 from quorumlog.storage.quarantine import SealedFile
@@ -50,8 +48,8 @@ class _LogCopy(Copy):
 class Backfill:
     """Older segments that a node copies from its peers, newest first, to extend its log backwards.
 
-    The entries' hash chain verifies that the segments are contiguous. Log.join can add them to the log once
-    the oldest one starts at entry 1 or has a snapshot.
+    The entries' hash chain verifies that the segments are contiguous. Log.joining can add them to the log
+    once the oldest one starts at entry 1 or has a snapshot.
     """
 
     def __init__(self, directory: SegmentDirectory, identity: LogIdentity, first: SegmentHeader) -> None:
@@ -100,15 +98,15 @@ class Backfill:
         """Rename a downloaded, verified segment and offset index into place. Raises NoSpace, SyncFailed."""
         page = log.content.pread(SEGMENT_HEADER_BYTES, 0)
         header = SegmentHeader.decode(page, self._identity, log.file.base, log.file.name)
-        _place(log)
-        _place(offset_index)
+        log.place()
+        offset_index.place()
         self.headers.append(header)
         self.sizes[header.base] = log.size
         self._following = header
 
     def add_snapshot(self, snapshot: Copy) -> None:
         """Rename the verified and synced copy of the oldest segment's snapshot to its final name."""
-        _place(snapshot)
+        snapshot.place()
         self.snapshots.add(snapshot.file.base)
 
     def discard(self) -> None:
@@ -127,12 +125,3 @@ class Backfill:
             previous_term=first.previous_term,
             previous_chain=first.previous_chain,
         )
-
-
-def _place(copy: Copy) -> None:
-    try:
-        copy.rename()
-    except OSError as error:
-        if error.errno in NO_SPACE_ERRORS:
-            raise NoSpace(f"{copy.file.name}: {error}") from error
-        raise SyncFailed(f"{copy.file.name}: {error}") from error

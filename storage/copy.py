@@ -15,7 +15,7 @@ from quorumlog.storage.watermark import write_stamp
 
 
 class Copy:
-    """A temporary file that receives a peer's copy of a file. Only the log's thread may `rename` it."""
+    """A temporary file that receives a peer's copy of a file."""
 
     def __init__(self, directory: SegmentDirectory, file: SealedFile) -> None:
         """Create an empty temporary file to receive a peer's copy of `file`. Raises NoSpace, SyncFailed."""
@@ -53,12 +53,23 @@ class Copy:
             raise SyncFailed(f"{self._path.name}: fsync: {error}") from error
 
     def rename(self) -> None:
-        """Durably rename the copy to its final name. Raises OSError with nothing changed, or SyncFailed."""
-        self._directory.files.rename(self._path, self._directory.file(self.file.base, self.file.suffix))
+        """Give the copy its final name. Raises NoSpace with nothing changed, or SyncFailed."""
+        try:
+            self._directory.files.rename(self._path, self._directory.file(self.file.base, self.file.suffix))
+        except OSError as error:
+            raise self._translated(error) from error
+
+    def sync_name(self) -> None:
+        """Make the final name durable. Raises SyncFailed."""
         try:
             self._directory.sync()
         except OSError as error:
             raise SyncFailed(f"{self.file.name}: fsync of its directory failed: {error}") from error
+
+    def place(self) -> None:
+        """Durably give the copy its final name. Raises NoSpace with nothing changed, or SyncFailed."""
+        self.rename()
+        self.sync_name()
 
     def discard(self) -> None:
         """Delete the temporary file of an abandoned download from a peer. Raises SyncFailed."""

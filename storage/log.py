@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
@@ -21,6 +22,7 @@ from quorumlog.storage.log_writer import LogWriter, PendingSync
 from quorumlog.storage.manifest import LogIdentity, Manifest
 from quorumlog.storage.offset_index import ActiveOffsetIndex
 from quorumlog.storage.opening import open_directory
+from quorumlog.storage.procedure import DiskSteps, Procedure
 from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.sealed_segments import SealedSegments, SegmentSizes
 from quorumlog.storage.segment import SegmentInfo, file_name, number_of
@@ -82,8 +84,8 @@ class Log(LogWriter):
     repairs whole segments.
 
     One thread appends, truncates, finishes syncs, and begins and ends drops and installations. Any thread may
-    call `read*`, `term_at`, `open_offset_index`, `seal`, `prepare_next`, `PendingSync.run` and the phases of
-    Drop and Installation, but `seal` and those phases must not run concurrently.
+    call `read*`, `term_at`, `open_offset_index`, `seal`, `prepare_next`, `PendingSync.run`, `Procedure.run`
+    and the phases of Drop and Installation, but `seal` and those phases must not run concurrently.
     """
 
     @classmethod
@@ -180,28 +182,31 @@ class Log(LogWriter):
         if base < self._derived.newest_snapshot and not self._derived.has_snapshot(base):
             self.report(Corrupt(file_name(base, "state"), 0, None, "the file is missing"))
 
-    def begin_with(self, header: SegmentHeader, snapshot: bytes) -> None:
+    def beginning_with(self, header: SegmentHeader, snapshot: bytes) -> DiskSteps:
         """Store a peer's snapshot for one of this log's segments, and drop the earlier segments.
 
         This recovers a log whose own snapshots are lost. Raises NoSpace with the log unchanged, or
         SyncFailed.
         """
         assert self.holds_segment(header), f"{header} does not match any segment of this log"
-        self.write_snapshot(header.base, snapshot)
-        self.drop_before(header.base)
+        yield partial(self.write_snapshot, header.base, snapshot)
+        yield from self._dropping(header.base)
 
     def drop_before(self, base: int) -> None:
         """Delete the segments before Raft index `base`, blocking until their files are gone.
 
         `base` must begin a segment that has a snapshot. Raises NoSpace with nothing changed, or SyncFailed.
         """
+        Procedure(self._dropping(base)).finish()
+
+    def _dropping(self, base: int) -> DiskSteps:
         if base == self.first_index:
             return
         drop = self.begin_drop(base)
         try:
-            drop.record()
+            yield drop.record
             self.forget(drop)
-            drop.remove()
+            yield drop.remove
         except SyncFailed as error:
             raise self._fail(error) from error
 
@@ -239,17 +244,19 @@ class Log(LogWriter):
         """Return a Backfill, which collects segments older than this log's first. Raises Corrupt."""
         return Backfill(self._directory, self._identity, self.header_of(self.first_index))
 
-    def join(self, backfill: Backfill) -> None:
+    def joining(self, backfill: Backfill) -> DiskSteps:
         """Prepend older segments that were copied from peers. The caller must have fsynced them.
 
-        Raises OutOfLog if the log start has moved, NoSpace with nothing changed, or SyncFailed.
+        No deletion or installation may run meanwhile. Raises OutOfLog if the log start has moved, NoSpace
+        with nothing changed, or SyncFailed.
         """
         self._check_usable()
         assert backfill.is_whole, f"the log cannot start at segment {backfill.oldest.base} without a snapshot"
         if backfill.joins != self.first_index:
             raise OutOfLog(backfill.joins, self.first_index, self.last_index)
         manifest = backfill.manifest(self._manifest)
-        self._write_manifest(manifest, self._identity)
+        yield partial(self._write_manifest, manifest, self._identity)
+        assert backfill.joins == self.first_index, "the log start must not move while segments are prepended"
         self._manifest = manifest
         for base, size in backfill.sizes.items():
             self._sizes.put(base, size)
@@ -278,7 +285,7 @@ class Log(LogWriter):
         The caller must then call Installation.prepare, `switch_to`, Installation.finish and `end_install`, in
         that order. Meanwhile no append, fsync, sealing or deletion of segments may run.
         """
-        self._check_usable()
+        self._check_writable()
         assert not self._syncs, "cannot install a snapshot during an fsync"
         assert header.base > max(self._derived.newest_snapshot, 1), (
             f"the snapshot to install (entry {header.base}) must be newer than this log's snapshots"
@@ -288,7 +295,7 @@ class Log(LogWriter):
 
     def switch_to(self, installation: Installation) -> None:
         """While installing the leader's snapshot, replace the in-memory log state with an empty log's."""
-        self._check_usable()
+        self._check_writable()
         assert not self._syncs, "cannot install a snapshot during an fsync"
         assert installation.files is not None, "prepare() must be called before switch_to()"
         header = installation.header
@@ -340,7 +347,7 @@ class Log(LogWriter):
         """Create a temporary file for the replacement of a corrupt file. Raises NoSpace or SyncFailed."""
         return Copy(self._directory, file)
 
-    def install_copy(self, copy: Copy, checked: Neighbours | None) -> None:
+    def installing_copy(self, copy: Copy, checked: Neighbours | None) -> DiskSteps:
         """Replace a corrupt sealed file with a verified, fsynced copy, and allow reads of it again.
 
         A segment is verified against its adjacent segments, which `checked` describes. Raises OutOfLog if
@@ -353,18 +360,15 @@ class Log(LogWriter):
         if is_busy or not self._is_sealed(file) or (checked and self.neighbours_of(file.base) != checked):
             raise OutOfLog(file.base, self.first_index, self.last_index)
         try:
-            copy.rename()
-        except OSError as error:
-            if error.errno in NO_SPACE_ERRORS:
-                raise NoSpace(f"{file.name}: {error}") from error
-            raise self._fail(error) from error
+            copy.rename()  # here, so that nothing can truncate or delete the segment after the check
+            if file.suffix == "log":
+                self._sizes.put(file.base, copy.size)
+            elif file.suffix == "state":
+                self._derived.add_snapshot(file.base)  # it may have been missing since before the start
+            self.release_from_quarantine(file)
+            yield copy.sync_name
         except SyncFailed as error:
             raise self._fail(error) from error
-        if file.suffix == "log":
-            self._sizes.put(file.base, copy.size)
-        elif file.suffix == "state":
-            self._derived.add_snapshot(file.base)  # it may have been missing since before the start
-        self.release_from_quarantine(file)
 
     def release_from_quarantine(self, file: SealedFile) -> None:
         """Allow reads of a file again after it has passed verification. The next reader reopens it."""
@@ -421,6 +425,8 @@ class Log(LogWriter):
         self._directory.files.release()
 
     def _close_cleanly(self) -> None:
+        with suppress(NoSpace):  # the roll has changed nothing
+            self._finish_change()
         self.sync()
         self._spare.discard()
         active = self._active

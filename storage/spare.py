@@ -33,8 +33,8 @@ class SpareFiles:
 class Spare:
     """Preallocates the next segment's log and index files, so that a roll cannot run out of disk space.
 
-    Any thread may call `prepare`, which creates the files; the other methods run in the log's thread. During
-    a roll `prepare` does nothing, because the previous pair of files still has the temporary names.
+    Any thread may call `prepare`, which creates the files without an fsync. From `take` to `install` it does
+    nothing, because the previous pair of files still has the temporary names.
     """
 
     def __init__(self, directory: SegmentDirectory, options: LogOptions, prefix: str = PREFIX) -> None:
@@ -63,7 +63,7 @@ class Spare:
         """Preallocate the next segment with at least `min_size` bytes. Raises NoSpace or SyncFailed."""
         with self._lock:
             if self._is_taken:
-                return  # the log's thread has priority; preparing ahead can wait
+                return
             if self._files is None or self._files.allocated < min_size:
                 self._files = None
                 self._files = self._make_any(max(min_size, SEGMENT_HEADER_BYTES), urgent)
@@ -83,7 +83,6 @@ class Spare:
         try:
             log = files.open(self._log_path, create=True)
             log.allocate(0, size)
-            log.fsync()
             index = files.open(self._index_path, create=True)
             Index.create(index, 0, capacity)
         except (OSError, NoSpace) as error:
@@ -99,7 +98,14 @@ class Spare:
         with self._lock:
             spare, self._files, self._is_taken = self._files, None, True
         assert spare is not None
-        write_first_page(spare.log, header, identity)
+        try:
+            write_first_page(spare.log, header, identity)
+        except OSError as error:
+            if error.errno not in NO_SPACE_ERRORS:
+                raise
+            self._unlink()
+            self._is_taken = False
+            raise NoSpace(f"cannot write the header of segment {header.base}: {error}") from error
         return spare
 
     def install(self, spare: SpareFiles, header: SegmentHeader) -> ActiveSegment:

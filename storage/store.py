@@ -31,7 +31,7 @@ class Store:
     def append(self, buffers: Sequence[Buffer], size: int) -> int:
         """Append `buffers`, of `size` bytes in total, and return their position.
 
-        Raises NoSpace with nothing changed, or SyncFailed if a failed write cannot be undone.
+        Raises SyncFailed, or NoSpace with nothing changed; `cut` then makes that durable.
         """
         position = self.end
         try:
@@ -57,10 +57,9 @@ class Store:
             taken = self.file.pwritev(buffers[:MAX_BUFFERS], position)
 
     def _undo(self, error: OSError) -> None:
-        """Durably truncate a failed append, so that it cannot reappear after a power loss."""
+        """Truncate the remains of a failed append."""
         try:
             self.file.truncate(self.end)
-            self._sync(self.file.fsync)
         except OSError as worse:
             raise SyncFailed(f"cannot undo a failed append: {worse}") from error
         self.allocated = self.end

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 from collections.abc import Callable, Generator, Iterator, Mapping
@@ -16,6 +17,7 @@ from hypothesis import HealthCheck, settings
 
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.proto.invariants import enforce
+from quorumlog.raft import loop_guard
 from tests.support.compose import build_image, compose_command
 from tests.support.nodes import NodeCluster
 from tests.support.object_store import WEED, Seaweed
@@ -43,6 +45,8 @@ class HasLogs(Protocol):
         """What its nodes said last."""
 
 
+os.environ[loop_guard.VARIABLE] = "1"  # for node processes
+loop_guard.enforce()
 enforce()  # every change of an object with invariants is checked
 
 # The clusters that a test uses, kept with the test for the report of its failure.

@@ -22,7 +22,7 @@ async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: 
     A topic's files are added to the archive only if all of its orders succeed. Raises OSError.
     """
     archive = log.archive
-    archive.prepare()
+    await asyncio.to_thread(archive.prepare)
     child = python_child(MODULE, str(archive.directory.path.parent), str(bytes_per_s))
     process = subprocess.Popen(  # noqa: ASYNC220 - within a millisecond or two
         child.command,

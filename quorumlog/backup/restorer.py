@@ -202,7 +202,9 @@ def _make_directory(path: Path, node_id: str, cluster: str, state: entry_pb2.Sta
     cluster_id = blake2b(cluster.encode(), digest_size=CLUSTER_ID_BYTES).digest()
     log = Log.open(directory.group, directory.log_identity(cluster_id))
     try:
-        directory.open_hard_state(log).become_voter()
+        hard_state = directory.open_hard_state(log)
+        hard_state.become_voter()
+        hard_state.save()
         chain = first_chain(cluster_id, 0)
         header = SegmentHeader(state.log_start, 0, chain, state.log_start - 1, ordinal=2)
         log.install(header, state.SerializeToString(deterministic=True))

@@ -31,12 +31,14 @@ RETRY_S: Final = 10.0  # after no peer could help, or the disk was full
 class Backfiller:
     """Copies older segments from peers to a new node. All methods and callbacks run on one thread."""
 
-    def __init__(self, context: ReplicaContext, is_installing: Callable[[], bool]) -> None:
+    def __init__(self, context: ReplicaContext, is_start_moving: Callable[[], bool]) -> None:
+        """`is_start_moving()` says whether a snapshot is being installed, or old segments deleted."""
+        self.is_joining = False  # the new start of the log is being saved
         self._context = context
         self._log = context.log
         self._sessions = context.peers.sessions
         self._clock = context.host.clock
-        self._is_installing = is_installing
+        self._is_start_moving = is_start_moving
         self._runner = ScriptRunner(context, self._ended)
         self._backfill: Backfill | None = None  # the segments received so far
         self._next_at = -math.inf
@@ -86,9 +88,13 @@ class Backfiller:
             is_added = yield from self._add_segment(backfill)
             if not is_added or backfill.joins != self._log.first_index:
                 return False
-        if self._is_installing():
+        if self._is_start_moving():
             return False
-        self._log.join(backfill)
+        self.is_joining = True
+        try:
+            yield from self._log.joining(backfill)
+        finally:
+            self.is_joining = False
         self._backfill = None
         logger.info("copied older segments from peers: the log now starts at entry %d", self._log.first_index)
         for base, next_base in pairwise(sorted(backfill.sizes)):

@@ -80,9 +80,6 @@ RETRY_S: Final = 5.0  # after a failed transfer, which has paused writes
 BACKOFF_S_MIN: Final = 10.0
 BACKOFF_S_MAX: Final = 3600.0
 BACKOFF_FACTOR: Final = 4
-# Saving a term and a vote takes up to six fsyncs on the event loop. With fsyncs this slow, a leader first
-# redirects its clients, which would otherwise wait for all six.
-BLOCKING_S: Final = 0.2
 
 
 class DiskHandover:
@@ -108,7 +105,7 @@ class DiskHandover:
         self._comparison.reset()
         self._full_count = self._context.alarms.full_count
         self._has_space_until: dict[str, float] = {}
-        self._full_until = self._retry_at = self._redirects_until = -math.inf
+        self._full_until = self._retry_at = -math.inf
         self._last_target = ""
 
     @property
@@ -116,11 +113,6 @@ class DiskHandover:
         """Whether the disk is full, or is still slow after this node gave up leadership because of it."""
         is_slow = self._was_slow and self._syncer.last_s >= SLOW_S
         return is_slow or not self._has_space(FREE_BYTES_MIN)
-
-    @property
-    def is_redirecting(self) -> bool:
-        """Whether this node just gave up leadership, and must stay responsive to redirect its clients."""
-        return self._clock() < self._redirects_until
 
     def on_heartbeat(self) -> None:
         """Check this leader's disk, and transfer leadership if it stays full or slow."""
@@ -133,8 +125,6 @@ class DiskHandover:
             self._leave_full_disk(now)
         elif faster and now >= self._backoff_until and self._begin(faster, "slow", backs_off=True):
             self._was_slow = True
-            if max(self._comparison.delay_s, self._syncer.last_s) >= BLOCKING_S:
-                self._redirects_until = now + self._timeout_s
 
     def on_request(self, peer_id: str) -> None:
         """Tell the leader whether this node has the disk space to replace it."""

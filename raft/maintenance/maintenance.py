@@ -63,11 +63,11 @@ class Maintenance:
         """
         self.confirmations = Confirmations(context.config.directory_id)
         self.exchange = ConfirmationExchange(context, leader, self.confirmations)
-        self.retention = Retention(context, leader, cluster_clock)
+        self.retention = Retention(context, leader, cluster_clock, lambda: self.backfiller.is_joining)
         self.sealer = Sealer(context)
         self.scrubber = Scrubber(context)
         self.repairer = Repairer(context, repaired, leader_commit)
-        self.backfiller = Backfiller(context, is_installing)
+        self.backfiller: Backfiller = Backfiller(context, lambda: is_installing() or self.retention.busy)
         self.segment_server = SegmentServer(context)
         self.archive_keeper = ArchiveKeeper(context)
         self.archive_replicator = ArchiveReplicator(context, leader)
@@ -86,8 +86,8 @@ class Maintenance:
 
     @property
     def is_writing(self) -> bool:
-        """Whether a file is being sealed or deleted."""
-        return self.sealer.busy or self.retention.busy
+        """Whether a file is being sealed or deleted, or older segments are being prepended."""
+        return self.sealer.busy or self.retention.busy or self.backfiller.is_joining
 
     def peer_connected(self) -> None:
         """Retry fetching missing or corrupt files, since a newly connected peer may have copies."""

@@ -177,7 +177,7 @@ class Repairer:
         copy = self._copy = yield partial(log.begin_copy, file)
         yield partial(copy.write, check.log.index_bytes)
         yield copy.sync
-        log.install_copy(copy, check.log.neighbours)
+        yield from log.installing_copy(copy, check.log.neighbours)
         self._copy = None
         return True
 
@@ -196,7 +196,7 @@ class Repairer:
             logger.error("the replacement file from %s is also corrupt: %s", peer_id, corruption)
             return False
         yield copy.sync
-        log.install_copy(copy, check.log.neighbours if check.log is not None else None)
+        yield from log.installing_copy(copy, check.log.neighbours if check.log is not None else None)
         self._copy = None
         logger.log(_level_of(file), "%s: copied from %s, %d bytes", file.name, peer_id, copy.size)
         yield from self._check_index(check)

@@ -75,8 +75,16 @@ class RetentionClock:
 class Retention:
     """Deletes this node's segments before the replicated log start index, one deletion at a time."""
 
-    def __init__(self, context: ReplicaContext, leader: Leader, cluster_clock: ClusterClock) -> None:
+    def __init__(
+        self,
+        context: ReplicaContext,
+        leader: Leader,
+        cluster_clock: ClusterClock,
+        is_joining: Callable[[], bool],
+    ) -> None:
+        """`is_joining()` says whether a backfill is moving the start of the log."""
         host = context.host
+        self._is_joining = is_joining
         self._log = context.log
         self._machine = context.machine
         self._worker = host.seal_worker
@@ -146,7 +154,7 @@ class Retention:
 
     def _follow(self) -> None:
         """Start deleting the segments before the replicated log start index."""
-        if self._drop is not None:
+        if self._drop is not None or self._is_joining():
             return
         start = self._machine.log_start
         bases = self._log.bases

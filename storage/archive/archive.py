@@ -23,6 +23,7 @@ from quorumlog.storage.files import NO_SPACE_ERRORS, File, OsFiles, opening_to_r
 from quorumlog.storage.format import new_archive_sum
 from quorumlog.storage.loader import Loader
 from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.procedure import DiskSteps
 from quorumlog.storage.quarantine import Quarantine, SealedFile
 from quorumlog.storage.segment_directory import SegmentDirectory
 
@@ -286,13 +287,9 @@ class Archive:
             raise kind(f"{file.name}: {error}") from error
         return Copy(self.directory, file)
 
-    def install_copy(self, copy: Copy, _checked: object = None) -> None:
+    def installing_copy(self, copy: Copy, _checked: object = None) -> DiskSteps:
         """Rename a verified and synced copy to its final name. Raises NoSpace or SyncFailed."""
-        try:
-            copy.rename()
-        except OSError as error:
-            kind = NoSpace if error.errno in NO_SPACE_ERRORS else SyncFailed
-            raise kind(f"{copy.file.name}: {error}") from error
+        yield copy.place
         self.release_from_quarantine(copy.file)
         self.found(copy.file.base)
 

@@ -33,7 +33,7 @@ from functools import partial
 from pathlib import Path
 
 from quorumlog.proto.checksum import Buffer
-from quorumlog.storage.files import MAX_BUFFERS, DirectoryEntry, File, Lock
+from quorumlog.storage.files import MAX_BUFFERS, DirectoryEntry, File, Lock, check_sync
 from quorumlog.storage.stamp import Stamp
 
 PAGE_BYTES = 4096
@@ -382,6 +382,7 @@ class SimulatedDisk:
 
     def sync_directory(self, path: Path) -> None:
         """See storage.files."""
+        check_sync()
         self.change(Step("sync_directory", path))
         for change in self.changes:
             if change.directory == path:
@@ -499,6 +500,7 @@ class SimulatedFile:
         self._inode.store_pages()
 
     def _sync(self, operation: str) -> None:
+        check_sync()
         try:
             self._disk.change(Step(operation, self._path))
         except OSError:

@@ -59,6 +59,10 @@ def overdue(node: Node, now: float) -> Iterator[str]:
     replica = node.replica
     assert replica is not None
     yield from _waiting(replica, now)
+    if not (replica.context.may_append or replica.syncer.busy) and replica.syncer._save_at < now:
+        yield "term, roll or truncation"
+    if replica.context.may_append and (replica.follower._waiting or replica.context.outbox._held):
+        yield "messages that have waited for the disk"
     if replica.snapshots.is_installing:
         return
     yield from _repair(replica, now)
@@ -102,10 +106,11 @@ def _consensus(replica: Replica, now: float) -> Iterator[str]:
 def _disk(replica: Replica, now: float) -> Iterator[str]:
     syncer, sealer, log = replica.syncer, replica.maintenance.sealer, replica.log
     policy = replica.context.durability.policy
-    if not syncer.busy and policy == entry_pb2.SYNC_ALWAYS and log.durable_index < log.last_index:
+    is_free = not syncer.busy and replica.context.hard_state.is_saved
+    if is_free and policy == entry_pb2.SYNC_ALWAYS and log.durable_index < log.last_index:
         yield "sync"
     is_durable = policy != entry_pb2.SYNC_OS and log.durable_index >= log.last_index
-    if not syncer.busy and is_durable and syncer._mark_is_behind and syncer._began + 0.5 < now:
+    if is_free and is_durable and syncer._mark_is_behind and syncer._began + 0.5 < now:
         yield "sync"
     if sealer._queue and not sealer.busy and sealer._retry_at < now:
         yield "sealer"
@@ -114,7 +119,7 @@ def _disk(replica: Replica, now: float) -> Iterator[str]:
     if is_stalled != (Alarm.DISK_STALLED in replica.alarms.raised) and watch._poll_at < now:
         yield "disk"
     if (
-        not replica.leader.leads_others
+        is_free
         and not replica.context.hard_state.is_prepared
         and replica.hard_state_reserve._prepare_at < now
     ):

@@ -13,6 +13,7 @@ from collections.abc import Callable, Coroutine, Generator
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from quorumlog.raft.loop_guard import blocking_allowed
 from tests.explore.simulation.events import Events, Handle, get_running, set_running
 
 
@@ -79,7 +80,8 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
             if done.cancelled():
                 return
             try:
-                done.set_result(func(*args))
+                with blocking_allowed():
+                    done.set_result(func(*args))
             except Exception as error:  # noqa: BLE001 (whatever it is, the caller gets it)
                 done.set_exception(error)
 

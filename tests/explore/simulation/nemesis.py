@@ -60,6 +60,14 @@ MIXES: Final[Mapping[str, Weights]] = {
     "power": {"power": 4, "power-all": 2, "kill": 1},
     "power-all": {"power-all": 3, "restart-all": 1, "slow-disk": 2},
     "slow-disks": {"slow-disk": 5, "break": 1, "kill": 1, "isolate-leader": 1, "power": 1},
+    "all-disks-slow": {
+        "slow-all-disks": 4,
+        "kill": 1,
+        "power": 1,
+        "isolate-leader": 1,
+        "transfer": 1,
+        "stop": 1,
+    },
     "lone-copies": {"lone-copy": 4, "isolate-leader": 2, "slow-disk": 2, "transfer": 0.5},
     "disk-errors": {"fsync-error": 3, "write-error": 2, "full-disk": 3, "short-writes": 1, "power": 1},
     "one-sided": {"one-way": 5, "half-open": 3, "break": 1},
@@ -761,6 +769,14 @@ class Nemesis:
 
     def _do_slow_disk(self) -> bool:
         self._slow_down(self._node(), self.random.choice((0.05, 0.2, 0.5, 1.0, 3.0)), 2 * self._while())
+        return True
+
+    def _do_slow_all_disks(self) -> bool:
+        """As on throttled volumes: rolls, truncations and votes then outlast many other events."""
+        slowest_s = self.random.choice((0.05, 0.2, 0.5, 2.0))
+        seconds = 2 * self._while() + 4 * slowest_s
+        for node in self.cluster.nodes.values():
+            self._slow_down(node, slowest_s, seconds)
         return True
 
     def _do_fsync_error(self) -> bool:

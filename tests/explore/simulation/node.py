@@ -101,9 +101,11 @@ class ObservedHardState(HardState):
         self._node = node
         node.cluster.history.hard_state_loaded(node, self.term, self.vote)
 
-    def save(self, term: int, vote: str | None) -> None:
-        super().save(term, vote)
-        self._node.cluster.history.hard_state_saved(self._node, term, vote)
+    def saving(self):
+        term, vote = self.term, self.vote
+        yield from super().saving()
+        if hasattr(self, "_node"):  # not in the constructor
+            self._node.cluster.history.hard_state_saved(self._node, term, vote)
 
 
 class Process:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from types import SimpleNamespace
@@ -30,7 +31,7 @@ from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.invariants import enforce
 from quorumlog.raft import consensus as consensus_module
 from quorumlog.raft import engine as engine_module
-from quorumlog.raft import event_loop
+from quorumlog.raft import event_loop, loop_guard
 from quorumlog.raft.network import transport as transport_module
 from quorumlog.storage import keyring
 from quorumlog.storage.archive.request import Outcome, RewriteRequest
@@ -113,40 +114,47 @@ class Worker:
         self._loop = loop
         self._guard = guard
         self._free_at = 0.0
+        self._jobs: deque[tuple[Any, ...]] = deque()  # not answered yet
+        self._is_stopped = False
 
     def submit(self, work: Callable[[], None], done: Callable[[BaseException | None], None]) -> None:
+        if self._is_stopped:
+            return
         node, now = self._loop.node, self._loop.time()
         start = max(self._free_at, now)
         self._free_at = end = start + node.cluster.draw(node.disk_delay or node.cluster.conditions.disk_delay)
         effect = end if node.cluster.random.random() < 0.5 else node.cluster.random.uniform(start, end)
         result: list[BaseException | None] = []
+        self._jobs.append((work, done, result))
         self._loop.call_at(effect, self._work, work, result)
-        self._loop.call_at(end, self._answer, work, done, result)
+        self._loop.call_at(end, self._answer)
 
     def end(self) -> None:
         """There is no thread that would have to end."""
 
     def stop(self) -> None:
-        """Nothing is left to be done: the engine has drained before."""
+        """Finish the submitted work at once, and take no more."""
+        self._is_stopped = True
+        for work, _, result in self._jobs:
+            self._work(work, result)
+            self._loop.call_soon(self._answer)
 
     def _work(self, work: Callable[[], None], result: list[BaseException | None]) -> None:
         if result:
             return  # done already: a pause that ended let the answer pass
         try:
-            work()
+            with loop_guard.blocking_allowed():
+                work()
         except Exception as error:  # noqa: BLE001 (whatever it is, the loop must hear of it)
             result.append(error)
         else:
             result.append(None)
 
-    def _answer(
-        self,
-        work: Callable[[], None],
-        done: Callable[[BaseException | None], None],
-        result: list[BaseException | None],
-    ) -> None:
-        self._work(work, result)
-        self._guard(partial(done, result[0]))
+    def _answer(self) -> None:
+        if self._jobs:
+            work, done, result = self._jobs.popleft()
+            self._work(work, result)
+            self._guard(partial(done, result[0]))
 
 
 BATCHES_AT_ONCE: Final = 10
@@ -157,7 +165,8 @@ async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: 
     loop = get_running()
     assert isinstance(loop, NodeLoop)
     archive, cluster = log.archive, loop.node.cluster
-    archive.prepare()
+    with loop_guard.blocking_allowed():
+        archive.prepare()
     segments = SegmentDirectory(archive.directory.files, archive.directory.path.parent / "log")
     file_bytes = cluster.random.choice((500, 5_000, 1 << 20))
     outcomes: list[Outcome] = []
@@ -173,7 +182,8 @@ async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: 
         raise
     archive.adopt_all(orders, outcomes)
     archive.remove_unfinished("process")
-    archive.directory.sync()
+    with loop_guard.blocking_allowed():
+        archive.directory.sync()
     return outcomes
 
 
@@ -217,6 +227,7 @@ def install() -> None:
     vars(Deadline)["after"].__func__.__defaults__ = (monotonic,)
     Deadline.__init__.__defaults__ = (monotonic,)
     enforce()
+    loop_guard.enforce()
 
 
 __all__ = ["Worker", "install", "stage"]

@@ -29,6 +29,7 @@ from quorumlog.node.config.data_directory import (
 from quorumlog.raft.maintenance import confirmation_file as recorder
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.log import Log
+from quorumlog.storage.procedure import Procedure
 from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.stamp import NO_STAMP, Stamp, stamp_of
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
@@ -134,7 +135,7 @@ def test_an_older_segment_that_is_repaired_by_a_peers_copy_is_this_directorys(tm
     copy = log.begin_copy(SealedFile(base, "log"))
     copy.write((tmp_path / "data" / "group-0" / "log" / f"{base:020}.log").read_bytes())
     copy.sync()
-    log.install_copy(copy, None)
+    Procedure(log.installing_copy(copy, None)).finish()
     log.truncate_from(2)  # it is the last one again
     log.close()
     start(tmp_path / "data")[0].close()

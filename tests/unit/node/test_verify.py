@@ -49,7 +49,8 @@ def make(tmp_path: Path, others: int = 0) -> Path:
     for number in range(others):
         made.one(create(f"other-{number}"))
     state.become_voter()
-    state.save(3, "n1")
+    state.change(3, "n1")
+    state.save()
     made.log.close()
     return found.path
 

@@ -116,11 +116,12 @@ class Story(Cluster):
             return arrives
 
         self.network.watch = watch  # type: ignore[method-assign]
-        self.network.intercept = lambda sender, receiver, message: False
+        self.network.intercept = lambda sender, _, message: sender != "n1" and message.HasField("pre_vote")
         self.on_ended = lambda node: self.observe(node)  # type: ignore[assignment, arg-type]
         self.retention = retention
         self.start()
         self.run(2.0)
+        self.network.intercept = lambda sender, receiver, message: False
 
     def make_node(self, name: str) -> Node:
         node = super().make_node(name)
@@ -190,6 +191,7 @@ class Story(Cluster):
             names = {found: leader, leader: found}
         for line in self.written[self._any_from :]:
             if isinstance(line, Line):
+                line.text = re.sub(r"(?<=I am )n\d", lambda name: names.get(name[0], name[0]), line.text)
                 line.nodes = [names.get(name, name) for name in line.nodes]
                 line.receivers = [names.get(name, name) for name in line.receivers]
         check_transcript(test, [str(line) for line in joined(self.written)], DIRECTORY)

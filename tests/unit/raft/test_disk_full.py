@@ -106,7 +106,7 @@ class TestElections:
 
     @pytest.mark.parametrize("rolls", [False, True])
     def test_a_candidate_has_room_for_its_first_entry_before_it_stands(self, rolls: bool) -> None:
-        """Also if that entry would begin a segment, since new files take space."""
+        """Also if the segment is full, so that its index has to grow."""
         cluster = Cluster(
             1, seed=3, options=LogOptions(segment_bytes=32 << 10, segment_entries=4, reserve_bytes=0)
         )
@@ -119,7 +119,7 @@ class TestElections:
         cluster.run_until(lambda: up(node).context.hard_state.is_prepared)
         node.kill()
         node.start()
-        assert up(node).raft_log.next_rolls(0) == rolls
+        assert up(node).log.should_roll(0) == rolls
         fill(node)
         cluster.run(5)
         assert node.running
@@ -204,6 +204,7 @@ class TestHardState:
     def hard_state(self, disk: SimulatedDisk) -> HardState:
         state = HardState(disk, Path("/data/term"), bytes(range(16)), is_new=True)
         state.become_voter()
+        state.save()
         return state
 
     def test_two_saves_need_no_more_space_once_they_are_prepared(self) -> None:
@@ -211,8 +212,10 @@ class TestHardState:
         state = self.hard_state(disk)
         state.prepare()
         disk.capacity = disk.used()
-        state.save(1, None)
-        state.save(1, "n2")
+        state.change(1, None)
+        state.save()
+        state.change(1, "n2")
+        state.save()
         assert SPARES == 2
         again = HardState(disk.after_kill(), Path("/data/term"), bytes(range(16)), is_new=False)
         assert (again.term, again.vote, again.voter) == (1, "n2", True)
@@ -224,7 +227,8 @@ class TestHardState:
         disk.capacity = disk.used()
         state = HardState(disk, Path("/data/term"), bytes(range(16)), is_new=False)
         state.prepare()
-        state.save(1, "n2")
+        state.change(1, "n2")
+        state.save()
 
     def test_without_room_nothing_is_prepared(self) -> None:
         disk = SimulatedDisk()
@@ -242,9 +246,10 @@ class TestHardState:
         if operation != "allocate":
             state.prepare()
         disk.fail(operation, errno.EIO)
+        state.change(3, None)
         with pytest.raises(storage_errors.SyncFailed):
-            state.prepare() if operation == "allocate" else state.save(3, None)
-        assert state.term == 0
+            state.prepare() if operation == "allocate" else state.save()
+        assert (state.saved_term, state.is_saved) == (0, False)
 
 
 def test_an_fsync_error_ends_the_node_and_the_cluster_goes_on() -> None:

@@ -34,7 +34,9 @@ def load(cluster: Cluster, seconds: float, size: int = 100, interval_s: float = 
 
 
 def write_until_refused(cluster: Cluster) -> None:
-    while not any(isinstance(outcome, NoSpace) for outcome in cluster.outcomes):
+    """Stop early if the leader has noticed its full disk by itself."""
+    leader = cluster.leader
+    while cluster.leader is leader and not any(isinstance(outcome, NoSpace) for outcome in cluster.outcomes):
         load(cluster, 0.05, 3000, 0.05)
 
 
@@ -116,22 +118,12 @@ class TestSlowDisk:
         cluster.check()
 
     def test_callers_get_their_outcome_before_the_term_is_saved(self, cluster: Cluster) -> None:
-        """Saving it blocks the event loop for several fsyncs."""
         old, before = cluster.await_leader(), term(cluster)
         old.disk_delay = (2.0, 2.0)
         load(cluster, 3.5)
-        assert up(old).context.hard_state.term == before
+        assert up(old).context.hard_state.saved_term == before
+        assert up(old).engine.leader_id == cluster.await_leader().name != old.name
         assert up(old).proposer.proposals.deadline() == float("inf")
-
-    def test_clients_get_a_turn_between_saving_the_term_and_replacing_its_spare_file(self, cluster):
-        old, before = cluster.await_leader(), term(cluster)
-        hard_state = up(old).context.hard_state
-        old.disk_delay = (1.5, 1.5)
-        load(cluster, 3.5)
-        cluster.run_until(lambda: hard_state.term > before, 10)
-        cluster.run(0.5)
-        assert not hard_state.is_prepared
-        cluster.run_until(lambda: hard_state.is_prepared, 10)
 
     @pytest.mark.sample(2)
     @pytest.mark.parametrize("sync_s", [(0.5, 0.5), (0.01, 1.0)])
@@ -167,7 +159,7 @@ class TestSlowDisk:
                 node.disk_delay = (0.5, 0.5) if node is cluster.leader else None
             load(cluster, 1, interval_s=0.5)
             terms.append(term(cluster))
-        assert terms[0] < terms[80] == terms[-1]
+        assert 0 < terms[-1] - terms[0] <= 9  # each node then pauses for 10, 40 and 160 s
 
 
 class TestElections:
@@ -188,13 +180,13 @@ class TestElections:
         cluster.await_leader().kill()
         assert cluster.await_leader() is not sick
 
-    def test_a_node_without_space_for_a_vote_promises_none_and_stands_itself(self, cluster: Cluster) -> None:
-        sick = followers(cluster)[0]
+    def test_one_spare_file_is_enough_for_a_term_and_a_vote(self, cluster: Cluster) -> None:
+        sick, healthy = followers(cluster)
         cluster.run_until(lambda: up(sick).context.hard_state.is_prepared)
         sick.disk.unlink(up(sick).context.hard_state._ready.pop())
         fill(sick)
         cluster.await_leader().kill()
-        assert cluster.await_leader() is sick
+        assert cluster.await_leader() is healthy
 
 
 @pytest.mark.parametrize("direction", ["inbound", "outbound"])

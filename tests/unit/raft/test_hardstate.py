@@ -29,7 +29,8 @@ def test_what_was_saved_is_there_again(tmp_path: Path) -> None:
     state = opened(path, is_new=True)
     state.become_voter()
     for term, vote in ((1, None), (1, "n2"), (7, "a-node-with-ä")):
-        state.save(term, vote)
+        state.change(term, vote)
+        state.save()
         again = opened(path)
         assert (again.term, again.vote, again.voter) == (term, vote, True)
 
@@ -38,12 +39,14 @@ def test_a_directory_that_may_not_vote_yet_remembers_that(tmp_path: Path) -> Non
     """Hazard 10: a term that it heard of does not make a wiped node a voter."""
     path = tmp_path / "term"
     state = opened(path, is_new=True)
-    state.save(4, None)
+    state.change(4, None)
+    state.save()
     assert not opened(path).voter
     with pytest.raises(AssertionError, match="only a voter may vote"):
-        state.save(5, "n1")
+        state.change(5, "n1")
     state.become_voter()
     state.become_voter()
+    state.save()
     assert (opened(path).term, opened(path).voter) == (4, True)
 
 
@@ -76,7 +79,8 @@ def test_a_file_of_version_1_is_a_voters(tmp_path: Path) -> None:
     path.write_bytes(body + struct.pack("<I", masked(crc32c(body))))
     state = opened(path)
     assert (state.term, state.vote, state.voter) == (9, "n3", True)
-    state.save(10, "n1")
+    state.change(10, "n1")
+    state.save()
     again = opened(path)
     assert (again.term, again.vote, again.voter) == (10, "n1", True)
 
@@ -93,7 +97,8 @@ def test_every_flipped_bit_and_every_cut_refuses_to_start(tmp_path: Path) -> Non
     path = tmp_path / "term"
     state = opened(path, is_new=True)
     state.become_voter()
-    state.save(1234567, "n3")
+    state.change(1234567, "n3")
+    state.save()
     content = path.read_bytes()
     for position in range(len(content) * 8):
         flipped = bytearray(content)
@@ -113,12 +118,14 @@ def test_every_flipped_bit_and_every_cut_refuses_to_start(tmp_path: Path) -> Non
 def test_the_term_never_falls_and_a_vote_is_given_once(tmp_path: Path) -> None:
     state = opened(tmp_path / "term", is_new=True)
     state.become_voter()
-    state.save(5, "n1")
+    state.change(5, "n1")
+    state.save()
     with pytest.raises(AssertionError, match="must not decrease"):
-        state.save(4, None)
+        state.change(4, None)
     with pytest.raises(AssertionError, match="second vote"):
-        state.save(5, "n2")
-    state.save(5, "n1")
+        state.change(5, "n2")
+    state.change(5, "n1")
+    state.save()
 
 
 @pytest.mark.parametrize(

@@ -513,6 +513,7 @@ class TestLeadersAndChanges:
         wiped = join(cluster, wiped.name)
         add(cluster, leader, wiped.name)
         cluster.run_until(lambda: is_voter(cluster, wiped.name))
+        cluster.run(1.0)  # two nodes that dial each other at the same moment have to try again
         hand_over(cluster, leader, wiped)
         away.start()
         cluster.run_until(lambda: up(away).engine.leader_id == wiped.name)

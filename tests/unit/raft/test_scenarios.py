@@ -326,15 +326,16 @@ class TestDurability:
         old = cluster.await_leader()
         cluster.run_until(cluster.converged)
         base, term = up(old).raft_log.last_index, up(old).engine.term
-        old.disk_delay = (3.0, 3.0)
         cluster.isolate(old.name)
         cluster.propose(old)
-        cluster.run(0.1)  # written and its sync begun
-        assert up(old).log.durable_index == base < up(old).raft_log.last_index
+        cluster.run(0.1)
+        log = up(old).log
+        pending = log.begin_sync()  # the disk worker saves the new term only after its own sync
+        pending.run()
         cluster.run_until(lambda: cluster.leader not in (None, old))
         cluster.heal()
-        cluster.run_until(lambda: up(old).raft_log.term_at(base + 1) not in (None, term), seconds=2.5)
-        assert up(old).log.durable_index == base
+        cluster.run_until(lambda: log.last_index == base or log.last_term > term, step_s=0.0002)
+        assert log.finish_sync(pending) == base
         cluster.run_until(cluster.converged, seconds=60.0)
         cluster.check()
 
@@ -703,7 +704,7 @@ class TestWhatAReviewFound:
         lost = []
         for _ in range(6):
             lost.append(cluster.propose(old, size=70_000, timeout_s=60.0))
-            cluster.run(0.001)
+            cluster.run(0.03)  # each starts a segment
         assert up(old).proposer.proposals.in_flight_count >= 3
         cluster.run_until(lambda: cluster.leader not in (None, old))
         cluster.heal()

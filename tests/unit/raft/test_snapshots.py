@@ -13,6 +13,7 @@ from quorumlog.raft import snapshot
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, OutcomeUnknown
 from quorumlog.raft.base.proposal import Committed
+from quorumlog.raft.loop_guard import blocking_allowed
 from quorumlog.raft.progress import State
 from quorumlog.raft.replica import Replica
 from quorumlog.storage.frame import BadFrame
@@ -40,7 +41,8 @@ def drop(node: Node, segments: int = 1) -> int:
     """Drop all sealed segments but the last few; return the new start."""
     log = up(node).log
     base = [base for base in log.bases if log.has_snapshot(base)][-segments]
-    log.drop_before(base)
+    with blocking_allowed():
+        log.drop_before(base)
     return base
 
 

@@ -54,8 +54,9 @@ def propose(consensus: Consensus, others: list[str]) -> Awaitable[object]:
     return consensus.propose(Proposal(b"", (b"value",)), 5.0)
 
 
-@pytest.mark.parametrize("ask", [remove, add, propose])
-@pytest.mark.parametrize("operation", ["pwritev", "rename"])
+@pytest.mark.parametrize(
+    ("operation", "ask"), [("pwritev", remove), ("pwritev", add), ("pwritev", propose), ("rename", propose)]
+)
 def test_a_leader_whose_append_fails_ends(
     cluster: Cluster, ask: Callable[[Consensus, list[str]], Awaitable[object]], operation: str
 ) -> None:

@@ -9,6 +9,7 @@ import pytest
 
 from quorumlog.storage.errors import SnapshotLost
 from quorumlog.storage.log import Log
+from quorumlog.storage.procedure import Procedure
 from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.snapshot import encode_snapshot
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
@@ -41,7 +42,7 @@ def repair(log: Log, base: int) -> None:
     copy = log.begin_copy(SealedFile(base, "state"))
     copy.write(encode_snapshot(base, snapshot_of(base)))
     copy.sync()
-    log.install_copy(copy, None)
+    Procedure(log.installing_copy(copy, None)).finish()
 
 
 def test_the_newest_snapshot_that_can_be_used_and_the_first_one_are_missed() -> None:
@@ -80,7 +81,7 @@ def test_a_snapshot_of_another_log_is_refused() -> None:
         model.append(6, rolls=True)
     assert not log.holds_segment(model.log.header_of(5))
     with pytest.raises(AssertionError, match="any segment of this log"):
-        log.begin_with(model.log.header_of(5), snapshot_of(5))
+        Procedure(log.beginning_with(model.log.header_of(5), snapshot_of(5))).finish()
 
 
 @pytest.mark.slow
@@ -99,7 +100,7 @@ def test_a_crash_while_the_log_takes_a_leaders_snapshot_costs_no_entry(
         rng = random.Random(step)
         disk.kill_at(step, rng)
         try:
-            log.begin_with(log.header_of(5), snapshot_of(5))
+            Procedure(log.beginning_with(log.header_of(5), snapshot_of(5))).finish()
         except PowerCut:
             disk = disk.after_power_loss(rng) if power_loss else disk.after_kill()
         else:

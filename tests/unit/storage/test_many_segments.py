@@ -81,7 +81,7 @@ def look_at_retention(log: Log, expected: int = 1) -> None:
         alarms=None,
     )
     leader: Any = SimpleNamespace(progress={}, has_majority=lambda *_: True)
-    retention = Retention(context, leader, ClusterClock(context, leader))
+    retention = Retention(context, leader, ClusterClock(context, leader), lambda: False)
     retention.tick(1.0)
     assert len(begun) == retention.may_start_at(5) == expected
 

@@ -26,6 +26,7 @@ from quorumlog.storage.format import (
 from quorumlog.storage.loader import CacheMiss, Loader
 from quorumlog.storage.log import Log
 from quorumlog.storage.memory_file import MemoryFile
+from quorumlog.storage.procedure import Procedure
 from quorumlog.storage.quarantine import Quarantine, SealedFile
 from quorumlog.storage.segment_directory import SegmentDirectory
 from tests.support.simulated_disk import SimulatedDisk
@@ -228,7 +229,7 @@ def test_a_backfill_is_refused_after_the_log_start_has_moved(disk, model):
     backfill.add_segment(*copies)
     model.log.drop_before(3)
     with pytest.raises(OutOfLog) as raised:
-        model.log.join(backfill)
+        Procedure(model.log.joining(backfill)).finish()
     assert (raised.value.index, model.log.first_index) == (2, 3)
 
 

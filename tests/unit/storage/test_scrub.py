@@ -15,6 +15,7 @@ from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import Log, LogOptions
+from quorumlog.storage.procedure import Procedure
 from quorumlog.storage.quarantine import SealedFile
 from quorumlog.storage.scrub import Scrub
 from quorumlog.storage.segment_header import SegmentHeader
@@ -55,7 +56,7 @@ def mend(log: Log, file: SealedFile, content: bytes) -> None:
     while not found.is_done:
         found.step(STEP)
     copy.sync()
-    log.install_copy(copy, found.log.neighbours if found.log else None)
+    Procedure(log.installing_copy(copy, found.log.neighbours if found.log else None)).finish()
 
 
 def test_a_whole_log_passes() -> None:
@@ -353,7 +354,7 @@ def test_a_copy_that_passes_takes_the_place_and_lifts_the_quarantine(suffix: str
         while not found.is_done:
             found.step(STEP)
         copy.sync()
-        log.install_copy(copy, whole.neighbours)
+        Procedure(log.installing_copy(copy, whole.neighbours)).finish()
     else:
         mend(log, file, good)
     assert not log.quarantined
@@ -509,7 +510,7 @@ def test_a_copy_for_a_place_that_has_changed_is_not_installed(change: str) -> No
         model.append(9, rolls=False, term=2)
         model.append(9, rolls=True, term=2)
     with pytest.raises(OutOfLog):
-        log.install_copy(copy, place)
+        Procedure(log.installing_copy(copy, place)).finish()
 
 
 def checked_copy(log: Log, disk: SimulatedDisk, file: SealedFile) -> tuple[Copy, Neighbours]:
@@ -533,10 +534,10 @@ def test_a_segment_that_is_being_synced_is_not_replaced() -> None:
     model.append(5, rolls=True)
     copy, place = checked_copy(model.log, disk, SealedFile(1, "log"))
     with pytest.raises(OutOfLog):
-        model.log.install_copy(copy, place)
+        Procedure(model.log.installing_copy(copy, place)).finish()
     pending.run()
     model.log.finish_sync(pending)
-    model.log.install_copy(copy, place)
+    Procedure(model.log.installing_copy(copy, place)).finish()
 
 
 def test_only_sealed_files_can_be_checked() -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from quorumlog.storage.errors import Corrupt, StorageError
 from quorumlog.storage.log import Log, LogOptions
+from quorumlog.storage.procedure import Procedure
 from quorumlog.storage.quarantine import SealedFile
 from tests.support.simulated_disk import PowerCut, SimulatedDisk, Step
 from tests.support.transcript import check_transcript, described, short
@@ -276,7 +277,7 @@ def test_repair(story: Story) -> None:
             check.step(1 << 20)
         copy.sync()
         assert check.log is not None
-        story.log.install_copy(copy, check.log.neighbours)
+        Procedure(story.log.installing_copy(copy, check.log.neighbours)).finish()
 
     story.cut_before("rename", "1.log", repair)
     story.lose_power("the copy is complete, but not in place")
