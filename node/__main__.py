@@ -29,6 +29,7 @@ from quorumlog.node.node import stop_requested
 from quorumlog.node.process import ServiceManager, fit_descriptor_limit, reuse_large_buffers
 from quorumlog.node.tracing.exporting import export_spans
 from quorumlog.proto.extras import MissingExtra, require
+from quorumlog.proto.tasks import NodeDuty, spawn
 from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_SYNC_FAILED, WHEN_DAMAGED, CorruptHardState
 from quorumlog.storage.errors import Corrupt, SnapshotLost, StorageError, SyncFailed
 
@@ -121,7 +122,7 @@ def run(config: Config) -> int:
 
 async def _serve(config: Config) -> None:
     # Register the handlers first, so that a signal during startup takes effect once startup is complete.
-    stopping = asyncio.ensure_future(stop_requested((signal.SIGTERM, signal.SIGINT)))
+    stopping = spawn(stop_requested((signal.SIGTERM, signal.SIGINT)))
     await asyncio.sleep(0)  # let it register
     node = await assemble(config)
     await node.start()
@@ -142,7 +143,7 @@ async def _serve(config: Config) -> None:
     try_write(sys.stdout, f"{json.dumps(ready)}\n".encode())
     manager = ServiceManager(os.environ)
     manager.notify("READY=1", f"STATUS=serving clients at {node.client_address}")
-    living = asyncio.ensure_future(manager.keep_alive())
+    living = node.supervisor.keep(NodeDuty.WATCHDOG, manager.keep_alive)
     await stopping
     manager.notify("STOPPING=1", "STATUS=stopping")
     await node.stop()

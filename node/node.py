@@ -12,6 +12,7 @@ import logging
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from quorumlog.node.config.node_config import Config
@@ -24,7 +25,9 @@ from quorumlog.node.raft_group.lookups import keep_catalogue_loaded
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.key_monitor import KeyMonitor
 from quorumlog.node.service.services import Services
+from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.errors import Busy, NotConfirmed, NotLeader, TransferFailed
+from quorumlog.raft.base.supervisor import Kept
 
 if TYPE_CHECKING:
     from quorumlog.node.security.tls import Certificates
@@ -93,8 +96,9 @@ class Node:
         self._consensus = parts.raft_group.consensus
         self.services = parts.services  # for in-process listeners
         self.client_address = client_address  # advertised
+        self.supervisor = self._consensus.supervisor
         self._key_monitor = KeyMonitor(parts.raft_group, parts.statuses, config.keys)
-        self._tasks: list[asyncio.Task[None]] = []
+        self._tasks: list[Kept] = []
 
     @property
     def peer_address(self) -> str:
@@ -123,13 +127,14 @@ class Node:
         for listener in self._parts.listeners:
             await listener.serve()
         self._key_monitor.start()
+        group, keep = self._parts.raft_group, self._consensus.supervisor.keep
         if len(self._config.members) > 1:
-            self._tasks.append(asyncio.create_task(watch_names(self._config.members, self._votes)))
-        group = self._parts.raft_group
-        self._tasks.append(
-            asyncio.create_task(keep_catalogue_loaded(group.reader, group.machine.offset_indexes))
-        )
-        self._tasks.append(asyncio.create_task(self.services.tiering_monitor.run()))
+            self._tasks.append(
+                keep(NodeDuty.NAME_LOOKUP, partial(watch_names, self._config.members, self._votes))
+            )
+        load = partial(keep_catalogue_loaded, group.reader, group.machine.offset_indexes)
+        self._tasks.append(keep(NodeDuty.CATALOGUE, load))
+        self._tasks.append(keep(NodeDuty.TIERING_MONITOR, self.services.tiering_monitor.run))
         logger.info("serving clients at %s, peers at %s", self.client_address, self.peer_address)
 
     async def until_leading(self) -> None:

@@ -10,7 +10,7 @@ from contextlib import closing, contextmanager
 from threading import Lock
 from typing import Any, BinaryIO, Final, NamedTuple
 
-from quorumlog.storage.errors import Corrupt, StoreUnavailable
+from quorumlog.storage.errors import Corrupt, StorageError, StoreUnavailable
 
 S3: Final = "s3://"
 _PIECE_BYTES: Final = 256 << 10
@@ -175,20 +175,14 @@ class Bucket:
     @contextmanager
     def _translated_errors(self, name: str) -> Iterator[None]:
         try:
-            from boto3.exceptions import Boto3Error
-            from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
-            from urllib3.exceptions import HTTPError
+            from botocore.exceptions import NoCredentialsError
         except ImportError as error:
             raise self._error(f'{self.url}: boto3 is not installed: pip install "quorumlog[s3]"') from error
         try:
             yield
-        except (
-            Boto3Error,
-            BotoCoreError,
-            ClientError,
-            HTTPError,
-            ValueError,
-        ) as error:  # the last: a bad URL
+        except StorageError:
+            raise
+        except Exception as error:  # boto3 also raises built-in types: RuntimeError for expired credentials
             is_rejected = isinstance(error, NoCredentialsError) or _response(error)[0] in _REJECTED
             with self._lock:
                 if is_rejected and time.monotonic() > self._connected_s + _RELOAD_S:

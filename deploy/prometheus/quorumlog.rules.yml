@@ -251,6 +251,14 @@ groups:
           summary: 'The event loop of {{ $labels.instance }} stalled'
           description: 'The node''s event loop was blocked for a second or more. On a leader, this can cause an election.'
           runbook: 'docs/runbooks.md#quorumlogloopblocked'
+      - alert: QuorumlogTaskFailed
+        expr: 'quorumlog_alarm{alarm="task_failed"} == 1'
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A background task of {{ $labels.instance }} failed'
+          description: 'The node has restarted the task. While it keeps failing, its work is not done.'
+          runbook: 'docs/runbooks.md#quorumlogtaskfailed'
       - alert: QuorumlogFewDescriptors
         expr: 'process_open_fds{job="quorumlog"} / process_max_fds{job="quorumlog"} > 0.8'
         for: 5m

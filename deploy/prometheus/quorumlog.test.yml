@@ -216,6 +216,14 @@ tests:
       - {eval_time: 4m, expr: *firing}
       - {eval_time: 5m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogLoopBlocked", cluster="orders", instance="n1"}', value: 1}]}
       - {eval_time: 15m, expr: *firing}
+  - name: QuorumlogTaskFailed
+    interval: 1m
+    input_series:
+      - {series: 'quorumlog_alarm{cluster="orders", instance="n1", alarm="task_failed"}', values: '0x4 1x9 0x9'}
+    promql_expr_test:
+      - {eval_time: 4m, expr: *firing}
+      - {eval_time: 5m, expr: *firing, exp_samples: [{labels: '{alertname="QuorumlogTaskFailed", cluster="orders", instance="n1"}', value: 1}]}
+      - {eval_time: 15m, expr: *firing}
   - name: QuorumlogFewDescriptors
     interval: 1m
     input_series:

@@ -23,6 +23,7 @@ from quorumlog.node.config.node_config import LogConfig
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.tasks import NodeDuty, Supervised
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import StorageError
@@ -78,7 +79,7 @@ class _Term:
         self._loop = asyncio.get_running_loop()
         self._woken = asyncio.Event()  # something has changed that allows the next step
         self._pause_s = 0.0
-        self._round: asyncio.Task[None] | None = None
+        self._round: Supervised | None = None
         self._busy: frozenset[int] = frozenset()  # the topics of that round
         self._compacted_at = self._moved_at = 0
         self._was_uploading = False
@@ -175,7 +176,8 @@ class _Term:
         refused = (each for each, refusal in zip(operations, refusals, strict=True) if refusal is not None)
         if plan.rewrites and not any(each.HasField("move_starts") for each in refused):
             self._busy = frozenset(each.topic.topic_id for each in plan.rewrites)
-            self._round = self._loop.create_task(self._rewrite(plan))
+            self._round = self._consensus.supervisor.once(NodeDuty.REWRITE, self._rewrite(plan))
+            self._round.task.add_done_callback(self._round_ended)
         if plan.rolls:
             nothing = proposal_of(self._raft_group, [entry_pb2.Operation(move_starts=entry_pb2.MoveStarts())])
             await self._consensus.propose(replace(nothing, rolls=True), PROPOSAL_S)
@@ -245,6 +247,10 @@ class _Term:
             self._moved_at = self._machine.applied_index
         self._busy, self._round = frozenset(), None
         self._woken.set()
+
+    def _round_ended(self, task: asyncio.Task[None]) -> None:
+        if self._round is not None and self._round.task is task:  # it has failed
+            self._busy, self._round = frozenset(), None
 
     def _note_transfers(self, rewrites: Sequence[Rewrite], failures: dict[int, str], retry_at: float) -> None:
         """Take the failures of rewrites that needed the object store, so that only such rewrites back off."""

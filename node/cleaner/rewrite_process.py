@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorumlog.proto.child import python_child
+from quorumlog.proto.tasks import spawn
 from quorumlog.storage.archive.request import Outcome, RewriteFailed, RewriteRequest, outcome_from_json
 from quorumlog.storage.archive.writer import mark_of
 from quorumlog.storage.log import Log
@@ -32,7 +33,7 @@ async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: 
         text=True,
         env=child.environment,
     )
-    communicating = asyncio.create_task(asyncio.to_thread(_communicate, process, orders))
+    communicating = spawn(asyncio.to_thread(_communicate, process, orders))
     try:
         outcomes = await asyncio.shield(communicating)
         archive.adopt_all(orders, outcomes)

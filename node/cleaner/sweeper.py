@@ -20,6 +20,8 @@ from quorumlog.node.cleaner.claim import Claim
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.raft_group import object_store
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.proto.tasks import NodeDuty, Supervised
+from quorumlog.raft.base.supervisor import Kept
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
 from quorumlog.storage.archive.remote_file import ObjectName, RemoteFile, prefix_of
 from quorumlog.storage.bucket import Bucket, ObjectVersion
@@ -55,11 +57,12 @@ class Sweeper:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._store = raft_group.reader.store
+        self._supervisor = raft_group.consensus.supervisor
         self._stats = stats
         self._url: str | None = None
         self._is_inherited = True  # an earlier leader used the bucket, and may have left objects to delete
-        self._task: asyncio.Task[None] | None = None
-        self._claim: tuple[Claim, asyncio.Task[None]] | None = None  # with the task that watches it
+        self._task: Supervised | None = None
+        self._claim: tuple[Claim, Kept] | None = None  # with the task that watches it
         self._seen: Mapping[int, ArchivedTopic] = {}
         self._due: dict[str, None] = {}  # prefixes for the next sweep, in order
         self._sweeping: dict[str, None] = {}
@@ -103,7 +106,7 @@ class Sweeper:
             return
         if self._claim is None:
             claim = Claim(self._raft_group)
-            self._claim = claim, asyncio.create_task(claim.watch())
+            self._claim = claim, self._supervisor.keep(NodeDuty.BUCKET_CLAIM, claim.watch)
         archives, folder = dict(machine.archives.topics), machine.object_folder
         for topic_id, old in self._seen.items():
             if (new := archives.get(topic_id)) is None:
@@ -114,7 +117,7 @@ class Sweeper:
                     released = [None]
                 self._due |= {prefix_of(folder, topic_id, stub): None for stub in released}
         self._seen = archives
-        if self._task is None or self._task.done():
+        if self._task is None or self._task.task.done():
             self._start(archives, self._claim[0])
         routine = set() if self._is_inherited else {prefix_of(folder)}
         self._stats.is_deleting = bool(self._due or self._sweeping.keys() - routine)
@@ -131,7 +134,7 @@ class Sweeper:
             self._sweeping[prefix_of(folder)], self._full_at_s = None, loop.time() + FULL_SWEEP_S
         if self._sweeping:
             lists = Lists(machine.applied_index, {each.topic_id for each in machine.topics}, archives)
-            self._task = loop.create_task(self._sweep(lists, erasing, claim))
+            self._task = self._supervisor.once(NodeDuty.BUCKET_SWEEP, self._sweep(lists, erasing, claim))
 
     @property
     def _is_on(self) -> bool:

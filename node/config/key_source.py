@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import ClassVar, Final, TypeAlias
 
+from quorumlog.proto.tasks import spawn
 from quorumlog.proto.text import BadText, utf8_of
 from quorumlog.storage.keyring import BadKeys, Keyring
 
@@ -51,7 +52,7 @@ class KeyCommand:
     async def load(self) -> Keyring:
         """Run the command (killed on cancellation) and parse its keys. Raises BadKeys, MissingExtra."""
         process = self._start()
-        reading = asyncio.ensure_future(asyncio.to_thread(_output_of, process))
+        reading = spawn(asyncio.to_thread(_output_of, process))
         try:
             output = await asyncio.wait_for(asyncio.shield(reading), COMMAND_S_MAX)
         except TimeoutError:

@@ -19,6 +19,7 @@ from quorumlog.node.service.call import ANYONE, Caller, CallerGone, without_marg
 from quorumlog.node.service.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method
+from quorumlog.proto.tasks import spawn
 
 LEADER: Final = "x-leader"
 CLUSTER: Final = "x-cluster"  # the name that the caller expects
@@ -145,7 +146,7 @@ class GrpcCall:
             self.caller.check_fresh()
         except Refusal:  # `write` raises it
             return False
-        self._writing = asyncio.get_running_loop().create_task(self._write_behind(message))
+        self._writing = spawn(self._write_behind(message))
         return True
 
     async def _write_behind(self, message: bytes) -> None:

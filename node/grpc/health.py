@@ -10,6 +10,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio as health_aio
 
 from quorumlog.node.service.health import ABILITIES, INTACT, LEADER, READS, VOTER
+from quorumlog.proto.tasks import spawn
 from quorumlog.raft.consensus import Consensus
 
 SERVICE_NAME = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
@@ -59,6 +60,6 @@ class Health:
         if self._reported.get(ability) is can:
             return
         self._reported[ability] = can
-        task = asyncio.ensure_future(self._servicer.set(ability, _SERVING if can else _NOT_SERVING))
+        task = spawn(self._servicer.set(ability, _SERVING if can else _NOT_SERVING))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

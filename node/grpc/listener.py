@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import logging
 import os
@@ -27,6 +26,8 @@ from quorumlog.node.service.refusal_table import drop_frames
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method, Streaming
+from quorumlog.proto.tasks import NodeDuty
+from quorumlog.raft.base.supervisor import Kept
 
 if TYPE_CHECKING:
     from quorumlog.node.security.tls import Certificates
@@ -181,7 +182,8 @@ class GrpcListener:
         self.server = port.server
         self.budget = budget
         self.health = Health(raft_group.consensus)
-        self._sweeping: asyncio.Task[None] | None = None
+        self._supervisor = raft_group.consensus.supervisor
+        self._sweeping: Kept | None = None
         self._handlers = _Handlers(runner, budget)
         self.add_to(port)
 
@@ -196,7 +198,7 @@ class GrpcListener:
 
     async def serve(self) -> None:
         await self.server.start()
-        self._sweeping = asyncio.ensure_future(self.budget.sweep())
+        self._sweeping = self._supervisor.keep(NodeDuty.RESPONSE_SWEEP, self.budget.sweep)
         await self.health.serving()
 
     def drain(self) -> None:

@@ -16,6 +16,7 @@ from quorumlog.node.observe.checks import Checks, Report
 from quorumlog.node.observe.metrics import CONTENT_TYPE, Metrics
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.service.call import Caller
+from quorumlog.proto.tasks import spawn
 
 _STATUS_S: Final = 1.0  # the timeout for other nodes, and how long the status is cached
 
@@ -73,7 +74,7 @@ class Probes:
         """Return the cluster's status from a shared cache, so that not every request polls the peers."""
         now = asyncio.get_running_loop().time()
         if self._status is None or now >= self._status_until:
-            self._status = asyncio.ensure_future(self._gather())
+            self._status = spawn(self._gather())
             self._status_until = now + _STATUS_S
         return await asyncio.shield(self._status)
 

@@ -22,6 +22,7 @@ from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.topics import TopicService
+from quorumlog.proto.tasks import spawn
 from quorumlog.storage.errors import StorageError
 
 _WAIT_S: Final = 0.2
@@ -59,7 +60,7 @@ class TopicSizes:
         """Unless a measurement is running, start measuring these topics' sizes and wait briefly for it."""
         task = self._rounds.get(is_whole_list)
         if task is None or task.done():
-            task = self._rounds[is_whole_list] = asyncio.ensure_future(self._round(topics, is_whole_list))
+            task = self._rounds[is_whole_list] = spawn(self._round(topics, is_whole_list))
             await asyncio.wait([task], timeout=_WAIT_S)
 
     def stop(self) -> None:

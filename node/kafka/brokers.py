@@ -20,6 +20,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.status import Role
 
@@ -167,7 +168,7 @@ class Brokers:
         ]
         loop = asyncio.get_running_loop()
         if in_rack and (self._poll is None or self._poll.done()) and loop.time() > self._polled_s + _POLL_S:
-            self._poll, self._polled_s = loop.create_task(self._poll_followers()), loop.time()
+            self._poll, self._polled_s = spawn(self._poll_followers()), loop.time()
         unready = {member.number for name, member in self._consensus.members.items() if name in self._unready}
         return next((number for number in in_rack if number not in unready), -1)
 
@@ -182,7 +183,7 @@ class Brokers:
     def _on_leader_ready(self) -> None:
         machine = self._raft_group.machine
         if machine.feature_level >= EPOCHS_LEVEL and machine.leader_epochs.is_restored(machine.applied_index):
-            self._epoch_start = asyncio.get_running_loop().create_task(self._start_epoch())
+            self._epoch_start = spawn(self._start_epoch())
 
     async def _start_epoch(self) -> None:
         """Write a command without effect, because the first command after a restore sets the epoch."""

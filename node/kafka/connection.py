@@ -41,6 +41,7 @@ from quorumlog.node.service.response_budget import ResponseSlot
 from quorumlog.node.service.throttle import ASKING, WRITING
 from quorumlog.node.sockets import enable_keepalive, peer_name
 from quorumlog.proto.protocol import MIB
+from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.errors import RaftError
 
 if TYPE_CHECKING:
@@ -382,7 +383,7 @@ class KafkaConnection(asyncio.Protocol):
         return call
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
-        self.task = asyncio.get_running_loop().create_task(work)
+        self.task = spawn(work)
         self.task.add_done_callback(self._ended)
 
     def _waited(

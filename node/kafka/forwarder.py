@@ -17,6 +17,7 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB, PRODUCE_BATCHES_MAX
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.tasks import spawn
 
 if TYPE_CHECKING:
     from quorumlog.node.kafka.call import KafkaCall
@@ -51,7 +52,7 @@ class Forwarder:
         self._queue.append((forwarded, len(batch), done))
         self._queued_bytes += len(batch)
         if self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._forward_all(call))
+            self._task = spawn(self._forward_all(call))
 
     async def _forward_all(self, call: KafkaCall) -> None:
         try:

@@ -14,6 +14,8 @@ from typing import Final, TypeAlias
 
 import grpc
 
+from quorumlog.proto.tasks import spawn
+
 # The message limit in both directions: an 8 MiB batch or a full entry of small ones, plus protobuf overhead.
 MESSAGE_BYTES_MAX = 20 * 1024 * 1024
 # One per member, and some for members that came back under another address.
@@ -185,11 +187,11 @@ class Channels:
             await asyncio.sleep(_IN_HAND_S)
             await channel.close(_RETIRING_S)
 
-        task = asyncio.ensure_future(let_go())
+        task = spawn(let_go())
         self._retiring[task] = channel
         task.add_done_callback(lambda done: self._retiring.pop(done, None))
 
     def _close(self, channel: grpc.aio.Channel) -> None:
-        task = asyncio.ensure_future(channel.close())
+        task = spawn(channel.close())
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)

@@ -17,6 +17,7 @@ from quorumlog.node.raft_group.leadership import not_leader
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
 from quorumlog.node.service.call import StreamCall
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.status import Role
 from quorumlog.raft.consensus import Consensus
 
@@ -89,7 +90,7 @@ class _Relay:
         Raises Refusal if the leader returns an error or does not respond. If reading from the client fails,
         that error is raised only after the leader has answered all requests that were forwarded.
         """
-        self._sender = asyncio.create_task(self._send())
+        self._sender = spawn(self._send())
         try:
             # gRPC's EOF, which ends the leader's stream, is not a bytes object.
             while isinstance(response := await self._leader.read(), bytes):

@@ -11,6 +11,7 @@ from threading import Thread
 from typing import Final, NamedTuple, TypeVar
 
 from quorumlog.node.machine.archive.tiering import Tiering
+from quorumlog.proto.tasks import spawn
 from quorumlog.storage.archive.download import download
 from quorumlog.storage.archive.remote_file import RemoteFile
 from quorumlog.storage.bucket import Bucket
@@ -94,7 +95,7 @@ class ObjectStore:
         if not self.pending:
             self._progress_s = time.monotonic()
         self.pending += 1
-        task = asyncio.get_running_loop().create_task(self._fetch(bucket, remote, piece, consume))
+        task = spawn(self._fetch(bucket, remote, piece, consume))
         task.add_done_callback(self._ended)
         return task
 

@@ -15,7 +15,9 @@ from collections.abc import Callable
 from typing import Final
 
 from quorumlog.node.raft_group.signal import Signal
+from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.errors import RaftError
+from quorumlog.raft.base.supervisor import Kept
 from quorumlog.raft.consensus import Consensus
 
 logger = logging.getLogger("quorumlog.node.raft_group.read_fitness")  # stable in log output
@@ -37,7 +39,7 @@ class ReadReadiness:
         self.on_stale: list[Callable[[], None]] = []
         self._consensus = consensus
         self._limit_s = max(LIMIT_S_MIN, leader_wait_s)
-        self._tasks: list[asyncio.Task[None]] = []
+        self._tasks: list[Kept] = []
         self._is_starting = False  # no probe has been quick enough yet
         self._current_at_s = 0.0  # when the last successful probe began
         self._begun = self._succeeded = 0  # probe sequence numbers
@@ -48,7 +50,11 @@ class ReadReadiness:
         """Start checking periodically that this node has applied all acknowledged writes."""
         loop = asyncio.get_running_loop()
         self._current_at_s, self._is_starting = loop.time(), True
-        self._tasks = [loop.create_task(self._probe_repeatedly()), loop.create_task(self._watch())]
+        keep = self._consensus.supervisor.keep
+        self._tasks = [
+            keep(NodeDuty.READ_PROBE, self._probe_repeatedly),
+            keep(NodeDuty.READ_WATCH, self._watch),
+        ]
 
     def stop(self) -> None:
         """Stop measuring this node's staleness, and wake the tasks that wait in confirm()."""
@@ -118,7 +124,6 @@ class ReadReadiness:
             is_over_limit = self.staleness_s > self._limit_s
             # Check twice in a row, so that a probe can complete after this process was suspended.
             is_lagging = is_over_limit and was_over_limit
-            # A node that is about to block on its disk must warn its readers first.
             if (is_lagging or self._consensus.awaits_disk) and not self.is_stale:
                 self._become_stale()
             was_over_limit = is_over_limit

@@ -31,6 +31,8 @@ from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.identity import AUDIT_TOPIC, AUDITOR
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB
+from quorumlog.proto.tasks import NodeDuty
+from quorumlog.raft.base.supervisor import Kept
 
 logger = logging.getLogger(__name__)
 
@@ -77,7 +79,7 @@ class AuditTopic(logging.Handler):
         self._counts: Counter[bool] = Counter()  # buffered events, by whether they are denials
         self._dropped = 0
         self._has_warned = False  # warned that a user topic has the name
-        self._task: asyncio.Task[None] | None = None
+        self._task: Kept | None = None
 
     async def start(self) -> None:
         """Start buffering this node's audit events."""
@@ -85,7 +87,7 @@ class AuditTopic(logging.Handler):
 
     async def serve(self) -> None:
         """Start the background task that writes buffered audit events to the audit topic."""
-        self._task = asyncio.create_task(self._run())
+        self._task = self._raft_group.consensus.supervisor.keep(NodeDuty.AUDIT_WRITER, self._run)
 
     def drain(self) -> None:
         """Keep auditing while the node prepares to shut down, because it still serves requests."""
@@ -95,7 +97,7 @@ class AuditTopic(logging.Handler):
         logging.getLogger(audit.NAME).removeHandler(self)
         if self._task is not None:
             self._task.cancel()
-            await asyncio.wait([self._task])
+            await asyncio.wait([self._task.task])
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.write(), min(grace_s, PAUSE_S))
 

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from functools import partial
 from typing import Final
 
 from quorumlog.node.config.key_source import KeySource
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.cluster import StatusSource
+from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
+from quorumlog.raft.base.supervisor import Kept
 from quorumlog.storage.keyring import BadKeys
 
 logger = logging.getLogger("quorumlog.node.security.key_watch")  # stable in log output
@@ -31,12 +34,13 @@ class KeyMonitor:
         self._encryption = raft_group.encryption
         self._statuses = statuses
         self._source = source
-        self._tasks: list[asyncio.Task[None]] = []
+        self._tasks: list[Kept] = []
 
     def start(self) -> None:
-        self._tasks.append(asyncio.create_task(self._watch_cluster()))
+        keep = self._consensus.supervisor.keep
+        self._tasks.append(keep(NodeDuty.KEY_MONITOR, self._watch_cluster))
         if self._source is not None:
-            self._tasks.append(asyncio.create_task(self._watch_source(self._source)))
+            self._tasks.append(keep(NodeDuty.KEY_RELOAD, partial(self._watch_source, self._source)))
 
     def stop(self) -> None:
         while self._tasks:

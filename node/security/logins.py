@@ -33,6 +33,7 @@ from quorumlog.proto.identity import Identity
 from quorumlog.proto.login import scram
 from quorumlog.proto.login.authorization import credentials_in
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.tasks import spawn
 
 WAITING_PER_SOURCE_MAX: Final = 256  # pending attempts of one address: a few seconds of hashing
 WAITING_MAX: Final = 3 * WAITING_PER_SOURCE_MAX  # of all addresses, so that one cannot lock the others out
@@ -208,7 +209,7 @@ class Logins:
         ahead = [check for check, each in self._waiting.items() if each == source]
         if len(ahead) >= WAITING_PER_SOURCE_MAX or len(self._waiting) >= WAITING_MAX:
             raise Refusal(Reason.BUSY, _TOO_MANY)
-        check = asyncio.create_task(self._check(name, user, verify, peer, ahead[-1] if ahead else None))
+        check = spawn(self._check(name, user, verify, peer, ahead[-1] if ahead else None))
         self._waiting[check] = source
         check.add_done_callback(self._waiting.pop)
         return check

@@ -37,12 +37,14 @@ class ClockMonitor:
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._stopwatch = raft_group.stopwatch
+        self._offset_ms = self._stopwatch.apply_times.offset_ms
 
     def lead(self) -> Coroutine[Any, Any, None]:
         """Return the coroutine that watches for jumps of the cluster's clock while this node leads."""
-        return self._watch(self._stopwatch.apply_times.offset_ms)
+        return self._watch(self._offset_ms)
 
     def resign(self) -> None:
+        self._offset_ms = self._stopwatch.apply_times.offset_ms  # before a new leader's own entries change it
         self._consensus.set_alarm(Alarm.LOG_TIME_AHEAD, "")
 
     async def _watch(self, offset_ms: float) -> None:

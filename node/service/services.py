@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import Any, Protocol
 
 from quorumlog.node.cleaner.cleaner import Cleaner
@@ -36,7 +35,9 @@ from quorumlog.node.service.throttle import Throttle
 from quorumlog.node.service.topics import TopicService
 from quorumlog.node.service.upgrade import UpgradeService
 from quorumlog.proto.methods import Method
+from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.status import Role
+from quorumlog.raft.base.supervisor import Kept
 from quorumlog.raft.consensus import Consensus
 
 
@@ -47,29 +48,39 @@ class LeaderTask(Protocol):
         """Return the coroutine to run while this node is the leader. It is cancelled when the term ends."""
 
     def resign(self) -> None:
-        """Discard the state that this task keeps as leader. Called as soon as the node's role changes."""
+        """Discard this task's state as leader. Called when the role changes, or the task has failed."""
 
 
 class LeaderTasks:
-    """Starts and cancels leader-only tasks in a fixed order, which keeps simulation tests deterministic."""
+    """Runs the leader-only tasks, once the leader has applied the entries of all earlier terms.
 
-    def __init__(self, consensus: Consensus, *leader_tasks: LeaderTask) -> None:
+    It starts and cancels them in a fixed order, which keeps simulation tests deterministic.
+    """
+
+    def __init__(self, consensus: Consensus, leader_tasks: Mapping[NodeDuty, LeaderTask]) -> None:
+        self._supervisor = consensus.supervisor
         self._leader_tasks = leader_tasks
-        self._tasks: list[asyncio.Task[None]] = []
+        self._tasks: list[Kept] = []
+        self._is_due = False
         consensus.on_role.append(self._on_role)
+        consensus.on_leader_ready.append(self._start)
 
     def stop(self) -> None:
         """Cancel the tasks of the current term."""
         for task in self._tasks:
             task.cancel()
-        self._tasks = []
-        for leader_task in self._leader_tasks:
+        self._tasks, self._is_due = [], False
+        for leader_task in self._leader_tasks.values():
             leader_task.resign()
 
     def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
         self.stop()
-        if role is Role.LEADER:
-            self._tasks = [asyncio.create_task(leader_task.lead()) for leader_task in self._leader_tasks]
+        self._is_due = role is Role.LEADER
+
+    def _start(self) -> None:
+        if self._is_due:
+            keep, self._is_due = self._supervisor.keep, False
+            self._tasks = [keep(duty, each.lead, each.resign) for duty, each in self._leader_tasks.items()]
 
 
 class Services:
@@ -105,12 +116,14 @@ class Services:
         self._capacity = CapacityMonitor(raft_group)
         self.leader_tasks = LeaderTasks(
             raft_group.consensus,
-            group_manager,
-            keys,
-            self.cleaner,
-            ClockMonitor(raft_group),
-            self.classic,
-            TransactionTimer(raft_group),
+            {
+                NodeDuty.GROUP_COORDINATOR: group_manager,
+                NodeDuty.FIRST_KEY: keys,
+                NodeDuty.CLEANER: self.cleaner,
+                NodeDuty.CLOCK_MONITOR: ClockMonitor(raft_group),
+                NodeDuty.KAFKA_COORDINATOR: self.classic,
+                NodeDuty.TRANSACTION_TIMER: TransactionTimer(raft_group),
+            },
         )
         handlers = handlers_of(
             *(self.produce, self.produce_streams, self.fetch, self.topics, keys),

@@ -21,6 +21,7 @@ from quorumlog.node.machine.feature_level import MERGE_LEVEL
 from quorumlog.node.raft_group.backup_leases import LEASE_S
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
+from quorumlog.proto.tasks import spawn
 from quorumlog.proto.token import NO_TOKEN, Token
 
 FETCH_BYTES: Final = 8 << 20
@@ -52,7 +53,7 @@ class ClusterReader:
     async def lease(self) -> AsyncIterator[None]:
         """Ask the leader to postpone retention and compaction while the `with` block copies records."""
         self._lease_id = 1 + secrets.randbits(63)
-        renewing = asyncio.create_task(self._renew())
+        renewing = spawn(self._renew())
         try:
             yield
         finally:

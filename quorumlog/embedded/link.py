@@ -19,6 +19,7 @@ from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import BY_PATH, Method
+from quorumlog.proto.tasks import spawn
 
 
 class LocalLink:
@@ -150,7 +151,7 @@ class LocalStream(ProduceStream):
         self._call = _StreamCall(listener, cluster)
         self._is_over = False
         self._error: QuorumlogError | None = None  # why it is over
-        self._task = asyncio.create_task(self._serve(method, request))
+        self._task = spawn(self._serve(method, request))
 
     async def accepted(self) -> bool:
         await self._call.decided.wait()

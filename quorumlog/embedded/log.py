@@ -22,6 +22,7 @@ from quorumlog.client.sync import Client
 from quorumlog.embedded import node
 from quorumlog.embedded.link import LocalLink
 from quorumlog.node.node import Node
+from quorumlog.proto.tasks import spawn
 
 # There is no other node to fail over to, so a slow call waits for the disk.
 _ATTEMPT_TIMEOUT_MS = 30_000
@@ -109,7 +110,7 @@ class AsyncEmbeddedLog(AsyncClient):
         """Stop the node and wait for it. Idempotent; shutdown continues if the caller is cancelled."""
         if self._node is None:
             return
-        self._stopping = self._stopping or asyncio.ensure_future(self._stop_node(self._node))
+        self._stopping = self._stopping or spawn(self._stop_node(self._node))
         await asyncio.shield(self._stopping)
 
     async def _stop_node(self, running: Node) -> None:

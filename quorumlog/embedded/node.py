@@ -30,6 +30,7 @@ from quorumlog.node.config.parse import Address
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.node import Node
+from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_TOO_OLD, CorruptHardState
 from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.errors import CannotOpen, Corrupt, Locked, StorageError
@@ -129,7 +130,7 @@ def _documented_errors(path: Path) -> Iterator[None]:
 
 
 async def _until_leading(node: Node, listener: LocalListener) -> None:
-    leading = asyncio.ensure_future(node.until_leading())
+    leading = spawn(node.until_leading())
     try:
         await asyncio.wait((leading, listener.failure), return_when=asyncio.FIRST_COMPLETED)
         if listener.failure.done():

@@ -37,6 +37,7 @@ class Alarm(enum.StrEnum):
     LOG_TIME_AHEAD = "LOG_TIME_AHEAD"  # the log's time is ahead of the clocks, so it stands still
     TIERING_FAILED = "TIERING_FAILED"  # an upload, download or deletion in the object store failed
     OBJECT_DAMAGED = "OBJECT_DAMAGED"  # an object of tiered storage is missing or corrupt; its URL follows
+    TASK_FAILED = "TASK_FAILED"  # a background task ended unexpectedly, and was restarted; its name follows
 
 
 class Alarms:

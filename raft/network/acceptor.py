@@ -18,6 +18,8 @@ import ssl
 from collections.abc import Callable
 from typing import Final
 
+from quorumlog.proto.tasks import spawn
+
 logger = logging.getLogger(__name__)
 
 HANDSHAKES_MAX: Final = 64
@@ -95,7 +97,7 @@ class Acceptor:
     def _begin(self, accepted: socket.socket) -> None:
         if len(self._handshakes) >= self._handshakes_max:
             _shut_down(self._handshakes.pop(next(iter(self._handshakes))))
-        task = self._loop.create_task(self._hand_over(accepted))
+        task = spawn(self._hand_over(accepted))
         self._handshakes[task] = accepted
         task.add_done_callback(lambda done: self._ended(done, accepted))
 

@@ -28,6 +28,7 @@ from quorumlog.raft.base.machine import Machine
 from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.base.stages import Stage
 from quorumlog.raft.base.status import PeerState, RaftCounters, RaftStatus, Role, ScrubStatus
+from quorumlog.raft.base.supervisor import Supervisor
 from quorumlog.raft.event_loop import LoopWatch
 from quorumlog.raft.membership import encode
 from quorumlog.raft.proposals import Outcome
@@ -60,6 +61,7 @@ class LocalConsensus:
         self.loop_watch = LoopWatch(self)
         self.on_applied: list[Callable[[], None]] = []
         self.is_awaited: Callable[[], bool] = lambda: False
+        self.supervisor = Supervisor(lambda alarm, problem: self.set_alarm(alarm, problem))
         self.on_leader_ready: list[Callable[[], None]] = []
         self.on_role: list[Callable[[Role, int, str | None], None]] = []
         self.on_voting: list[Callable[[], None]] = []

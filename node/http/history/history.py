@@ -27,6 +27,8 @@ from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reserved_topics import visible_lag
 from quorumlog.node.raft_group.yield_budget import paced
+from quorumlog.proto.tasks import NodeDuty
+from quorumlog.raft.base.supervisor import Kept
 
 logger = logging.getLogger(__name__)
 
@@ -39,6 +41,7 @@ class History:
         self.node_id = raft_group.consensus.node_id
         self.events.add("member", f"{self.node_id} started")
         self._machine = raft_group.machine
+        self._supervisor = raft_group.consensus.supervisor
         self._node = NodeSampler(raft_group.consensus, cleaner, self.events)
         self.peers = PeerSampler(raft_group.machine.topics, ask_peers)
         self._topics = TopicSampler(raft_group, self.peers, self.events)
@@ -49,10 +52,10 @@ class History:
         self._lags: dict[int, tuple[int]] = {}
         self._archive_bytes = 0
         self._counted_index = -1  # the applied index at which lags and archive size were counted
-        self._task: asyncio.Task[None] | None = None
+        self._task: Kept | None = None
 
     def start(self) -> None:
-        self._task = asyncio.ensure_future(self._run())
+        self._task = self._supervisor.keep(NodeDuty.STATUS_HISTORY, self._run)
 
     def stop(self) -> None:
         if self._task is not None:

@@ -24,6 +24,7 @@ from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, decode_batch
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.tasks import spawn
 from quorumlog.storage.offset_index_set import Located
 
 MAX_TAILS: Final = 8  # per node
@@ -99,7 +100,7 @@ class LiveTails:
 
     async def _changed(self, places: Sequence[TopicPartition], positions: Sequence[int]) -> bool:
         """Wait for one of the partitions to grow. Return False after SILENCE_S."""
-        waiting = [asyncio.ensure_future(self._tails.wait(place.key, SILENCE_S)) for place in places]
+        waiting = [spawn(self._tails.wait(place.key, SILENCE_S)) for place in places]
         try:
             await asyncio.sleep(0)  # let all tasks start waiting, so that no append is missed
             if any(place.partition.stable_offset > at for place, at in zip(places, positions, strict=True)):

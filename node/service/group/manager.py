@@ -23,12 +23,12 @@ from quorumlog.node.service.group.queue.manager import QueueManager
 from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import Corrupt
 
 logger = logging.getLogger("quorumlog.node.service.group.keeper")  # stable in log output
 
-_CONFIRM_S: Final = 5.0
 _STEP_PAUSE_S: Final = 0.05  # between the steps of a large assignment, so that no write waits for two
 _POLL_S_MAX: Final = 0.5  # the lease clock advances by at most a second per reading
 _EXPIRY_S: Final = 60.0
@@ -146,21 +146,13 @@ class GroupManager:
 
     async def lead(self) -> None:
         """Coordinate groups and queues, and delete unused ones, until cancelled."""
-        consensus = self._raft_group.consensus
-        while True:
-            try:  # then all earlier leaders' entries are applied
-                await consensus.wait_applied(await consensus.read_index(_CONFIRM_S), _CONFIRM_S)
-                break
-            except (RaftError, TimeoutError):
-                await asyncio.sleep(0.1)
+        for session, _ in self._sessions.values():  # after a restart of this task, their state is gone
+            session.stop(Refusal(Reason.DROPPED, "the group coordinator has restarted"))
         clock = self._clock = LeaseClock(asyncio.get_running_loop().time)
         self.subscribers.topics_changed()
         self._coordinator.start(clock())
         # Not a TaskGroup: it ends its tasks in any order, and a simulated run could not be repeated.
-        work = [
-            asyncio.ensure_future(each)
-            for each in (self._coordinate(clock), self._expire(), self.queues.run(clock))
-        ]
+        work = [spawn(each) for each in (self._coordinate(clock), self._expire(), self.queues.run(clock))]
         try:
             await asyncio.gather(*work)
         finally:

@@ -27,6 +27,7 @@ from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import topic_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.tasks import spawn
 
 _HEARTBEATS: Final = 3  # per lease; after half a lease without a response, a member tries another route
 _LEAVE_OFFSETS: Final = 1_024  # in one entry: applying more would delay other clients
@@ -92,7 +93,7 @@ class MemberSession:
         )
         self._manager.attach(self, self._member_id, self._group_id)
         self._work = self._held(message.join)
-        reader = asyncio.create_task(self._read())
+        reader = spawn(self._read())
         try:
             await self._write_news(reader)
         finally:

@@ -16,6 +16,7 @@ from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ResponseStream
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.tasks import spawn
 
 _CATCH_UP_S: Final = 3.0  # how long a comparison waits for lagging nodes
 _POLL_S: Final = 0.05
@@ -125,7 +126,7 @@ async def _members(connection: Connection) -> tuple[NodeStatus, ...]:
 
 async def _next_of(stream: ResponseStream, connection: Connection, address: str) -> Any | None:
     """Wait for the next response of a slow stream, for as long as the node stays responsive."""
-    reading = asyncio.ensure_future(stream.read())
+    reading = spawn(stream.read())
     try:
         while not reading.done():
             await asyncio.wait((reading,), timeout=connection.options.attempt_timeout_ms / 1000)

@@ -650,3 +650,14 @@ BY_REASON: Mapping[str, type[QuorumlogError]] = {
     },
     **_ALIASES,
 }
+
+
+def background_failure(owner: str, error: BaseException) -> QuorumlogError:
+    """Return the error that tells the user of a failed or cancelled background task of `owner`."""
+    if isinstance(error, QuorumlogError):
+        return error
+    if not isinstance(error, Exception):
+        return ClientClosed(f"{owner}: a background task was cancelled")
+    failure = QuorumlogError(f"{owner}: a background task failed: {error!r}")
+    failure.__cause__ = error
+    return failure

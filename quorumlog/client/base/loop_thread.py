@@ -20,6 +20,7 @@ from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError, WrongEventLoop
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.surface import shorten
+from quorumlog.proto.tasks import spawn
 
 _NEEDED = ("threading", "selectors", "queue")
 
@@ -118,7 +119,7 @@ class _Call(Generic[_Result]):
     def start(self) -> None:
         """Start the coroutine, unless the calling thread was interrupted."""
         if not self.interrupted:
-            self._task = asyncio.ensure_future(self._make())
+            self._task = spawn(self._make())
             self._task.add_done_callback(self._done)
         elif self._drop is not None:
             self._drop()

@@ -11,6 +11,7 @@ from quorumlog.client.connection.endpoints import Endpoints
 from quorumlog.client.connection.reaching import FetchStatus
 from quorumlog.client.connection.stale_reads import is_current
 from quorumlog.proto import service_pb2
+from quorumlog.proto.tasks import spawn
 
 
 class Discovery:
@@ -75,7 +76,7 @@ async def first_status(
     async def query(address: str) -> tuple[str, service_pb2.StatusResponse]:
         return address, await fetch_status(address, timeout_s)
 
-    tasks = [asyncio.create_task(query(address)) for address in addresses]
+    tasks = [spawn(query(address)) for address in addresses]
     try:
         for completed in asyncio.as_completed(tasks):
             try:

@@ -12,6 +12,7 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.base.retries import Backoff
 from quorumlog.proto import service_pb2
+from quorumlog.proto.tasks import spawn
 
 # The backoff between probes of an endpoint, which may still be starting.
 _BACKOFF = Backoff(first_s=0.05, most_s=0.5)
@@ -41,7 +42,7 @@ async def reach(
     deadline_s = time.monotonic() + timeout_s
     causes: dict[str, QuorumlogError] = {}
     asking = {
-        asyncio.create_task(_ask(fetch_status, random, address, deadline_s, causes, require_leader))
+        spawn(_ask(fetch_status, random, address, deadline_s, causes, require_leader))
         for address in addresses
     }
     try:

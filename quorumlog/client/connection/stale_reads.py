@@ -20,6 +20,7 @@ from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ResponseStream
 from quorumlog.proto import service_pb2
 from quorumlog.proto.protocol import STALENESS_MS
+from quorumlog.proto.tasks import spawn
 
 log = logging.getLogger("quorumlog.client")
 
@@ -83,7 +84,7 @@ class StaleReads:
     def refused(self) -> None:
         """Start polling for an up-to-date node, because a stale node has refused a read."""
         if self._watch is None or self._watch.done():
-            self._watch = asyncio.get_running_loop().create_task(self._wait_for_current_node())
+            self._watch = spawn(self._wait_for_current_node())
 
     async def close(self) -> None:
         """Stop polling for an up-to-date node."""

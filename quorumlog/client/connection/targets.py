@@ -16,6 +16,7 @@ from quorumlog.client.connection.endpoints import Endpoints, Route, Target
 from quorumlog.client.connection.stale_reads import is_stale_refusal
 from quorumlog.proto.methods import Method
 from quorumlog.proto.service_pb2 import OpenProducerRequest
+from quorumlog.proto.tasks import spawn
 
 _Answer = TypeVar("_Answer")
 
@@ -134,7 +135,7 @@ async def first_answer(
         while True:
             another = begin()
             if another is not None:
-                running.append(asyncio.create_task(another))
+                running.append(spawn(another))
             elif not running:
                 assert failure is not None, "a request must be tried on at least one node"
                 raise failure

@@ -14,6 +14,7 @@ from typing import TypeAlias
 from quorumlog.client.base import errors
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.tasks import spawn
 from quorumlog.proto.token import NO_TOKEN, Token
 
 # Describes a topic as of a token or later.
@@ -126,7 +127,7 @@ class Topics:
     def _start_refresh(self, topic: str, wait: Deadline) -> None:
         self._used.discard(topic)
         if topic not in self._refreshes:
-            task = asyncio.create_task(self._refresh(topic), context=Context())  # outside the caller's trace
+            task = spawn(self._refresh(topic), context=Context())  # outside the caller's trace
             task.add_done_callback(lambda _: self._refreshes.pop(topic))
             self._refreshes[topic] = task, wait
 

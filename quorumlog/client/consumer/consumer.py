@@ -37,6 +37,7 @@ from quorumlog.client.consumer.staging import Staging
 from quorumlog.client.consumer.starts import EARLIEST, LATEST, Moment, Start, parse_moment, parse_start
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.tasks import spawn
 
 log = logging.getLogger("quorumlog.client")
 
@@ -84,7 +85,7 @@ class CallbackRunner:
             async with self._turn:
                 await call()
 
-        task = asyncio.create_task(in_turn())
+        task = spawn(in_turn())
         self.running.add(task)
         task.add_done_callback(self.running.discard)
 
@@ -509,7 +510,7 @@ class AsyncConsumer(Surface, Generic[K, V]):
         """Wait for new data or a fetch error. Return False on timeout or at the consumer's end offsets."""
         if not self._core.cursors and self._membership is None:
             raise errors.UnknownOption("consumer: nothing to read; pass a topic, or assign() partitions")
-        failure = self._core.take_failure()
+        failure = self._reading.take_failure()
         self._reading.run_effects()
         if failure is not None:
             raise failure

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from typing import Generic
 
+from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.records import K, V
 from quorumlog.client.base.topic_partition import TopicPartition
@@ -21,6 +22,7 @@ from quorumlog.client.consumer.options import ConsumerOptions
 from quorumlog.client.metrics import catalogue, gauges
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.tasks import ClientDuty, Supervised, spawn, supervise
 from quorumlog.proto.token import Token
 
 LOOK_S = 5.0  # between two checks for new partitions
@@ -53,7 +55,8 @@ class Reading(Generic[K, V]):
         )
         self._readers = Readers(self._fetching, self._reader_ended)
         self._replacing: dict[str, asyncio.Task[None]] = {}  # look up where to begin in a new topic
-        self._looking: asyncio.Task[None] | None = None  # for new partitions
+        self._looking: Supervised | None = None  # for new partitions
+        self._looking_failure: QuorumlogError | None = None
         self._is_closed = False
         gauges.watch(self)
 
@@ -85,7 +88,21 @@ class Reading(Generic[K, V]):
         self.whole = set(topics) if options.partitions is None else set()
         follows = options.partitions is None and options.end is None and not options.reverse
         if follows and self._looking is None and not self._is_closed:
-            self._looking = asyncio.get_running_loop().create_task(self._look_for_partitions())
+            self._looking = self._start_looking()
+
+    def _start_looking(self) -> Supervised:
+        return supervise(ClientDuty.PARTITION_DISCOVERY, self._look_for_partitions(), self._looking_failed)
+
+    def _looking_failed(self, error: BaseException) -> None:
+        self._looking_failure = errors.background_failure("the consumer", error)
+        self.changed.set()
+
+    def take_failure(self) -> QuorumlogError | None:
+        """Remove and return the oldest error of a background task, if any, and restart that task."""
+        failure, self._looking_failure = self._looking_failure, None
+        if failure is not None and not self._is_closed:
+            self._looking = self._start_looking()
+        return failure or self._core.take_failure()
 
     async def _look_for_partitions(self) -> None:
         while True:
@@ -131,9 +148,12 @@ class Reading(Generic[K, V]):
         self._is_closed = True
         gauges.forget(self)
         self.changed.set()
-        tasks = [*self._replacing.values(), *filter(None, [self._looking])]
+        tasks = list(self._replacing.values())
         for task in tasks:
             task.cancel()
+        if self._looking is not None:
+            self._looking.cancel()
+            tasks.append(self._looking.task)
         await asyncio.gather(self._readers.close(), *tasks, return_exceptions=True)
 
     def run_effects(self) -> None:
@@ -154,7 +174,7 @@ class Reading(Generic[K, V]):
         elif self._options.group is not None:  # the leader assigns the partitions of the new topic
             self._core.revoke([each for each in self._core.cursors if each.topic == effect.topic])
         else:
-            task = asyncio.get_running_loop().create_task(self._replace(effect.topic))
+            task = spawn(self._replace(effect.topic))
             self._replacing[effect.topic] = task
 
     def _arrived(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
@@ -189,8 +209,4 @@ class Reading(Generic[K, V]):
 
 def _told(partition: TopicPartition, error: BaseException) -> QuorumlogError:
     """Wrap a fetch task's unexpected exception in a QuorumlogError that names the partition."""
-    if isinstance(error, QuorumlogError):
-        return error
-    failure = QuorumlogError(f"{partition.topic}/{partition.partition}: fetching failed: {error!r}")
-    failure.__cause__ = error
-    return failure
+    return errors.background_failure(f"{partition.topic}/{partition.partition}", error)

@@ -18,6 +18,7 @@ from quorumlog.client.connection.tls import Stamp, Tls
 from quorumlog.client.grpc.credentials import credentials
 from quorumlog.client.grpc.methods import Methods
 from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, STREAMS_PER_CONNECTION
+from quorumlog.proto.tasks import spawn
 
 _OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
@@ -185,6 +186,6 @@ class Channels:
             await asyncio.sleep(_GRACE_S)
             await channel.close(_RETIRING_S)
 
-        task = asyncio.ensure_future(let_go())
+        task = spawn(let_go())
         self._retiring[task] = channel
         task.add_done_callback(lambda done: self._retiring.pop(done, None))

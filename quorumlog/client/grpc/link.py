@@ -33,6 +33,7 @@ from quorumlog.client.grpc.methods import Methods
 from quorumlog.client.grpc.silence_watch import SilenceWatch
 from quorumlog.proto import error_details, protocol, service_pb2
 from quorumlog.proto.error_details_pb2 import ErrorInfo
+from quorumlog.proto.tasks import spawn
 
 _NO_FORWARD = (protocol.NO_FORWARD, "1")
 _PROBE_S = 2.0  # as long as one attempt to connect may take
@@ -234,7 +235,7 @@ class GrpcStream(ProduceStream):
         return self._is_open and (self._putting is None or self._putting.done())
 
     def put(self, request: bytes) -> None:
-        self._putting = asyncio.get_running_loop().create_task(self._write(request))
+        self._putting = spawn(self._write(request))
 
     async def write(self, request: bytes) -> bool:
         self._is_open = False
@@ -248,7 +249,7 @@ class GrpcStream(ProduceStream):
         writing = self._call.write(request)
         if not self._has_written:  # gRPC never ends a write whose stream is cancelled while it connects
             self._has_written = True
-            writing = asyncio.ensure_future(writing)
+            writing = spawn(writing)
             self._call.add_done_callback(lambda _: writing.cancel())
         try:
             await writing

@@ -17,6 +17,7 @@ from typing import Any, Final
 from weakref import WeakSet
 
 from quorumlog.client.grpc.channels import Channels
+from quorumlog.proto.tasks import spawn
 
 _LOOK_S: Final = 0.5  # the check interval; a check only reads a channel's state
 _IDLE_LOOKS: Final = 6  # without a response, before a node with Consume streams is probed
@@ -68,13 +69,13 @@ class SilenceWatch:
         self._timer = loop.call_later(_LOOK_S, self._look) if self._calls else None
         for address in self._calls.keys() - self._probes.keys():
             if not self._channels.is_connected(address):
-                self._probes[address] = loop.create_task(self._probe(address))
+                self._probes[address] = spawn(self._probe(address))
                 continue
             self._idle_looks[address] += 1
             if self._idle_looks[address] >= _IDLE_LOOKS:
                 del self._idle_looks[address]
                 if reads := [call for call in self._calls[address] if call in self._reads]:
-                    self._probes[address] = loop.create_task(self._probe_reads(address, reads))
+                    self._probes[address] = spawn(self._probe_reads(address, reads))
 
     async def _probe_reads(self, address: str, reads: list[Any]) -> None:
         self._heard.discard(address)

@@ -7,6 +7,7 @@ the response arrives, the message is resent after reconnecting; applying it twic
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
@@ -17,6 +18,7 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.link import refusal
 from quorumlog.proto import service_pb2
+from quorumlog.proto.tasks import ClientDuty, Supervised, supervise
 
 _AGAIN_S: Final = 0.2  # the delay after a transient failure
 _TOGETHER_MAX: Final = 1_000
@@ -89,7 +91,7 @@ class Outcomes:
         self._sent: _Message | None = None  # awaits its response
         self._heard: asyncio.Future[service_pb2.MemberSettled] | None = None
         self._number = 0
-        self._task: asyncio.Task[None] | None = None
+        self._task: Supervised | None = None
 
     async def report(self, place: JobPlace, offset: int, failed: Failed | None = None) -> bool:
         """Send a job's success or failure to the leader, and wait for the commit. Raises OutcomeUnknown.
@@ -124,7 +126,7 @@ class Outcomes:
     async def flush(self) -> None:
         """Wait until all queued outcomes are reported."""
         while self._task is not None:
-            await asyncio.wait([self._task])
+            await asyncio.wait([self._task.task])
 
     def answered(self, answer: service_pb2.MemberSettled) -> None:
         """Pass the leader's response to the task that is reporting job results, unless it is outdated."""
@@ -157,8 +159,8 @@ class Outcomes:
         return self._gathered
 
     def _begin(self) -> None:
-        self._task = asyncio.get_running_loop().create_task(self._send())
-        self._task.add_done_callback(self._ended)
+        self._task = supervise(ClientDuty.JOB_OUTCOMES, self._send(), self._failed)
+        self._task.task.add_done_callback(self._ended)
 
     async def _send(self) -> None:
         """Send batches of job results to the leader, one at a time, until none is left."""
@@ -171,16 +173,24 @@ class Outcomes:
             self._gathered, self._sent = None, message
             await self._deliver(message)
 
+    def _failed(self, error: BaseException) -> None:
+        if isinstance(error, Exception):
+            logging.getLogger("quorumlog.client").error("failed to send the outcomes of jobs", exc_info=error)
+
     def _ended(self, task: asyncio.Task[None]) -> None:
-        """Restart the task that sends job results if more wait. If it was cancelled, fail the unsent ones."""
+        """Restart the sending task if more job results wait. If it has failed, fail the unsent ones."""
         self._task = None
-        if not task.cancelled() and self._gathered is not None:  # it came after the last look
+        if (
+            not (task.cancelled() or task.exception()) and self._gathered is not None
+        ):  # it came after the last look
             self._begin()
             return
         left, self._sent, self._gathered = (self._sent, self._gathered), None, None
         for message in left:
             if message is not None and not message.answered.done():
-                _leave_unknown(message)
+                _leave_unknown(
+                    message, "the queue was closed" if task.cancelled() else repr(task.exception())
+                )
 
     async def _deliver(self, message: _Message) -> None:
         """Send job results to the leader, retrying until success, a permanent error or a timeout."""

@@ -27,6 +27,7 @@ from quorumlog.client.queue.options import QueueOptions, apply_settings
 from quorumlog.client.queue.outcomes import Failed
 from quorumlog.client.queue.sender import JobSender
 from quorumlog.client.queue.workers import Process, Workers
+from quorumlog.proto.tasks import spawn
 
 
 class AsyncQueue(Surface, Generic[K, V]):
@@ -147,7 +148,7 @@ class AsyncQueue(Surface, Generic[K, V]):
 
     async def _is_idle(self, jobs: QueueJobs) -> bool:
         """Return whether the leader confirms that no job is ready. Mere silence could mean an outage."""
-        answered, changed = jobs.outcomes.ask_for_jobs(), asyncio.ensure_future(self._changed.wait())
+        answered, changed = jobs.outcomes.ask_for_jobs(), spawn(self._changed.wait())
         either: list[asyncio.Future[Any]] = [answered, changed]
         try:
             await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)

@@ -14,10 +14,11 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from quorumlog.client.base.errors import ClientClosed, QuorumlogError
+from quorumlog.client.base.errors import ClientClosed, QuorumlogError, background_failure
 from quorumlog.client.base.handler_thread import HandlerThread
 from quorumlog.client.connection.link import being_cancelled
 from quorumlog.client.queue.job import AsyncJob
+from quorumlog.proto.tasks import spawn
 
 if TYPE_CHECKING:
     from quorumlog.client.tracing.spans import ProcessSpan
@@ -80,6 +81,8 @@ class Workers:
                 done, _ = await asyncio.wait(slots, timeout=_LOOK_S, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     del slots[task]
+                    if task.cancelled():
+                        raise background_failure("the queue", asyncio.CancelledError())
                     task.result()
                 self._replace_overdue(handler, slots, replaced)
         finally:
@@ -101,7 +104,7 @@ class Workers:
 
     def _new_slot(self, handler: _Handler) -> tuple[asyncio.Task[None], _Slot]:
         slot = _Slot()
-        return asyncio.create_task(self._work(handler, slot)), slot
+        return spawn(self._work(handler, slot)), slot
 
     def _replace_overdue(self, handler: _Handler, slots: _Slots, replaced: _Slots) -> None:
         """Fail timed-out jobs and replace their tasks. Raises QuorumlogError if too many handlers hang."""

@@ -18,6 +18,7 @@ from quorumlog.client.consumer.options import Consistency, ConsumerOptions
 from quorumlog.client.consumer.starts import LATEST
 from quorumlog.client.table.store import MemoryStore, Store, TableEntry
 from quorumlog.proto import service_pb2
+from quorumlog.proto.tasks import ClientDuty, Supervised, supervise
 
 logger = logging.getLogger("quorumlog.client")
 
@@ -50,13 +51,13 @@ class TableFollower:
         self._changes = 0  # odd while the store is being changed: see peek()
         self._look_at_s = 0.0
         self._reload_at_s = 0.0  # from then on a redaction makes it load again
-        self._task: asyncio.Task[None] | None = None
+        self._task: Supervised | None = None
 
     async def loaded(self) -> None:
         """Start following if necessary, and wait until the store has reached the topic's current end."""
         if self._task is None:
-            self._task = asyncio.create_task(self._run())
-            self._task.add_done_callback(lambda _: self._moved.set())
+            self._task = supervise(ClientDuty.TABLE_FOLLOWER, self._run(), lambda _: None)  # see _check
+            self._task.task.add_done_callback(lambda _: self._moved.set())
         await self._check()
         if not self._loaded:
             await self.catch_up("session")
@@ -69,7 +70,7 @@ class TableFollower:
         in SQLite, is still loading, is being updated, or has stopped following its topic.
         """
         before, task = self._changes, self._task
-        if before % 2 or not self._loaded or task is None or task.done():
+        if before % 2 or not self._loaded or task is None or task.task.done():
             return False
         if not isinstance(self._store, MemoryStore):  # SQLite belongs to the loop's thread
             return False
@@ -102,17 +103,17 @@ class TableFollower:
 
     async def _check(self) -> None:
         """Raise the error that stopped the table's background consumer, if it has stopped."""
-        if self._task is None or self._task.cancelled():
+        if self._task is None or self._task.task.cancelled():
             raise errors.ClientClosed("the table is closed")
-        if self._task.done():
-            await self._task
+        if self._task.task.done():
+            await self._task.task
 
     async def close(self) -> None:
         """Stop following and wake all waiters. Raises the store's error, such as a full disk."""
-        task = self._task
-        if task is None:
+        if self._task is None:
             return
-        task.cancel()
+        self._task.cancel()
+        task = self._task.task
         await asyncio.wait([task])
         error = None if task.cancelled() else task.exception()
         if error is not None and not isinstance(error, errors.QuorumlogError):

@@ -22,6 +22,7 @@ from quorumlog.client.base.records import Record
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.transaction.content import Content
 from quorumlog.client.transaction.processor import STEP_BYTES, AsyncProcessor, fences_of
+from quorumlog.proto.tasks import spawn
 
 log = logging.getLogger("quorumlog.client")
 
@@ -92,7 +93,7 @@ class BatchRun:
         """Handle and commit the batch, `concurrency` records at a time. A rebalance ends it early."""
         consumer = self._processor._consumer
         count = min(concurrency, len(self._records))
-        self._workers = [asyncio.create_task(self._work_off(is_alone=count == 1)) for _ in range(count)]
+        self._workers = [spawn(self._work_off(is_alone=count == 1)) for _ in range(count)]
         consumer._before_end = self._stop
         try:
             running = set(self._workers)
@@ -157,7 +158,7 @@ class BatchRun:
     async def _stop(self) -> None:
         """Stop handling new records, and spend a limited time committing the output of finished ones."""
         self._is_over = True
-        self._stopping = self._stopping or asyncio.create_task(self._last_step())
+        self._stopping = self._stopping or spawn(self._last_step())
         await asyncio.wait([self._stopping])
 
     async def _last_step(self) -> None:

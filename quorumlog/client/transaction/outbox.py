@@ -20,6 +20,7 @@ from quorumlog.client.transaction.commit import TransactionOptions, TransactionR
 from quorumlog.client.transaction.content import Content
 from quorumlog.client.transaction.transactor import Transactor
 from quorumlog.proto.protocol import TRANSACTION_BYTES_MAX
+from quorumlog.proto.tasks import spawn
 
 ROWS_MAX: Final = 4_096  # in one transaction
 DELIVERY_TIMEOUT_MS: Final = 120_000
@@ -182,7 +183,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
                 self._gathering = _Group(asyncio.get_running_loop().create_future())
                 if self._sender is None or self._sender.done():
                     # Not in the caller's context: the span of one row is not that of the next ones.
-                    self._sender = asyncio.create_task(self._send_groups(), context=Context())
+                    self._sender = spawn(self._send_groups(), context=Context())
             if (added := self._add(row, mark)) is not None:
                 return added
             self._taken.clear()

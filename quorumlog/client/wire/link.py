@@ -28,6 +28,7 @@ from quorumlog.client.grpc.methods import CALLS, STREAMS
 from quorumlog.client.wire.connection import ClientConnection
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import BY_PATH, Method
+from quorumlog.proto.tasks import spawn
 from quorumlog.proto.wire.frames import VERSION
 
 log = logging.getLogger("quorumlog.client")
@@ -166,7 +167,7 @@ class WireLink:
             return connection
         may_dial = address in self._wires and address not in self._dialling and not self._is_closed
         if may_dial and time.monotonic() >= self._not_before_s.get(address, 0.0):
-            self._dialling[address] = asyncio.get_running_loop().create_task(self._dial(address))
+            self._dialling[address] = spawn(self._dial(address))
         return None
 
     def _first_dial(self, address: str) -> asyncio.Task[None] | None:
@@ -253,7 +254,7 @@ class LazyStream(ProduceStream):
     def __init__(self, address: str, choosing: Coroutine[None, None, ProduceStream]) -> None:
         self._address = address
         self._stream: ProduceStream | None = None  # once it is chosen
-        self._choosing: asyncio.Task[ProduceStream] = asyncio.get_running_loop().create_task(choosing)
+        self._choosing: asyncio.Task[ProduceStream] = spawn(choosing)
 
     async def accepted(self) -> bool:
         return await (await self._chosen()).accepted()

@@ -336,6 +336,10 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
         "failed",
         "append times are in the future: correct the clocks, then run quorumlog cluster rewind-time",
     ),
+    "TASK_FAILED": (
+        "failed",
+        "a background task failed and was restarted: report a bug, with the node's log",
+    ),
     "OVERLOADED": (
         "warning",
         "peer messages are delayed: give the node more CPU, or reduce other load on its host",

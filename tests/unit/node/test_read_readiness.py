@@ -10,6 +10,7 @@ import pytest
 
 from quorumlog.node.raft_group.read_readiness import ReadReadiness
 from quorumlog.raft.base.errors import NotConfirmed
+from quorumlog.raft.base.supervisor import Supervisor
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
@@ -32,6 +33,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 class Follower:
     node_id, leader_id = "n2", "n1"
     awaits_disk = False
+    supervisor = Supervisor(lambda alarm, problem: None)
     round_trip_s, apply_s = 0.001, 0.0
 
     async def read_index(self, timeout_s):

@@ -16,6 +16,7 @@ import uvloop
 from quorumlog.proto.entry_pb2 import SYNC_ALWAYS
 from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, Hello, HelloRefused, PeerMessage
 from quorumlog.raft.base.peer_identity import PeerIdentity
+from quorumlog.raft.base.supervisor import Supervisor
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.network import transport as module
 from quorumlog.raft.network.transport import Transport
@@ -101,7 +102,7 @@ class Pair:
         self.transports: list[Transport] = []
 
     async def start(self, number: int, peers: Mapping[str, str] | None = None) -> Transport:
-        transport = Transport(self.configs[number])
+        transport = Transport(self.configs[number], Supervisor(lambda alarm, problem: pytest.fail(problem)))
         transport.set_peers(self.peers[number] if peers is None else peers, [])
         await transport.start(self.listeners[number])
         self.transports.append(transport)
@@ -219,7 +220,7 @@ async def test_a_clone_takes_no_session_from_the_node_itself(pair: Pair) -> None
     clone = Listener({"n1", "n2"})
     clone.incarnation = 2
     config = replace(pair.configs[0], listen=f"127.0.0.1:{free_port()}")
-    other = Transport(config)
+    other = Transport(config, Supervisor(lambda alarm, problem: pytest.fail(problem)))
     other.set_peers(pair.peers[0], [])
     await other.start(clone)
     pair.transports.append(other)

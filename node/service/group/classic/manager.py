@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from functools import partial
 from typing import Final
 
 from quorumlog.node.machine.group.group import Group
@@ -20,7 +21,9 @@ from quorumlog.node.service.group.classic.subscriptions import CONSUMER, assigne
 from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MIB
+from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.errors import OutcomeUnknown, RaftError
+from quorumlog.raft.base.supervisor import Kept
 
 logger = logging.getLogger("quorumlog.node.service.group.classic.keeper")  # stable in log output
 
@@ -37,11 +40,10 @@ class ClassicManager:
         self._machine = raft_group.machine
         self._clock: LeaseClock | None = None  # while this node coordinates
         self._rebalancers: dict[str, Rebalancer] = {}  # by group name; idle ones are dropped
-        self._writers: dict[str, asyncio.Task[None]] = {}
+        self._writers: dict[str, Kept] = {}
         self._usage: dict[str, tuple[int, int]] = {}  # members and bytes of each, as of its last change
         self._checked: dict[str, object] = {}  # each one's state at the last check for replaced topics
         self._awake = Signal()
-        raft_group.consensus.on_leader_ready.append(self._awake.fire)
 
     @property
     def is_ready(self) -> bool:
@@ -98,19 +100,21 @@ class ClassicManager:
         self._rebalancers[name] = rebalancer
         self._usage[name] = len(rebalancer.members), sum(each.size for each in rebalancer.members.values())
         if name not in self._writers:
-            self._writers[name] = asyncio.create_task(self._write(name, rebalancer))
+            write = partial(self._write, name, rebalancer)
+            self._writers[name] = self._raft_group.consensus.supervisor.keep(
+                NodeDuty.KAFKA_GROUP_WRITER, write
+            )
         self._awake.fire()
 
     async def replicated(self, name: str) -> None:
         """Wait until a group's changes are replicated. Raises NotLeader, GroupError."""
         if (writer := self._writers.get(name)) is not None:
-            _, pending = await asyncio.wait([writer], timeout=PROPOSAL_S)
-            if pending or writer.cancelled():
+            task = writer.task
+            _, pending = await asyncio.wait([task], timeout=PROPOSAL_S)
+            if pending or task.cancelled() or task.exception():
                 raise GroupError("coordinator_not_available")
 
     async def lead(self) -> None:
-        while not self._raft_group.consensus.is_leader:  # then all earlier leaders' entries are applied
-            await self._awake.wait(self._awake.count)
         clock = self._clock = LeaseClock(asyncio.get_running_loop().time)
         for group in self._machine.groups.active():
             if group.is_classic and group.members:

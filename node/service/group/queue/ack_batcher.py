@@ -16,6 +16,7 @@ from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.errors import OutcomeUnknown
 
 
@@ -88,7 +89,7 @@ class AckBatcher:
             self._task.cancel()
 
     def _begin(self) -> None:
-        self._task = asyncio.get_running_loop().create_task(self._propose_all())
+        self._task = spawn(self._propose_all())
         self._task.add_done_callback(self._ended)
 
     async def _propose_all(self) -> None:

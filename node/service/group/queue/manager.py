@@ -31,6 +31,7 @@ from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.protocol import MAX_ATTEMPTS
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import KeyMissing, NotReplicated, StorageError
 
@@ -376,7 +377,7 @@ class QueueManager:
     # Tasks.
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(self._ignoring_errors(work))
+        task = spawn(self._ignoring_errors(work))
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
         return task

@@ -22,6 +22,7 @@ from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import HANDLER_TIMEOUT_MS
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.errors import RaftError
 
 _RECORDS_MAX: Final = 100_000  # per message
@@ -97,7 +98,7 @@ class MemberJobs:
         if kind == "settle":  # the response follows later, and the member may send more meanwhile
             while len(self._settling) >= _SETTLES_MAX:
                 await asyncio.wait(self._settling, return_when=asyncio.FIRST_COMPLETED)
-            task = asyncio.get_running_loop().create_task(self._settle(message.settle))
+            task = spawn(self._settle(message.settle))
             self._settling.add(task)
             task.add_done_callback(self._settling.discard)
         elif kind == "want":

@@ -28,6 +28,7 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import readable_encodings
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.protocol import FETCH_BYTES_MAX
+from quorumlog.proto.tasks import ClientDuty, Supervised, supervise
 from quorumlog.proto.wire.stream import WINDOW_BYTES
 
 # The limit on streams and fetches that start concurrently. Thousands would all time out, and be retried
@@ -323,13 +324,14 @@ class Readers:
     def __init__(self, fetching: Fetching, ended: Callable[[AnyCursor, BaseException | None], None]) -> None:
         self._fetching = fetching
         self._ended = ended
-        self._tasks: dict[TopicPartition, asyncio.Task[None]] = {}
+        self._tasks: dict[TopicPartition, Supervised] = {}
         self._stopping: set[asyncio.Task[None]] = set()
 
     def start(self, cursor: AnyCursor) -> None:
         """Start fetching a partition from its cursor."""
-        task = asyncio.get_running_loop().create_task(Reader(self._fetching, cursor).read())
-        task.add_done_callback(partial(self._done, cursor))
+        work = Reader(self._fetching, cursor).read()
+        task = supervise(ClientDuty.PARTITION_READER, work, lambda error: self._done(cursor, task, error))
+        task.task.add_done_callback(lambda _: self._done(cursor, task, None))
         self._tasks[cursor.topic_partition] = task
 
     def stop(self, partition: TopicPartition) -> None:
@@ -337,8 +339,8 @@ class Readers:
         task = self._tasks.pop(partition, None)
         if task is not None:
             task.cancel()
-            self._stopping.add(task)
-            task.add_done_callback(self._stopping.discard)
+            self._stopping.add(task.task)
+            task.task.add_done_callback(self._stopping.discard)
 
     async def close(self) -> None:
         """Cancel all readers and wait for them."""
@@ -346,9 +348,7 @@ class Readers:
             self.stop(partition)
         await asyncio.gather(*self._stopping, return_exceptions=True)
 
-    def _done(self, cursor: AnyCursor, task: asyncio.Task[None]) -> None:
-        if self._tasks.get(cursor.topic_partition) is not task:
-            return  # it was stopped
-        del self._tasks[cursor.topic_partition]
-        cancelled = errors.ClientClosed("reading was cancelled")
-        self._ended(cursor, cancelled if task.cancelled() else task.exception())
+    def _done(self, cursor: AnyCursor, task: Supervised, error: BaseException | None) -> None:
+        if self._tasks.get(cursor.topic_partition) is task:  # else it was stopped, or its failure is known
+            del self._tasks[cursor.topic_partition]
+            self._ended(cursor, error)

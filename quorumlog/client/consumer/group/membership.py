@@ -22,6 +22,7 @@ from quorumlog.client.consumer.group.options import GroupOptions
 from quorumlog.client.consumer.group.stream import LATE_S, MemberStream
 from quorumlog.client.consumer.group.subscription import Subscription, TopicChoice
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.tasks import ClientDuty, Supervised, supervise
 
 log = logging.getLogger("quorumlog.client")
 
@@ -101,7 +102,7 @@ class Membership(Generic[H]):
         self.holdings = holdings(self._stream)
         self._subscription = Subscription(connection, options.topics)
         self._failure: QuorumlogError | None = None  # set after a permanent failure
-        self._tasks: dict[asyncio.Task[None], None] = {}  # in the order in which they began
+        self._tasks: dict[asyncio.Task[None], Supervised] = {}  # in the order in which they began
         self._staying: asyncio.Task[None] | None = None
         self._is_closed = False
         self._has_left = False
@@ -118,11 +119,12 @@ class Membership(Generic[H]):
         """Join the group. Raises UnknownTopic, PermissionDenied, Timeout, ..."""
         try:
             await self._subscription.check()
-            self._staying = self._begin(self._stay())
-            self._begin(self._tick())
-            self._begin(self._heartbeat())
-            self._begin(self._follow_news())
-            self._begin(self._look_for_topics())
+            self._staying = self._begin(self._stay(), ClientDuty.GROUP_STREAM).task
+            self._staying.add_done_callback(lambda _: self.holdings.end())
+            self._begin(self._tick(), ClientDuty.STALL_DETECTOR)
+            self._begin(self._heartbeat(), ClientDuty.GROUP_HEARTBEAT)
+            self._begin(self._follow_news(), ClientDuty.GROUP_MESSAGES)
+            self._begin(self._look_for_topics(), ClientDuty.TOPIC_DISCOVERY)
             async with asyncio.timeout(self._connection.options.request_timeout_ms / 1000):
                 await self._stream.welcome.wait()
             self.check()
@@ -354,24 +356,17 @@ class Membership(Generic[H]):
 
     # Tasks.
 
-    def _begin(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks[task] = None
-        task.add_done_callback(self._ended)
-        return task
+    def _begin(
+        self, work: Coroutine[Any, Any, None], duty: ClientDuty = ClientDuty.GROUP_REBALANCE
+    ) -> Supervised:
+        supervised = supervise(duty, work, self._task_failed)
+        self._tasks[supervised.task] = supervised
+        supervised.task.add_done_callback(self._tasks.pop)
+        return supervised
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
-        """Clean up after a background task. If it failed, the application's next read raises its error."""
-        self._tasks.pop(task, None)
-        if task is self._staying:
-            self.holdings.end()
-        error = None if task.cancelled() else task.exception()
-        if isinstance(error, QuorumlogError):
-            self._fail(error)
-        elif error is not None:
-            failure = QuorumlogError(f"group {self._options.group}: a background task failed: {error!r}")
-            failure.__cause__ = error
-            self._fail(failure)
+    def _task_failed(self, error: BaseException) -> None:
+        self._fail(errors.background_failure(f"group {self._options.group}", error))
+        self.holdings.end()  # a call that waits for the leader's response may have needed that task
 
     def _fail(self, error: QuorumlogError) -> None:
         self._failure = self._failure or error
@@ -383,7 +378,7 @@ class Membership(Generic[H]):
         self.holdings.stop()
 
     def _end(self) -> None:
-        for task in self._tasks:
+        for task in self._tasks.values():
             task.cancel()
 
 

@@ -1,0 +1,105 @@
+"""Starts every asyncio task of nodes and clients, so that none ends unnoticed. tools/lint.py checks.
+
+    supervise   a long-lived task. An exception is a failure, and so is a foreign cancellation
+    spawn       a task whose caller takes the outcome, or that does one bounded piece of work
+
+A node restarts a failed task (raft/base/supervisor.py). A client raises the failure in the user's next call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+from collections.abc import Callable, Coroutine
+from contextvars import Context
+from typing import Any, TypeAlias, TypeVar
+
+_Result = TypeVar("_Result")
+
+Work: TypeAlias = Coroutine[Any, Any, None]
+
+
+class NodeDuty(enum.StrEnum):
+    """The long-lived tasks of a node. The alarm TASK_FAILED names one."""
+
+    PEER_DIALLER = enum.auto()
+    PEER_KEEPALIVE = enum.auto()
+    NAME_LOOKUP = enum.auto()
+    READ_PROBE = enum.auto()
+    READ_WATCH = enum.auto()
+    CATALOGUE = enum.auto()
+    TIERING_MONITOR = enum.auto()
+    KEY_MONITOR = enum.auto()
+    KEY_RELOAD = enum.auto()
+    AUDIT_WRITER = enum.auto()
+    STATUS_HISTORY = enum.auto()
+    RESPONSE_SWEEP = enum.auto()
+    WATCHDOG = enum.auto()
+    # Only on the leader.
+    GROUP_COORDINATOR = enum.auto()
+    KAFKA_COORDINATOR = enum.auto()
+    KAFKA_GROUP_WRITER = enum.auto()
+    FIRST_KEY = enum.auto()
+    CLOCK_MONITOR = enum.auto()
+    TRANSACTION_TIMER = enum.auto()
+    CLEANER = enum.auto()
+    REWRITE = enum.auto()
+    BUCKET_CLAIM = enum.auto()
+    BUCKET_SWEEP = enum.auto()
+
+
+class ClientDuty(enum.StrEnum):
+    """The long-lived tasks of a client."""
+
+    PRODUCER_WRITER = enum.auto()
+    PRODUCER_READER = enum.auto()
+    PARTITION_READER = enum.auto()
+    PARTITION_DISCOVERY = enum.auto()
+    GROUP_STREAM = enum.auto()
+    GROUP_HEARTBEAT = enum.auto()
+    GROUP_MESSAGES = enum.auto()
+    GROUP_REBALANCE = enum.auto()
+    TOPIC_DISCOVERY = enum.auto()
+    STALL_DETECTOR = enum.auto()
+    JOB_OUTCOMES = enum.auto()
+    TABLE_FOLLOWER = enum.auto()
+
+
+class Supervised:
+    """A long-lived task. Its owner ends it with this `cancel`, not with the task's."""
+
+    def __init__(self, task: asyncio.Task[None], on_failure: Callable[[BaseException], None]) -> None:
+        self.task = task
+        self._on_failure = on_failure
+        self._is_cancelled = False
+        task.add_done_callback(self._ended)
+
+    def cancel(self) -> None:
+        self._is_cancelled = True
+        self.task.cancel()
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled():
+            if (error := task.exception()) is not None:
+                self._on_failure(error)
+        elif not self._is_cancelled:
+            self._on_failure(asyncio.CancelledError())
+
+
+def supervise(
+    duty: NodeDuty | ClientDuty, work: Work, on_failure: Callable[[BaseException], None]
+) -> Supervised:
+    """Start a long-lived task. `on_failure` gets its exception, which may be a CancelledError."""
+    return Supervised(_start(duty, work), on_failure)
+
+
+def spawn(work: Coroutine[Any, Any, _Result], *, context: Context | None = None) -> asyncio.Task[_Result]:
+    """Start a task whose caller takes the outcome, or on which nothing depends after it has ended."""
+    loop = asyncio.get_running_loop()
+    return loop.create_task(work) if context is None else loop.create_task(work, context=context)
+
+
+def _start(duty: NodeDuty | ClientDuty, work: Work) -> asyncio.Task[None]:
+    task = spawn(work)
+    task.set_name(f"quorumlog {duty}")
+    return task

@@ -1,0 +1,57 @@
+"""The project's own lint rules, for calls that are safe in only one file. `make check` runs them."""
+
+from __future__ import annotations
+
+import ast
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).parent.parent
+PACKAGES: Final = (
+    "proto",
+    "storage",
+    "raft",
+    "node",
+    "quorumlog/client",
+    "quorumlog/embedded",
+    "quorumlog/backup",
+)
+TASKS: Final = "proto/tasks.py"
+# They check the limits of a request before they parse it.
+PARSERS: Final = ("node/service/call.py", "node/service/appending/produce.py")
+
+
+def problems(name: str, source: str) -> Iterator[str]:
+    """Yield a message for each forbidden call in a file. `name` is its path in the repository."""
+    nodes = list(ast.walk(ast.parse(source)))
+    groups = {  # a TaskGroup passes the failures of its tasks on
+        ast.unparse(node.optional_vars)
+        for node in nodes
+        if isinstance(node, ast.withitem)
+        and node.optional_vars
+        and "TaskGroup" in ast.unparse(node.context_expr)
+    }
+    for node in nodes:
+        if not isinstance(node, ast.Call):
+            continue
+        owner, _, called = ast.unparse(node.func).rpartition(".")
+        if called in ("create_task", "ensure_future", "Task") and owner not in groups and name != TASKS:
+            yield f"{name}:{node.lineno}: {called}: use supervise() or spawn() of {TASKS}"
+        is_request = owner.endswith("Request") and name.startswith("node/")
+        if called == "FromString" and is_request and name not in PARSERS:
+            yield f"{name}:{node.lineno}: FromString skips the request limits: use parse() of {PARSERS[0]}"
+
+
+def main() -> int:
+    """Print the problems of all files, and return the exit code."""
+    paths = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+    found = [each for path in paths for each in problems(path.relative_to(ROOT).as_posix(), path.read_text())]
+    for problem in found:
+        print(problem)
+    return 1 if found else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
