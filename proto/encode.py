@@ -30,11 +30,19 @@ Pieces: TypeAlias = tuple[bytes, ...]
 
 
 def topic_batch(
-    topic: str, partition: int, header: BatchHeader, body: bytes, expected_end: int | None = None
+    topic: str,
+    partition: int,
+    header: BatchHeader,
+    body: bytes,
+    expected_end: int | None = None,
+    layout: tuple[int, int] = (0, 0),
 ) -> Pieces:
-    """Encode one batch of a ProduceRequest as a list of byte strings. batch.py must have made the header."""
+    """Encode one batch of a ProduceRequest as a list of byte strings. batch.py must have made the header.
+
+    `layout` is the topic id and the partition count that the batch was prepared for.
+    """
     packed = header.SerializeToString()  # as an argument of TopicBatch it would be copied first
-    head = b"".join((_addressed(topic, partition), _HEADER_TAG, varint(len(packed)), packed))
+    head = b"".join((_addressed(topic, partition, layout), _HEADER_TAG, varint(len(packed)), packed))
     if expected_end is not None:
         head += TopicBatch(expected_end=expected_end).SerializeToString()
     if header.count > 2:
@@ -43,8 +51,9 @@ def topic_batch(
 
 
 @lru_cache(maxsize=1024)
-def _addressed(topic: str, partition: int) -> bytes:
-    return TopicBatch(topic=topic, partition=partition).SerializeToString()
+def _addressed(topic: str, partition: int, layout: tuple[int, int]) -> bytes:
+    batch = TopicBatch(topic=topic, partition=partition, topic_id=layout[0], partition_count=layout[1])
+    return batch.SerializeToString()
 
 
 def produce_request(

@@ -56,7 +56,7 @@ class RequestTraces(_message.Message):
     def __init__(self, traces: _Optional[_Iterable[_Union[BatchTrace, _Mapping]]] = ...) -> None: ...
 
 class TopicBatch(_message.Message):
-    __slots__ = ("topic", "partition", "header", "body", "expected_end", "has_largest_timestamp", "is_kafka")
+    __slots__ = ("topic", "partition", "header", "body", "expected_end", "has_largest_timestamp", "is_kafka", "topic_id", "partition_count")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
@@ -64,6 +64,8 @@ class TopicBatch(_message.Message):
     EXPECTED_END_FIELD_NUMBER: _ClassVar[int]
     HAS_LARGEST_TIMESTAMP_FIELD_NUMBER: _ClassVar[int]
     IS_KAFKA_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     header: _batch_pb2.BatchHeader
@@ -71,7 +73,9 @@ class TopicBatch(_message.Message):
     expected_end: int
     has_largest_timestamp: bool
     is_kafka: bool
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., expected_end: _Optional[int] = ..., has_largest_timestamp: bool = ..., is_kafka: bool = ...) -> None: ...
+    topic_id: int
+    partition_count: int
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., expected_end: _Optional[int] = ..., has_largest_timestamp: bool = ..., is_kafka: bool = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ...) -> None: ...
 
 class ProduceResponse(_message.Message):
     __slots__ = ("results", "correlation", "sync_policy", "throttled_ms")

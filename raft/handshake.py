@@ -6,14 +6,14 @@ from typing import Final, NoReturn
 
 from quorumlog.proto.birth_id import birth_id_of, may_be_same
 from quorumlog.raft.base.errors import EXIT_DAMAGED, Fatal
-from quorumlog.raft.base.peer_identity import PeerIdentity
+from quorumlog.raft.base.peer_identity import OTHER_CLUSTER, PeerIdentity
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.loop_guard import blocking_allowed
 from quorumlog.raft.maintenance.confirmation_exchange import ConfirmationExchange
 from quorumlog.raft.snapshot_loader import WHY_NOT_VOTING
 
 _OTHER_CLUSTER: Final = (
-    "another cluster of the same name, or restored from another backup: "
+    f"{OTHER_CLUSTER} of the same name, or restored from another backup: "
     "check `peers`, or add the node with an empty data directory"
 )
 
@@ -37,7 +37,7 @@ class Handshake:
             context.log.durable_index,
             context.machine.newest_feature_level,
             context.machine.birth_id or context.machine.origin,
-            self._logged_birth_id(),
+            self.logged_birth_id(),
             context.members.is_settled_voter(context.config.node_id, context.config.directory_id),
         )
 
@@ -74,7 +74,7 @@ class Handshake:
             peer_id, identity, raft_log.commit_index, leads=engine.is_leader or is_alone
         )
 
-    def _logged_birth_id(self) -> bytes:
+    def logged_birth_id(self) -> bytes:
         """Return the birth id of the cluster that this node's log belongs to, or empty if unknown.
 
         The id is computed from the log's first membership entry. A voter that has entries, but not that one,
@@ -108,7 +108,7 @@ class Handshake:
             if member.directory_id == identity.directory_id:
                 return False
         is_known = bool(machine.birth_id) or member is not None
-        return is_known and not may_be_same(theirs, self._logged_birth_id())
+        return is_known and not may_be_same(theirs, self.logged_birth_id())
 
     def _is_unproved_voter(self, peer_id: str, identity: PeerIdentity) -> bool:
         """On the leader, return whether a connecting learner might be a voter of a different cluster.
@@ -123,7 +123,7 @@ class Handshake:
         if identity.is_voter is None:
             is_comparable = bool(identity.birth_id and context.machine.birth_id)
             return not is_comparable and self._seen_empty.get(peer_id) != identity.directory_id
-        return identity.is_voter and not (identity.logged_birth_id and self._logged_birth_id())
+        return identity.is_voter and not (identity.logged_birth_id and self.logged_birth_id())
 
     def why_stale(self, identity: PeerIdentity) -> str | None:
         """Return why a peer seems to run on an outdated copy of its data directory, or None."""

@@ -99,7 +99,7 @@ class GrpcCall:
     def admit(self, method: Method, request: bytes) -> None:
         """Raise Refusal if the node is not serving, or if the client expects a different cluster."""
         note_message(request)
-        self._runner.admit(self.cluster, self.cluster_id)
+        self._runner.admit(self.cluster, self.cluster_id, method=method)
 
     async def respond(self, response: bytes | None) -> None:
         """Finish the call. The response counts against the node's buffer limit until gRPC has sent it."""

@@ -1,4 +1,4 @@
-"""Converts between session tokens and Raft indexes."""
+"""Converts between session tokens and Raft indexes, and checks the cluster id that they and calls name."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.encode import varint
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.token import BadToken, Token
+from quorumlog.raft.consensus import Consensus
 
 RAFT_GROUP: Final = 0  # the only one today
 # A reader merges the tokens of many writes, or sends one per topic.
@@ -26,23 +27,49 @@ def _token_head(birth_id: bytes) -> bytes:
     return Token.of(birth_id, {RAFT_GROUP: 0})[:-1]
 
 
-def raft_index_after(machine: LogMachine, tokens: Collection[bytes]) -> int:
+def raft_index_after(consensus: Consensus, tokens: Collection[bytes]) -> int:
     """Return the last entry that a node must have applied for these tokens; 0 if they require none.
 
-    Raises Refusal (BAD_REQUEST, WRONG_CLUSTER).
+    Raises Refusal (BAD_REQUEST, WRONG_CLUSTER, NOT_CAUGHT_UP).
     """
     if len(tokens) > TOKENS_MAX:
         raise Refusal(
             Reason.BAD_REQUEST, f"after: expected at most {TOKENS_MAX} session tokens, got {len(tokens)}"
         )
-    return max((_raft_index(machine, Token(raw)) for raw in tokens), default=0)
+    return max((_raft_index(consensus, Token(raw)) for raw in tokens), default=0)
 
 
-def _raft_index(machine: LogMachine, token: Token) -> int:
+def _raft_index(consensus: Consensus, token: Token) -> int:
     try:
         indexes = token.indexes()
     except BadToken as error:
         raise Refusal(Reason.BAD_REQUEST, f"after: {error}") from error
-    if token.birth_id and machine.birth_id and token.birth_id != machine.birth_id:
-        raise Refusal(Reason.WRONG_CLUSTER, "after: the session token belongs to another cluster")
+    if token.birth_id and token.birth_id != consensus.machine.birth_id:
+        check_cluster_id(consensus, token.birth_id, "after: the session token belongs to another cluster")
     return indexes.get(RAFT_GROUP, 0)
+
+
+def check_cluster_id(
+    consensus: Consensus,
+    expected: str | bytes,
+    problem: str = "",
+    *,
+    must_know: bool = True,
+    cluster: str = "",
+) -> None:
+    """Raise Refusal unless this node belongs to the cluster with this id.
+
+    A node that does not know its id yet may be a restored or new one at the old address. With `must_know`,
+    it refuses with a retriable error.
+    """
+    certain = consensus.machine.birth_id or consensus.machine.origin
+    if not isinstance(expected, bytes) or not expected.startswith(certain):
+        other = f"this node belongs to a different cluster named {cluster!r}"
+        other += " than the one the client first reached"
+        raise Refusal(Reason.WRONG_CLUSTER, problem or other, **{"cluster": cluster} if cluster else {})
+    if must_know and expected != consensus.logged_birth_id:
+        raise Refusal(
+            Reason.NOT_CAUGHT_UP,
+            f"{consensus.node_id} does not know its cluster's id yet; retry on another node",
+            applied_index=consensus.applied_index,
+        )

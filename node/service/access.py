@@ -98,7 +98,7 @@ class AccessService:
         """List all replicated grants, named roles and users, from this node's state."""
         request = await parse(pb.DescribeAccessRequest, raw)
         deadline = deadline_of(call, WAIT_S)
-        asked = raft_index_after(self._machine, request.after)
+        asked = raft_index_after(self._raft_group.consensus, request.after)
         await self._raft_group.freshness.ensure_current(request, deadline)
         await self._raft_group.freshness.applied(asked, deadline)
         await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)
@@ -113,7 +113,7 @@ class AccessService:
     async def check(self, raw: bytes, call: Call) -> bytes:
         """Report the caller's identity, or whether a client has a permission and why."""
         request = await parse(pb.CheckAccessRequest, raw)
-        asked = raft_index_after(self._machine, request.after)
+        asked = raft_index_after(self._raft_group.consensus, request.after)
         await self._raft_group.freshness.ensure_current(request, deadline_of(call, WAIT_S))
         await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))
         caller = call.caller

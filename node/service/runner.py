@@ -13,6 +13,7 @@ from typing import Protocol
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
+from quorumlog.node.raft_group.session_tokens import check_cluster_id
 from quorumlog.node.service.call import Call, Handler
 from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.node.service.throttle import ASKING, Throttle
@@ -91,6 +92,7 @@ class CallRunner:
         cluster_id: str | bytes | None = None,
         *,
         while_stopping: bool = False,
+        method: Method | None = None,
     ) -> None:
         """Bring the state machine up to the commit index, and check that this node can accept a request.
 
@@ -103,12 +105,9 @@ class CallRunner:
         if cluster not in (None, self._cluster):
             problem = f"cluster: expected {cluster!r}, but this node belongs to {self._cluster!r}"
             raise Refusal(Reason.WRONG_CLUSTER, problem, cluster=self._cluster)
-        if cluster_id is not None and self._machine.birth_id not in (b"", cluster_id):
-            problem = (
-                f"this node belongs to a different cluster named {self._cluster!r} than the one the "
-                "client first reached"
-            )
-            raise Refusal(Reason.WRONG_CLUSTER, problem, cluster=self._cluster)
+        if cluster_id is not None and cluster_id != self._machine.birth_id:
+            must_know = method not in (None, Method.STATUS)  # these serve no data
+            check_cluster_id(self._consensus, cluster_id, must_know=must_know, cluster=self._cluster)
 
     def leader(self) -> tuple[str, str] | None:
         """Return the leader's id and client address, if this node knows them."""

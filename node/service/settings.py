@@ -102,7 +102,7 @@ class SettingsService:
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """List the replicated settings, and those of this node's configuration."""
         request = await parse(service_pb2.DescribeSettingsRequest, raw)
-        asked = raft_index_after(self._machine, request.after)
+        asked = raft_index_after(self._raft_group.consensus, request.after)
         await self._raft_group.freshness.ensure_current(request, deadline_of(call, WAIT_S))
         await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))
         (policy,) = (name for name, number in _POLICIES.items() if number == self._machine.sync_policy)
@@ -225,7 +225,7 @@ class QuotaService:
         """List all quotas from this node's state."""
         request = await parse(pb.ListQuotasRequest, raw)
         deadline = deadline_of(call, WAIT_S)
-        asked = raft_index_after(self._machine, request.after)
+        asked = raft_index_after(self._raft_group.consensus, request.after)
         await self._raft_group.freshness.ensure_current(request, deadline)
         await self._raft_group.freshness.applied(asked, deadline)
         await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)

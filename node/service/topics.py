@@ -242,7 +242,7 @@ class TopicService:
         """Return how much of a topic this node stores, and its time range."""
         request = await parse(service_pb2.MeasureTopicRequest, raw)
         call.caller.require(request.name)
-        asked = raft_index_after(self._machine, request.after)
+        asked = raft_index_after(self._raft_group.consensus, request.after)
         await self._freshness.ensure_current(request, deadline_of(call, WAIT_S))
         await self._freshness.applied(asked, deadline_of(call, WAIT_S))
         topic = await self._freshness.find(
@@ -257,7 +257,7 @@ class TopicService:
     async def _fresh(
         self, request: service_pb2.DescribeTopicRequest | service_pb2.ListTopicsRequest, deadline: Deadline
     ) -> None:
-        asked = max(raft_index_after(self._machine, request.after), request.min_raft_index)
+        asked = max(raft_index_after(self._raft_group.consensus, request.after), request.min_raft_index)
         await self._freshness.ensure_current(request, deadline)
         await self._freshness.applied(asked, deadline)
         await self._freshness.wait_until_fresh(request.consistency, asked, deadline)

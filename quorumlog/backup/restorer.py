@@ -23,6 +23,7 @@ from quorumlog.backup.tiered_restorer import TieredRestorer
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.leader_epochs import RESTORE_INDEX_GAP
+from quorumlog.node.machine.producer.producers import RESTORE_IDS
 from quorumlog.node.machine.producer.transactional import EXHAUSTED_EPOCH
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.birth_id import origin_of
@@ -31,8 +32,7 @@ from quorumlog.storage.format import first_chain
 from quorumlog.storage.log import Log
 from quorumlog.storage.segment_header import SegmentHeader
 
-# Added to the counters, to skip every value that the old cluster has issued since the backup.
-PRODUCERS_LATER: Final = 1 << 32
+# Added to the epochs, to skip every value that the old cluster has issued since the backup.
 EPOCHS_LATER: Final = 1 << 16
 
 _RESTORES_LEVEL: Final = 3  # nodes of a lower feature level would forget where the topics ended
@@ -135,7 +135,7 @@ def restored_state(
     state.membership = state.birth_id = b""
     state.restored_folder, stubs = (tiered.folder, tiered.stubs) if tiered else (b"", {})
     state.previous_state_bytes = 0
-    state.next_producer_id += PRODUCERS_LATER
+    state.next_producer_id = (state.next_producer_id // RESTORE_IDS + 1) * RESTORE_IDS
     abort_open_transactions(state)
     for producer in state.producers:
         if producer.name and not producer.HasField("transactional"):

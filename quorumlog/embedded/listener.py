@@ -65,7 +65,7 @@ class LocalCall:
     def admit(self, method: Method, request: bytes) -> None:
         if self._listener.is_read_only and not method.is_read_only:
             raise Refusal(Reason.BAD_REQUEST, _READ_ONLY)
-        self._listener.runner().admit(*self._cluster)
+        self._listener.runner().admit(*self._cluster, method=method)
 
     async def respond(self, response: bytes | None) -> None:
         """Do nothing: an in-process caller gets the response as a return value."""

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
+
+# Every release begins its refusal of a foreign node with these words.
+OTHER_CLUSTER: Final = "another cluster"
 
 
 @dataclass(frozen=True, slots=True)

@@ -67,7 +67,7 @@ class LocalConsensus:
         self.on_voting: list[Callable[[], None]] = []
         self.why_not_voting: str | None = None
         self.lacks_snapshot = False
-        self.lacks_files = False
+        self.lacks_files = self.is_foreign = False
         self.members: dict[str, Member] = {node_id: Member(node_id=node_id, peer_address="127.0.0.1:1")}
         self.told_commit_index = 0  # what a leader is said to have committed
         self.unconfirmed = 0  # so many linearizable reads find no majority
@@ -87,6 +87,10 @@ class LocalConsensus:
         base, state = log.load_snapshot()
         machine.restore(base, state)
         self.applied_index = base - 1
+
+    @property
+    def logged_birth_id(self):
+        return self.machine.birth_id
 
     def set_alarm(self, alarm: str, problem: str) -> None:
         (self.alarms.add if problem else self.alarms.discard)(alarm)

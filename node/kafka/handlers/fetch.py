@@ -19,6 +19,7 @@ from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.machine.topics import MAX_PARTITIONS
+from quorumlog.node.raft_group.freshness import why_no_reads
 from quorumlog.node.raft_group.leadership import depends_on_state
 from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Selection, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
@@ -154,7 +155,7 @@ def _redirect_error(call: KafkaCall) -> Exception | None:
     context = call.context
     if not context.services.runner.is_open:
         return shutting_down()
-    if context.raft_group.consensus.lacks_snapshot or context.raft_group.consensus.lacks_files:
+    if why_no_reads(context.raft_group.consensus):
         return NotConfirmed("this node is still fetching its data from its peers; use another node")
     if context.raft_group.readiness.is_stale and context.raft_group.consensus.role is not Role.LEADER:
         # The client falls back to the leader, which always serves it.

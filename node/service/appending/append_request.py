@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorumlog.node.config.node_config import Limits
+from quorumlog.node.machine.producer.producers import RESTORE_IDS
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -125,7 +126,9 @@ class AppendRequest:
     ) -> AppendRequest:
         """Check a gRPC or fast wire batch without decoding its records. Raises Refusal, BatchError."""
         partition = batch.partition
-        topic = writable_topic(caller, raft_group, batch.topic, partition)
+        topic = writable_topic(
+            caller, raft_group, batch.topic, partition, batch.topic_id, batch.partition_count
+        )
         header, body = batch.header, batch.body  # protobuf copies the body on each access
         check_batch_header(header, body, max_batch_bytes=limits.batch_bytes)
         is_compressed = header.codec != batch_pb2.CODEC_NONE
@@ -240,8 +243,15 @@ class AppendRequest:
         parsed = await loop.run_in_executor(raft_group.executor, ParsedBatch, header, self.body)
         return BatchContents(parsed, budget)
 
+    def _check_producer(self, raft_group: RaftGroup) -> None:
+        producers = raft_group.machine.producers
+        if producers.next_producer_id >= RESTORE_IDS and producers.predates_restore(self.header.producer_id):
+            problem = f"producer {self.header.producer_id} was opened before the cluster was restored"
+            raise Refusal(Reason.FENCED_PRODUCER, f"{problem}: restart the producer")
+
     def operation(self, raft_group: RaftGroup) -> entry_pb2.Operation:
         """Return the log operation that appends this batch to its partition."""
+        self._check_producer(raft_group)
         operation = entry_pb2.Operation()
         append = operation.append
         append.topic_id = self.topic.topic_id
@@ -257,6 +267,7 @@ class AppendRequest:
         topic_id, expected_end = self.topic.topic_id, self.expected_end
         # A plain append needs no feature level.
         if expected_end is None and not self.key_hashes and not self.transactional_id:
+            self._check_producer(raft_group)
             body = raft_group.encryption.encrypt(self.header, self.body)
             header = self.packed_header
             if body is not self.body:  # encryption changed the header; a retry parses the request again
@@ -272,11 +283,18 @@ class AppendRequest:
         return proposal
 
 
-def writable_topic(caller: Caller, raft_group: RaftGroup, name: str, partition: int) -> Topic:
-    """Return the topic if the partition exists and the caller may write to it. Raises Refusal."""
+def writable_topic(
+    caller: Caller, raft_group: RaftGroup, name: str, partition: int, topic_id: int = 0, count: int = 0
+) -> Topic:
+    """Return the topic if the partition exists and the caller may write to it. Raises Refusal.
+
+    `topic_id` and the partition `count` are what the client prepared the write for; 0 matches any.
+    """
     require_topic(caller, raft_group.machine, name)
     require_changeable(caller, raft_group.machine, name)
     topic = raft_group.reader.topic(name)
+    if topic_id and (topic_id != topic.topic_id or 0 < count < len(topic.partitions)):
+        raft_group.reader.check_layout(topic, topic_id, count)
     if not 0 <= partition < len(topic.partitions):
         raise Refusal.of(unknown_partition(topic, partition))
     return topic

@@ -67,7 +67,7 @@ class ProducerService:
         """List the named producers, each with its id, epoch and last published row of a database outbox."""
         request = await parse(service_pb2.ListProducersRequest, raw)
         deadline = deadline_of(call, WAIT_S)
-        asked = raft_index_after(self._machine, request.after)
+        asked = raft_index_after(self._raft_group.consensus, request.after)
         await self._raft_group.freshness.ensure_current(request, deadline)
         await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)
         response = service_pb2.ListProducersResponse()

@@ -277,7 +277,7 @@ class GroupService:
         self, request: service_pb2.DescribeGroupRequest | service_pb2.ListGroupsRequest, call: Call
     ) -> None:
         deadline = deadline_of(call, WAIT_S)
-        asked = raft_index_after(self._machine, request.after)
+        asked = raft_index_after(self._raft_group.consensus, request.after)
         await self._raft_group.freshness.ensure_current(request, deadline)
         await self._raft_group.freshness.applied(asked, deadline)
         await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)

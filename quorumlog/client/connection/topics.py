@@ -12,6 +12,7 @@ from contextvars import Context
 from typing import TypeAlias
 
 from quorumlog.client.base import errors
+from quorumlog.client.connection.layout import Layout, PartitionCount
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.tasks import spawn
@@ -42,7 +43,7 @@ class Topics:
     def __init__(self, describe: Describe, default_deadline: Callable[[], Deadline]) -> None:
         self._request_description = describe
         self._default_deadline = default_deadline
-        self._partitions: dict[str, int] = {}
+        self._partitions: dict[str, PartitionCount] = {}
         self._described_at: dict[str, Token] = {}  # topic -> token of the state that described it
         self._ids: dict[str, int] = {}  # topic -> id, as of that token
         self.record_limits: dict[str, int] = {}  # topic -> bytes, of those that have such a limit
@@ -54,7 +55,9 @@ class Topics:
         self._asking: Counter[str] = Counter()  # callers of partitions(), by topic
         self._turns: dict[str, asyncio.Lock] = {}  # first come, first served: senders stay in order
 
-    async def partitions(self, topic: str, *, fresh: bool = False, deadline: Deadline | None = None) -> int:
+    async def partitions(
+        self, topic: str, *, fresh: bool = False, deadline: Deadline | None = None
+    ) -> PartitionCount:
         """Return how many partitions a topic has. Raises UnknownTopic, Timeout."""
         deadline = deadline or self._default_deadline()
         if fresh:  # without a turn, so that a consumer's lookup does not delay senders
@@ -76,7 +79,7 @@ class Topics:
             if not self._asking[topic]:
                 del self._asking[topic], self._turns[topic]
 
-    def known_partitions(self, topic: str) -> int | None:
+    def known_partitions(self, topic: str) -> PartitionCount | None:
         """Return a topic's cached partition count, or None if partitions() must be awaited. Thread-safe."""
         if topic in self._turns:
             return None
@@ -96,7 +99,7 @@ class Topics:
                 task.cancel()
             await asyncio.wait(tasks)
 
-    async def _look_up(self, topic: str, deadline: Deadline) -> int:
+    async def _look_up(self, topic: str, deadline: Deadline) -> PartitionCount:
         await _acquire(self._lookup_slots, topic, deadline)
         try:
             while True:
@@ -155,7 +158,12 @@ class Topics:
             self.record_limits[topic] = limit
         else:
             self.record_limits.pop(topic, None)
-        self._partitions[topic] = len(answer.topic.partitions)
+        layout, known = (
+            Layout(answer.topic.topic_id, len(answer.topic.partitions)),
+            self._partitions.get(topic),
+        )
+        if known is None or known.layout != layout:
+            self._partitions[topic] = PartitionCount.of(layout)
         self._checked_s[topic] = time.monotonic()
         if len(self._described_at) > TOPICS_MAX:
             self.forget(next(iter(self._described_at)))
@@ -184,9 +192,15 @@ class Topics:
             self._described_at[topic] = self.described_at(topic).merged(token)
 
     def replaced(self, topic: str, created_at: Token) -> None:
-        """Invalidate the cached partition count of a topic that was deleted and recreated."""
+        """Invalidate the cached partition count of a topic that was recreated, or has gained partitions."""
         self._described_at[topic] = self.described_at(topic).merged(created_at)
         self._partitions.pop(topic, None)
+
+    def outdated(self, error: errors.TopicReplaced) -> None:
+        """Invalidate the description that a write was prepared with, after the leader has refused it."""
+        topic = error.metadata["topic"]
+        if topic in self._partitions and self._partitions[topic].layout < Layout.of_refusal(error):
+            self.replaced(topic, Token.parse(error.metadata["token"]))
 
     def forget(self, topic: str) -> None:
         """Invalidate the cached description of a topic."""

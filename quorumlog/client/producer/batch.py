@@ -6,15 +6,16 @@ import logging
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum
-from itertools import accumulate
+from itertools import accumulate, count, pairwise
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from quorumlog.client.base.arguments import Headers, content
 from quorumlog.client.base.callback_thread import CallbackThread
 from quorumlog.client.base.errors import QuorumlogError, RecordTooLarge, WrongType
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
+from quorumlog.client.connection.layout import Slot, layout_of
 from quorumlog.proto import batch_pb2
-from quorumlog.proto.batch import encode_columns, encode_record, encode_values
+from quorumlog.proto.batch import Record, decode_batch, encode_columns, encode_record, encode_values
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, TRACE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -27,6 +28,8 @@ RECORD_OVERHEAD_BYTES = 64
 _HEADER_BYTES = 4  # that a header takes in a batch beside its name and value
 
 _VALUES_MAX: Final = 131_072  # in a batch: a consumer takes 40 bytes for each when it decodes the batch
+
+_numbers: Final = count()
 
 
 def buffered_size(size: int, headers: Headers) -> int:
@@ -79,11 +82,17 @@ class Batch:
         "expected_end",
         "first",
         "home",
+        "is_of_values",
+        "layout",
         "listeners",
+        "number",
         "on_done",
         "partition",
+        "parts",
         "sequence",
         "size",
+        "slot",
+        "slots",
         "span",
         "state",
         "told",
@@ -93,11 +102,17 @@ class Batch:
 
     def __init__(self, topic: str, partition: int, deadline_s: float, codec: batch_pb2.Codec) -> None:
         self.topic = topic
-        self.partition = partition
+        self.partition = int(partition)
+        self.number = next(_numbers)  # orders the batches of different partitions
+        self.slot = partition  # of the newest record
+        self.slots: list[tuple[int, int]] = [(0, partition)]  # each with the first record that came with it
+        self.layout = layout_of(partition)
+        # If its records were partitioned again: the batch that has each one now, and its position there.
+        self.parts: list[tuple[Batch, int]] | None = None
         self.deadline_s = deadline_s
         self.codec = codec
         self.state = State.GATHERING
-        self.ambiguous = False
+        self.ambiguous = self.is_of_values = False
         self.sequence = 0
         self.expected_end: int | None = None  # the offset that its first record must get; None: any
         self.delay_ms = 0  # of a job that is to wait: see proto/delays.py
@@ -134,7 +149,7 @@ class Batch:
     ) -> Batch:
         """Build a complete batch from values that have no keys or headers and share one timestamp."""
         batch = cls(topic, partition, deadline_s, codec)
-        batch._values = values
+        batch._values, batch.is_of_values = values, True
         batch._timestamps = [timestamp_ms]
         batch.count = len(values)
         batch.size = size
@@ -164,6 +179,39 @@ class Batch:
         self.count += 1
         self.size += size
         return position
+
+    def takes(self, slot: int) -> bool:
+        """Return whether the next record, which comes with another Slot object, may join this batch."""
+        if layout_of(slot) != self.layout:
+            return False
+        self.slot = slot
+        self.slots.append((self.count, slot))
+        return True
+
+    @property
+    def is_pinned(self) -> bool:
+        """Whether the user has named the partition of every record."""
+        return all(type(slot) is not Slot or slot.is_pinned for _, slot in self.slots)
+
+    def pinned(self) -> list[bool]:
+        """Return for each record whether the user has named its partition."""
+        runs = pairwise([*self.slots, (self.count, 0)])
+        return [
+            type(slot) is not Slot or slot.is_pinned for (at, slot), (end, _) in runs for _ in range(at, end)
+        ]
+
+    def records(self) -> list[Record]:
+        """Return the records of an unfinished batch. That is slow."""
+        if self._header is not None:
+            return decode_batch(self._header, self.body).records()
+        if self.is_of_values:
+            return [Record(value, None, (), self._timestamps[0]) for value in self._values]
+        columns = enumerate(zip(self._values, self._keys, self._timestamps, strict=True))
+        return [Record(value, key, self._headers.get(at, ()), stamp) for at, (value, key, stamp) in columns]
+
+    def place_of(self, position: int) -> tuple[Batch, int]:
+        """Return the batch whose outcome is that of a record, and the record's position there."""
+        return (self, position) if self.parts is None else Batch.place_of(*self.parts[position])
 
     def trace(self, span: SendSpan | None) -> None:
         """Attach a span, if the batch is sampled, and end it when the batch finishes."""
@@ -216,7 +264,7 @@ class Batch:
         self._headers = {at: span.carried(headers.get(at, ())) for at in range(self.count)}
 
     def _encode(self) -> tuple[batch_pb2.BatchHeader, bytes]:
-        if not self._keys:  # of_values
+        if self.is_of_values:
             values = cast(Sequence[bytes], self._values)
             return encode_values(values, self._timestamps[0], self.codec, max_record_bytes=UNLIMITED)
         if self.count == 1:

@@ -9,6 +9,8 @@ back through on_response() and on_lost(). The clock and randomness are passed in
   WINDOW batches per partition, are in flight.
 - Each record finishes once: it is acknowledged, rejected, or times out with an error that says whether it
   may have been appended.
+- A batch names the layout (topic id and partition count) that it was prepared for. When a newer one becomes
+  known, its topic sends nothing new until all unsent records are partitioned again, which keeps their order.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from operator import attrgetter
 from typing import Any, TypeAlias
 
 from quorumlog.client.base import errors
@@ -25,6 +28,7 @@ from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.options import check_numbers
 from quorumlog.client.base.retries import MAX_ATTEMPTS_KEPT, Backoff, unique
+from quorumlog.client.connection.layout import Layout, prepared_for
 from quorumlog.client.connection.link import refusal
 from quorumlog.client.producer.batch import RECORD_OVERHEAD_BYTES, Batch, buffered_size
 from quorumlog.client.producer.deliveries import OnDelivery
@@ -50,9 +54,9 @@ OnFastPath: TypeAlias = Callable[[RecordMetadata | Batch], None]
 # Value, key, headers, timestamp, size in the buffer, and when it was accepted.
 FastPathRecord: TypeAlias = tuple[bytes | None, bytes | None, Headers, int, int, float]
 
-# Its stream, the record, its send time and its callback. These are plain tuples, because each record needs
-# one.
-FastPath: TypeAlias = tuple[PartitionStream, FastPathRecord, float, OnFastPath]
+# Its stream, the record, its send time, its callback and its Slot. These are plain tuples, because each
+# record needs one.
+FastPath: TypeAlias = tuple[PartitionStream, FastPathRecord, float, OnFastPath, int]
 
 MAX_REQUESTS = 8  # in flight at once: enough to fill a 1 ms round trip, few enough to repeat after a failure
 REQUEST_BYTES = MIB  # no further batch is added to a request above this size
@@ -141,6 +145,7 @@ class ProducerCore:
     raft_group: int = 0
     backoff: Backoff = field(default_factory=Backoff)
     on_retry: Callable[[QuorumlogError], None] | None = None  # for metrics
+    on_outdated: Callable[[errors.TopicReplaced], None] = lambda error: None
     in_flight: deque[Request] = field(default_factory=deque)
     buffered_bytes: int = 0
     not_before_s: float = 0.0  # nothing is sent sooner, after a failure
@@ -151,6 +156,8 @@ class ProducerCore:
     _identity: Identity | None = None
     _streams: dict[tuple[str, int], PartitionStream] = field(default_factory=dict)
     _active: dict[tuple[str, int], PartitionStream] = field(default_factory=dict)
+    _layouts: dict[str, Layout] = field(default_factory=dict)  # the newest that is known, by topic
+    changed_topics: dict[str, None] = field(default_factory=dict)  # they may have batches for an older one
     _failures: int = 0  # in a row
     _attempts: deque[Attempt] = field(default_factory=lambda: deque(maxlen=MAX_ATTEMPTS_KEPT))
     _next_correlation: int = 1
@@ -228,7 +235,12 @@ class ProducerCore:
         size = size or buffered_size(self.check_size(value, key, headers), headers)
         stream = self._active.get((topic, partition)) or self._activate(topic, partition)
         batch, is_alone = stream.open, expected_end is not None or delay_ms > 0
-        if batch is None or is_alone or batch.size + size > self.options.max_batch_size:
+        if (
+            batch is None
+            or is_alone
+            or batch.size + size > self.options.max_batch_size
+            or (batch.slot is not partition and not batch.takes(partition))
+        ):
             stream.close_open()
             deadline_s = now_s + self.options.delivery_timeout_ms / 1000
             batch = stream.open = self._counted(Batch(topic, partition, deadline_s, self._codec))
@@ -335,13 +347,38 @@ class ProducerCore:
             header.producer_id = identity.producer_id
             header.producer_epoch = identity.epoch
             header.sequence = stream.next_sequence
-            pieces = topic_batch(topic, partition, header, body)
+            pieces = topic_batch(topic, partition, header, body, None, prepared_for(partition))
             request = produce_request(pieces, self._next_correlation, timeout_ms)
         except Exception:  # noqa: BLE001 - it fails again as a batch, which reports it
             return None
-        self._fast_path = stream, record, now_s, on_fast_path
+        self._fast_path = stream, record, now_s, on_fast_path, partition
         self.buffered_bytes += size
         return request
+
+    def outdated(self) -> tuple[str, Layout, list[Batch]] | None:
+        """Return a changed topic that is at rest, its layout, and the batches for older ones, now closed."""
+        for topic in self.changed_topics:
+            streams = [stream for stream in self._streams.values() if stream.topic == topic]
+            if self._fast_path is None and not any(each.in_flight or each.is_unsure for each in streams):
+                for stream in streams:
+                    stream.close_open()
+                layout = self._layouts[topic]
+                stale = [each for each in self.batches() if each.topic == topic and each.layout < layout]
+                return topic, layout, stale
+        return None
+
+    def replace(self, topic: str, replacements: Callable[[Batch], Sequence[Batch]]) -> None:
+        """Queue all batches of a topic at rest again, in order, and let it resume sending."""
+        streams = [stream for stream in self._active.values() if stream.topic == topic]
+        batches = sorted(
+            (batch for stream in streams for batch in stream.withdraw()), key=attrgetter("number")
+        )
+        for batch in batches:
+            for each in replacements(batch):
+                self._activate(topic, each.partition).closed.append(each)
+        for stream in streams:
+            self._retire_if_done(stream)
+        del self.changed_topics[topic]
 
     def on_identity(self, producer_id: int, epoch: int) -> None:
         """Set the producer id and epoch that OpenProducer returned."""
@@ -481,7 +518,7 @@ class ProducerCore:
             return False
         if (result := results[0]).HasField("failure"):
             return False
-        stream, record, _, on_fast_path = fast_path
+        stream, record, _, on_fast_path, _ = fast_path
         first = _metadata(stream, result, POLICY_NAMES[response.sync_policy])
         self._fast_path = None
         self.buffered_bytes -= record[4]
@@ -495,11 +532,13 @@ class ProducerCore:
         """Turn a record that was sent unbatched into an in-flight batch, so that normal retries apply."""
         if self._fast_path is None:
             return
-        stream, (value, key, headers, timestamp_ms, size, began_s), sent_s, on_fast_path = self._fast_path
+        stream, (value, key, headers, timestamp_ms, size, began_s), sent_s, on_fast_path, slot = (
+            self._fast_path
+        )
         self._activate(stream.topic, stream.partition)  # first: another thread must never find it `idle`
         self._fast_path = None
         self.buffered_bytes -= size
-        self.add(stream.topic, stream.partition, value, key, headers, timestamp_ms, began_s, size=size)
+        self.add(stream.topic, slot, value, key, headers, timestamp_ms, began_s, size=size)
         batch = stream.take()
         self.in_flight.append(Request(self._next_correlation, [batch], sent_s, size))
         self._next_correlation += 1
@@ -507,7 +546,8 @@ class ProducerCore:
 
     def _take_from(self, stream: PartitionStream, now_s: float) -> tuple[Batch, Pieces] | None:
         """Return the next batch to send and its bytes, failing any batches that cannot be encoded."""
-        while stream.ready and self._identified(stream):
+        is_changed = bool(self.changed_topics) and stream.topic in self.changed_topics
+        while stream.ready and (not is_changed or stream.must_resend) and self._identified(stream):
             if self.options.linger_ms and now_s < self._lingers_until_s(stream):
                 return None
             batch = stream.take()
@@ -516,8 +556,11 @@ class ProducerCore:
             assert stream.identity is not None
             try:
                 header = batch.seal(stream.identity.producer_id, stream.identity.epoch)
+                layout: tuple[int, int] = prepared_for(batch.slot) if len(batch.slots) == 1 else batch.layout
+                if is_changed:  # only its own partition can tell whether it has the batch
+                    layout = layout[0], 0
                 return batch, topic_batch(
-                    batch.topic, batch.partition, header, batch.body, batch.expected_end
+                    batch.topic, batch.partition, header, batch.body, batch.expected_end, layout
                 )
             except Exception as error:  # noqa: BLE001 - whatever it is, this batch ends with it, and no other
                 self._not_encoded(batch, error)
@@ -530,17 +573,23 @@ class ProducerCore:
         self._retire_if_done(stream)
 
     def _activate(self, topic: str, partition: int) -> PartitionStream:
-        key = topic, partition
+        key = topic, int(partition)
         stream = self._streams.get(key)
         if stream is None:
-            stream = PartitionStream(topic, partition, idempotent=self.options.enable_idempotence)
+            stream = PartitionStream(*key, idempotent=self.options.enable_idempotence)
             self._streams[key] = stream
         self._active.setdefault(key, stream)
         return stream
 
     def _counted(self, batch: Batch) -> Batch:
         batch.on_done.append(partial(self._on_done, batch))
+        if batch.layout.topic_id and self._layouts.setdefault(batch.topic, batch.layout) != batch.layout:
+            self._layout_changed(batch.topic, batch.layout)
         return batch
+
+    def _layout_changed(self, topic: str, layout: Layout) -> None:
+        self._layouts[topic] = max(layout, self._layouts[topic])
+        self.changed_topics[topic] = None
 
     def _on_done(self, batch: Batch) -> None:
         self.buffered_bytes -= batch.size
@@ -569,6 +618,11 @@ class ProducerCore:
         self, stream: PartitionStream, batch: Batch, error: QuorumlogError, now_s: float, address: str
     ) -> None:
         error.attempts = (Attempt(address, error.message),)
+        if isinstance(error, errors.TopicReplaced):
+            stream.outdated(batch, Layout.of_refusal(error))
+            self._layout_changed(batch.topic, Layout.of_refusal(error))
+            self.on_outdated(error)
+            return
         stream.refused(batch, error)
         if isinstance(error, errors.ProducerFenced):
             self.end(error)

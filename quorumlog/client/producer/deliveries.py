@@ -136,6 +136,10 @@ class BatchDelivery:
 
 def record_outcome(batch: Batch, position: int) -> RecordMetadata:
     """Return the metadata of a record whose batch has finished, or raise the batch's error."""
+    if batch.parts is not None:
+        part, position = batch.place_of(position)
+        batch.told += part.error is not None
+        batch = part
     first = batch.first
     if first is None:
         _raise_error(batch, 1)
@@ -209,7 +213,7 @@ def add_delivery_callback(
 
 def _tell(batch: Batch) -> None:
     listeners, batch.listeners = batch.listeners, []
-    first = batch.first or RecordMetadata(batch.topic, batch.partition, -1, -1, NO_TOKEN, 0, False, "")
+    failed = RecordMetadata(batch.topic, batch.partition, -1, -1, NO_TOKEN, 0, False, "")
     # In a callback thread, sys.exit() would only skip the remaining callbacks.
     caught = Exception if batch.callbacks is None else BaseException
     for on_delivery, run in groupby(listeners, itemgetter(0)):
@@ -217,8 +221,9 @@ def _tell(batch: Batch) -> None:
         with nullcontext() if batch.callbacks is None else lock_of(on_delivery):
             for listener, only in run:
                 for position in range(batch.count) if only is None else (only,):
+                    part, at = (batch, position) if batch.parts is None else batch.place_of(position)
                     try:
-                        listener(batch.error, _record_at(first, position) if batch.first else first)
+                        listener(part.error, _record_at(part.first, at) if part.first else failed)
                     except caught:
                         log.exception(
                             "on_delivery failed for a record of %s/%s", batch.topic, batch.partition

@@ -20,6 +20,7 @@ from quorumlog.client.base.arguments import Headers
 from quorumlog.client.base.errors import ClientClosed
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.base.metadata import RecordMetadata
+from quorumlog.client.connection.layout import PartitionCount
 from quorumlog.client.producer.batch import Batch
 from quorumlog.client.producer.deliveries import Delivery, OnDelivery, Receipts, record_outcome
 from quorumlog.client.producer.outgoing import CheckedRecord
@@ -61,7 +62,7 @@ _Entry: TypeAlias = tuple[
     int | None,
     int,
     int,
-    int,
+    PartitionCount,
     float,
     OnDelivery | None,
     Context | None,
@@ -205,7 +206,7 @@ class Inbox:
             try:
                 # A batch's first record may advance the partitioner, so reuse the batch only after a later
                 # record.
-                if batch and position and topic == batch.topic and partition == named and tell is None:
+                if batch and position and topic == batch.topic and partition is named and tell is None:
                     position = add_to(batch, value, key, headers, stamp, size)
                 else:
                     position = 0

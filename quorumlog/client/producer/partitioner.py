@@ -10,6 +10,7 @@ from typing import TypeAlias
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import UnknownPartition
 from quorumlog.client.connection.connection import Connection
+from quorumlog.client.connection.layout import PartitionCount, Slot
 from quorumlog.client.producer.batch import Batch, State
 from quorumlog.proto.deadline import Deadline
 
@@ -48,7 +49,7 @@ class GivenPartitioner:
 
     def choose(self, key: bytes | None, partitions: int) -> int:
         """Call the application's partitioner. Raises UnknownPartition if its result is out of range."""
-        chosen = self._partitioner(key, partitions)
+        chosen = self._partitioner(key, int(partitions))
         try:
             number = operator.index(chosen)
         except TypeError:
@@ -110,7 +111,7 @@ class PartitionChoice:
         self._given = given
         self._partitioners: dict[str, StickyPartitioner | GivenPartitioner] = {}
 
-    async def count(self, topic: str, deadline: Deadline) -> int:
+    async def count(self, topic: str, deadline: Deadline) -> PartitionCount:
         """Return how many partitions a topic has. Raises UnknownTopic, DeliveryTimeout."""
         try:
             return await self._connection.topics.partitions(topic, deadline=deadline)
@@ -121,21 +122,24 @@ class PartitionChoice:
                 outcome_unknown=False,
             ) from error
 
-    def choose(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int:
+    def choose(self, topic: str, key: bytes | None, partition: int | None, count: PartitionCount) -> Slot:
         """Return a record's partition: `partition` if the caller gave one, else the partitioner's choice."""
         if partition is None:
             if count == 1 and self._given is None:
-                return 0
-            return (self._partitioners.get(topic) or self._partitioner(topic)).choose(key, count)
-        _check_partition(topic, partition, count)
-        return partition
+                return count.chosen[0]
+            return count.chosen[
+                (self._partitioners.get(topic) or self._partitioner(topic)).choose(key, count)
+            ]
+        return partition if type(partition) is Slot else _pinned(topic, partition, count)
 
-    def predict(self, topic: str, key: bytes | None, partition: int | None, count: int) -> int | None:
+    def predict(
+        self, topic: str, key: bytes | None, partition: int | None, count: PartitionCount
+    ) -> Slot | None:
         """Return a record's partition, or None if it can only be chosen during batching. Thread-safe."""
-        if partition is None:
-            return (self._partitioners.get(topic) or self._partitioner(topic)).predict(key, count)
-        _check_partition(topic, partition, count)
-        return partition
+        if partition is not None:
+            return _pinned(topic, partition, count)
+        number = (self._partitioners.get(topic) or self._partitioner(topic)).predict(key, count)
+        return None if number is None else count.chosen[number]
 
     def batch_opened(self, batch: Batch) -> None:
         """Tell the topic's partitioner that a batch was opened."""
@@ -154,6 +158,7 @@ class PartitionChoice:
         return found
 
 
-def _check_partition(topic: str, partition: int, count: int) -> None:
+def _pinned(topic: str, partition: int, count: PartitionCount) -> Slot:
     if not 0 <= partition < count:
         raise errors.UnknownPartition(f"{topic} has partitions 0 to {count - 1}, got {partition}")
+    return count.pinned[partition]

@@ -21,6 +21,7 @@ from enum import IntEnum
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.metadata import RecordMetadata
+from quorumlog.client.connection.layout import Layout
 from quorumlog.client.producer.batch import Batch, State
 
 WINDOW = 5  # batches that the cluster remembers of each producer and partition
@@ -158,6 +159,37 @@ class PartitionStream:
                 batch.finish(None, error)
             self._forget(batch)
         self._settle()
+
+    @property
+    def is_unsure(self) -> bool:
+        """Whether a batch may have been appended, so that only sending it again can tell."""
+        return any(batch.ambiguous and not batch.done for batch in self.window)
+
+    @property
+    def must_resend(self) -> bool:
+        """Whether the next batch has to be sent even though its topic's layout has changed."""
+        return self.is_unsure and self._waiting() is not None
+
+    def outdated(self, batch: Batch, layout: Layout) -> None:
+        """Handle the rejection of a batch for an older layout. It waits to be partitioned again."""
+        self.in_flight -= 1
+        for each in self.window:
+            if 0 < each.layout.topic_id < layout.topic_id:  # it can only have reached the deleted topic
+                each.ambiguous = False
+        if not batch.done:
+            self._again(batch)
+        self._settle()
+
+    def withdraw(self) -> list[Batch]:
+        """Remove and return all unfinished batches. None of them may be in flight or possibly appended."""
+        assert not self.in_flight
+        assert not self.is_unsure
+        self.close_open()
+        batches = [batch for batch in (*self.window, *self.closed) if not batch.done]
+        if self.window and self.idempotent:  # they have taken sequence numbers
+            self.retired, self.identity, self.next_sequence = self.identity or self.retired, None, 0
+        self.window, self.closed, self._repair = deque(), deque(), Repair.NONE
+        return batches
 
     # Internal.
 

@@ -9,10 +9,17 @@ from typing import Any
 
 from quorumlog.client.base import arguments
 from quorumlog.client.base.arguments import Headers
-from quorumlog.client.base.errors import EncodingFailed, OutOfSequence, UnknownPartition, UnknownTopic
+from quorumlog.client.base.errors import (
+    EncodingFailed,
+    OutOfSequence,
+    TopicReplaced,
+    UnknownPartition,
+    UnknownTopic,
+)
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.connection.connection import Connection
+from quorumlog.client.connection.layout import Layout
 from quorumlog.client.producer.core import CODECS, POLICY_NAMES, ProducerOptions
 from quorumlog.client.producer.outgoing import preparation
 from quorumlog.client.producer.partitioner import PartitionChoice, Partitioner
@@ -105,6 +112,16 @@ async def commit(
             # Nothing was applied. A recreated topic expects sequence 0, and so does a new epoch.
             await transactor.open(deadline)
             response = await transactor.commit(placed, conditions, deadline, mark)
+        except TopicReplaced as error:
+            count = counts.get(error.metadata.get("topic", ""))
+            if (
+                count is None
+                or "partitions" not in error.metadata
+                or count.layout >= Layout.of_refusal(error)
+            ):
+                raise  # a condition names the old topic
+            connection.topics.outdated(error)
+            return await commit(connection, transactor, content, options, deadline, mark)
         except (UnknownTopic, UnknownPartition):
             for topic in counts:
                 connection.topics.forget(topic)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quorumlog.client.base.arguments import Headers
 from quorumlog.client.base.errors import TransactionTooLarge
+from quorumlog.client.connection.layout import prepared_for
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRANSACTION_BATCHES_MAX, TRANSACTION_BYTES_MAX
@@ -38,6 +39,7 @@ class Placed(NamedTuple):
     header: batch_pb2.BatchHeader
     body: bytes
     positions: Sequence[int]
+    layout: tuple[int, int] = 0, 0  # the topic id and partition count that the partition was chosen for
 
 
 @dataclass(slots=True)
@@ -130,7 +132,7 @@ class Content:
         self, topic: str, partition: int, positions: Sequence[int], codec: batch_pb2.Codec
     ) -> Placed:
         header, body = encode_batch([self.records[position].record for position in positions], codec)
-        return Placed(topic, partition, header, body, positions)
+        return Placed(topic, int(partition), header, body, positions, prepared_for(partition))
 
 
 def digest_of(request: service_pb2.TransactRequest) -> int:
@@ -166,6 +168,8 @@ def sequenced(
                 header=placed.header,
                 body=placed.body,
                 has_largest_timestamp=True,
+                topic_id=placed.layout[0],
+                partition_count=placed.layout[1],
             )
         )
     return numbered, following

@@ -295,6 +295,14 @@ increase(quorumlog_checksum_failures_total[1h]) > 0
         "The node's event loop was blocked for a second or more. On a leader, this can cause an election.",
     ),
     Alert(
+        "QuorumlogTaskFailed",
+        "warning",
+        'quorumlog_alarm{alarm="task_failed"} == 1',
+        "",
+        "A background task of {{ $labels.instance }} failed",
+        "The node has restarted the task. While it keeps failing, its work is not done.",
+    ),
+    Alert(
         "QuorumlogFewDescriptors",
         "warning",
         f'process_open_fds{{job="{JOB}"}} / process_max_fds{{job="{JOB}"}} > 0.8',

@@ -10,17 +10,21 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 
 from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.target import DirectoryTarget
 from quorumlog.client import AsyncClient, Client, QuorumlogError, TopicPartition
+from quorumlog.client.grpc.link import from_rpc
+from quorumlog.proto import protocol, service_pb2
 from tests.conftest import StartCluster
 from tests.explore.chaos.checker import Verdict, check
 from tests.explore.chaos.history import Held, History, Outcome, Write, parse_value, runs_of
 from tests.support.load import Load, check_replica
 from tests.support.nodes import NodeCluster
+from tests.support.replica import connected
 from tests.support.waiting import eventually
 from tests.unit.backup import test_restorable
 from tests.unit.backup.test_backup import content, fill, silent
@@ -185,6 +189,37 @@ def test_nodes_that_are_restored_from_different_backups_refuse_each_other(
         cluster.start("n3")
         eventually(lambda: "restored from another backup" in cluster["n3"].log_text(), "n3 has no session")
         assert not client.check_stop("n2").safe
+        eventually(lambda: "refuses this node" in cluster["n3"].log_text(), "n3 knows that it is refused")
+    with connected(cluster["n3"].client_address) as foreign, pytest.raises(grpc.RpcError) as refused:
+        foreign.values(TOPIC)
+    assert refused.value.code() is grpc.StatusCode.UNAVAILABLE
+
+
+@pytest.mark.parametrize("is_restored", [True, False])
+def test_a_node_that_does_not_know_its_cluster_yet_matches_no_client(start_cluster, tmp_path, is_restored):
+    original, backups = start_cluster(1), str(tmp_path / "backups")
+    with Client(original.bootstrap_servers) as client:
+        client.create_topic(TOPIC)
+        token = client.producer().send(TOPIC, b"old").token
+    cluster = start_cluster(serving=False)
+    if is_restored:
+        quorumlog("backup", "create", backups, "--servers", original.bootstrap_servers[0])
+        quorumlog("restore", backups, "--to", str(cluster["n1"].data), "--node-id", "n1")
+    cluster.start("n1")  # alone, so no election gives it an id
+    committed = service_pb2.CONSISTENCY_COMMITTED
+    calls = [
+        (
+            service_pb2.FetchRequest(topic=TOPIC, consistency=committed),
+            [(protocol.CLUSTER_ID, token.birth_id)],
+        ),
+        (service_pb2.FetchRequest(topic=TOPIC, consistency=committed, after=[token]), []),
+    ]
+    with connected(cluster["n1"].client_address) as node:
+        for request, metadata in calls:
+            with pytest.raises(grpc.RpcError) as refused:
+                node.log.Fetch(request, metadata=metadata, timeout=10)
+            reason = from_rpc(refused.value, "").code
+            assert reason == ("WRONG_CLUSTER" if is_restored else "NOT_CAUGHT_UP")
 
 
 @pytest.mark.sample(2)
