@@ -19,7 +19,7 @@ SEGMENT_STATE: SegmentFile
 SEGMENT_ARCHIVE: SegmentFile
 
 class PeerMessage(_message.Message):
-    __slots__ = ("term", "hello", "hello_refused", "request_vote", "vote", "append_entries", "append_reply", "stale_term", "pre_vote", "pre_vote_reply", "timeout_now", "read_index", "read_index_reply", "install_snapshot", "snapshot_reply", "fetch_segment", "segment_chunk", "hold_files", "files_held", "confirmations", "check_space", "check_space_reply")
+    __slots__ = ("term", "hello", "hello_refused", "request_vote", "vote", "append_entries", "append_reply", "stale_term", "pre_vote", "pre_vote_reply", "timeout_now", "read_index", "read_index_reply", "install_snapshot", "snapshot_reply", "fetch_segment", "segment_chunk", "hold_files", "files_held", "confirmations", "check_space", "check_space_reply", "check_links", "check_links_reply", "echo")
     TERM_FIELD_NUMBER: _ClassVar[int]
     HELLO_FIELD_NUMBER: _ClassVar[int]
     HELLO_REFUSED_FIELD_NUMBER: _ClassVar[int]
@@ -42,6 +42,9 @@ class PeerMessage(_message.Message):
     CONFIRMATIONS_FIELD_NUMBER: _ClassVar[int]
     CHECK_SPACE_FIELD_NUMBER: _ClassVar[int]
     CHECK_SPACE_REPLY_FIELD_NUMBER: _ClassVar[int]
+    CHECK_LINKS_FIELD_NUMBER: _ClassVar[int]
+    CHECK_LINKS_REPLY_FIELD_NUMBER: _ClassVar[int]
+    ECHO_FIELD_NUMBER: _ClassVar[int]
     term: int
     hello: Hello
     hello_refused: HelloRefused
@@ -64,7 +67,10 @@ class PeerMessage(_message.Message):
     confirmations: Confirmations
     check_space: CheckSpace
     check_space_reply: CheckSpaceReply
-    def __init__(self, term: _Optional[int] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., hello_refused: _Optional[_Union[HelloRefused, _Mapping]] = ..., request_vote: _Optional[_Union[RequestVote, _Mapping]] = ..., vote: _Optional[_Union[Vote, _Mapping]] = ..., append_entries: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., stale_term: _Optional[_Union[StaleTerm, _Mapping]] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., pre_vote_reply: _Optional[_Union[PreVoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., read_index: _Optional[_Union[ReadIndex, _Mapping]] = ..., read_index_reply: _Optional[_Union[ReadIndexReply, _Mapping]] = ..., install_snapshot: _Optional[_Union[InstallSnapshot, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ..., fetch_segment: _Optional[_Union[FetchSegment, _Mapping]] = ..., segment_chunk: _Optional[_Union[SegmentChunk, _Mapping]] = ..., hold_files: _Optional[_Union[HoldFiles, _Mapping]] = ..., files_held: _Optional[_Union[FilesHeld, _Mapping]] = ..., confirmations: _Optional[_Union[Confirmations, _Mapping]] = ..., check_space: _Optional[_Union[CheckSpace, _Mapping]] = ..., check_space_reply: _Optional[_Union[CheckSpaceReply, _Mapping]] = ...) -> None: ...
+    check_links: CheckLinks
+    check_links_reply: CheckLinksReply
+    echo: Echo
+    def __init__(self, term: _Optional[int] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., hello_refused: _Optional[_Union[HelloRefused, _Mapping]] = ..., request_vote: _Optional[_Union[RequestVote, _Mapping]] = ..., vote: _Optional[_Union[Vote, _Mapping]] = ..., append_entries: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., stale_term: _Optional[_Union[StaleTerm, _Mapping]] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., pre_vote_reply: _Optional[_Union[PreVoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., read_index: _Optional[_Union[ReadIndex, _Mapping]] = ..., read_index_reply: _Optional[_Union[ReadIndexReply, _Mapping]] = ..., install_snapshot: _Optional[_Union[InstallSnapshot, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ..., fetch_segment: _Optional[_Union[FetchSegment, _Mapping]] = ..., segment_chunk: _Optional[_Union[SegmentChunk, _Mapping]] = ..., hold_files: _Optional[_Union[HoldFiles, _Mapping]] = ..., files_held: _Optional[_Union[FilesHeld, _Mapping]] = ..., confirmations: _Optional[_Union[Confirmations, _Mapping]] = ..., check_space: _Optional[_Union[CheckSpace, _Mapping]] = ..., check_space_reply: _Optional[_Union[CheckSpaceReply, _Mapping]] = ..., check_links: _Optional[_Union[CheckLinks, _Mapping]] = ..., check_links_reply: _Optional[_Union[CheckLinksReply, _Mapping]] = ..., echo: _Optional[_Union[Echo, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("protocol", "cluster_id", "group", "node_id", "directory_id", "client_address", "session", "configuration", "feature_level_max", "incarnation", "durable_index", "birth_id", "listeners", "logged_birth_id", "dialled", "is_voter", "takes_short")
@@ -241,6 +247,30 @@ class CheckSpaceReply(_message.Message):
     HAS_SPACE_FIELD_NUMBER: _ClassVar[int]
     has_space: bool
     def __init__(self, has_space: bool = ...) -> None: ...
+
+class CheckLinks(_message.Message):
+    __slots__ = ("number", "size")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    size: int
+    def __init__(self, number: _Optional[int] = ..., size: _Optional[int] = ...) -> None: ...
+
+class CheckLinksReply(_message.Message):
+    __slots__ = ("number", "took_us")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    TOOK_US_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    took_us: int
+    def __init__(self, number: _Optional[int] = ..., took_us: _Optional[int] = ...) -> None: ...
+
+class Echo(_message.Message):
+    __slots__ = ("number", "is_reply")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    IS_REPLY_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    is_reply: bool
+    def __init__(self, number: _Optional[int] = ..., is_reply: bool = ...) -> None: ...
 
 class ReadIndex(_message.Message):
     __slots__ = ("request",)

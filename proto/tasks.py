@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import enum
 from collections.abc import Callable, Coroutine
-from contextvars import Context
 from typing import Any, TypeAlias, TypeVar
 
 _Result = TypeVar("_Result")
@@ -93,10 +92,9 @@ def supervise(
     return Supervised(_start(duty, work), on_failure)
 
 
-def spawn(work: Coroutine[Any, Any, _Result], *, context: Context | None = None) -> asyncio.Task[_Result]:
+def spawn(work: Coroutine[Any, Any, _Result], **options: Any) -> asyncio.Task[_Result]:
     """Start a task whose caller takes the outcome, or on which nothing depends after it has ended."""
-    loop = asyncio.get_running_loop()
-    return loop.create_task(work) if context is None else loop.create_task(work, context=context)
+    return asyncio.get_running_loop().create_task(work, **options)
 
 
 def _start(duty: NodeDuty | ClientDuty, work: Work) -> asyncio.Task[None]:

@@ -128,6 +128,10 @@ class Progress:
         self.synced = 0
         self._become_probe(self.counted + 1)
 
+    @property
+    def in_flight_bytes(self) -> int:
+        return self._in_flight_bytes
+
     def may_probe(self) -> bool:
         return self.state is State.PROBE and not self._awaiting_probe
 

@@ -35,6 +35,9 @@ class LocalLink:
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
         self._cluster = (name, cluster_id or None)
 
+    def watch_silence(self, suspect: object) -> None:
+        """Do nothing: there is no other node."""
+
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         listener = self._open_listener()
         method, decode = CALLS[request.DESCRIPTOR.full_name]

@@ -1,9 +1,10 @@
-"""Transfers leadership away from a full or persistently slow disk. disk_watch.py handles a hung one.
+"""Transfers leadership away from a full or slow disk, or slow links. disk_watch.py handles a hung disk.
 
-The leader transfers only if a majority of the voters, not counting itself, have better disks:
+The leader transfers only if a majority of the voters, not counting itself, are better off:
 
     full   a write failed on the leader for lack of space, and those voters have space for the largest entry
     slow   those voters fsync the same entries much sooner
+    links  those voters reach each other much sooner than the leader reaches them (link_comparison.py)
 
 Repeated transfers back off exponentially, because each new leader may develop the same problem.
 """
@@ -25,6 +26,7 @@ from quorumlog.raft.base.errors import TransferFailed
 from quorumlog.raft.base.stages import EntryTimes
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
+from quorumlog.raft.maintenance.link_comparison import LinkComparison
 from quorumlog.raft.syncer import Syncer
 from quorumlog.raft.transfer import Transfer, TransferOutcome
 
@@ -92,6 +94,7 @@ class DiskHandover:
         self._transfer = transfer
         self._syncer = syncer
         self._comparison = SyncComparison(context)
+        self.links = LinkComparison(context, leader)
         self._timeout_s = (
             2 * context.config.election_timeout_s_max
         )  # of a transfer, and of the evidence for it
@@ -103,6 +106,7 @@ class DiskHandover:
     def start(self) -> None:
         """Reset the disk measurements, because this node has become the leader."""
         self._comparison.reset()
+        self.links.reset()
         self._full_count = self._context.alarms.full_count
         self._has_space_until: dict[str, float] = {}
         self._full_until = self._retry_at = -math.inf
@@ -120,11 +124,13 @@ class DiskHandover:
         # The alarm alone is not enough: each small write that still fits clears it.
         if alarms.full_count != self._full_count or Alarm.DISK_FULL in alarms.raised:
             self._full_count, self._full_until = alarms.full_count, now + self._timeout_s
-        faster = self._comparison.sample(now)
+        faster, nearer = self._comparison.sample(now), self.links.sample(now)
         if now < self._full_until:
             self._leave_full_disk(now)
-        elif faster and now >= self._backoff_until and self._begin(faster, "slow", backs_off=True):
+        elif faster and now >= self._backoff_until and self._begin(faster, "disk is slow", backs_off=True):
             self._was_slow = True
+        elif nearer and now >= self._backoff_until:
+            self._begin(nearer, "links are slow", backs_off=True)
 
     def on_request(self, peer_id: str) -> None:
         """Tell the leader whether this node has the disk space to replace it."""
@@ -152,7 +158,7 @@ class DiskHandover:
         if backs_off and now < self._backoff_until:
             return
         with_space = [name for name, until in self._has_space_until.items() if now < until]
-        if not self._begin(with_space, "full", backs_off=backs_off):
+        if not self._begin(with_space, "disk is full", backs_off=backs_off):
             request = PeerMessage(term=self._context.engine.term, check_space=CheckSpace())
             for peer_id in self._responsive(self._leader.progress):
                 self._context.host.network.send(peer_id, request)
@@ -172,9 +178,12 @@ class DiskHandover:
             return False
         target = max(voters, key=lambda name: (name != self._last_target, progress[name].match))
         with contextlib.suppress(TransferFailed):  # a membership change has to be committed first
-            self._transfer.begin(target, self._timeout_s, partial(self._finished, backs_off))
+            # The target first needs what is queued on its link, and then three messages cross it.
+            self._transfer.begin(
+                target, self._timeout_s + 4 * self.links.delay_s, partial(self._finished, backs_off)
+            )
             self._last_target = target
-            logger.warning("this node's disk is %s: transferring leadership to %s", fault, target)
+            logger.warning("this node's %s: transferring leadership to %s", fault, target)
         return self._transfer.in_progress
 
     def _finished(self, backs_off: bool, outcome: TransferOutcome) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 from google.protobuf.message import Message
 
@@ -78,6 +78,10 @@ class ProduceStream(ResponseStream, Protocol):
             take(response)
 
 
+# Ends the Consume streams to a node that is still silent. With True, also what only a leader can answer.
+Abandon: TypeAlias = Callable[[bool], None]
+
+
 class Link(Protocol):
     """The transport to the nodes of one cluster. Use it from one event loop only.
 
@@ -86,6 +90,9 @@ class Link(Protocol):
 
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
         """Name the expected cluster in all requests, so that others reject them. None and b"" match any."""
+
+    def watch_silence(self, suspect: Callable[[str, Abandon], None]) -> None:
+        """Call `suspect` with a node's address, repeatedly, while that node leaves a keepalive unanswered."""
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         """Send a request and return its response. Raises QuorumlogError."""

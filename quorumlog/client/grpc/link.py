@@ -18,6 +18,7 @@ from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import (
     SMALL_BYTES,
+    Abandon,
     Leader,
     ProduceStream,
     Response,
@@ -87,6 +88,9 @@ class GrpcLink:
         if cluster_id:
             self._common = (*self._common, (protocol.CLUSTER_ID, cluster_id))
 
+    def watch_silence(self, suspect: Callable[[str, Abandon], None]) -> None:
+        self._watch.on_silence = suspect
+
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         if record_bytes(request) > SMALL_BYTES:
             call = self._begin(
@@ -95,8 +99,12 @@ class GrpcLink:
         else:
             method = self._channels.methods(self._dialled(target)).call(type(request))
             call = method(request, timeout=timeout_s, metadata=self._metadata(target))
+            if target.no_forward:
+                self._watch.add(self._dialled(target), call)
+                self._watch.mark(call, target.address, is_read=False)
         try:
             message = await call
+            self._watch.heard(self._dialled(target))
         except grpc.aio.AioRpcError as error:
             refused = from_rpc(error, target.address)
             if self._has_renewed(refused):
@@ -120,14 +128,17 @@ class GrpcLink:
     def open_consume(self, target: Target, request: Message) -> GrpcStream:
         stream = self._open(target, lambda methods: partial(methods.stream(type(request)), request))
         if isinstance(request, service_pb2.ConsumeRequest):
-            self._watch.mark_read(stream._call)
+            self._watch.mark(stream._call, target.address, is_read=True)
         return stream
 
     def open_produce(self, target: Target) -> GrpcStream:
         return self._open(target, Methods.produce)
 
     def open_join(self, target: Target) -> GrpcStream:
-        return self._open(target, Methods.join)
+        stream = self._open(target, Methods.join)
+        if target.no_forward:
+            self._watch.mark(stream._call, target.address, is_read=False)
+        return stream
 
     async def close(self) -> None:
         self._closed = True

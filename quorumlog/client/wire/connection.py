@@ -7,21 +7,24 @@ import math
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
-from quorumlog.client.connection.link import Leader, ProduceStream, lost, refusal
+from quorumlog.client.connection.link import Abandon, Leader, ProduceStream, lost, refusal
 from quorumlog.proto import service_pb2
+from quorumlog.proto.methods import Method
 from quorumlog.proto.wire.connection import WireConnection
 from quorumlog.proto.wire.frames import CALL_HEADER, MESSAGE, NO_FORWARD, ROOM, BadFrame, Frame, Kind
 from quorumlog.proto.wire.stream import Stream, StreamEnded
 
-# Keepalive, as with gRPC: while a response is outstanding, ping a node after the first period of silence, and
-# close the connection after the second.
-_ASK_S: Final = 2.0
+# Keepalive, while a response is outstanding: after these periods of silence, ping the node, suspect it, and
+# close the connection.
+_ASK_S: Final = 1.0
+_SUSPECT_S: Final = 0.5  # after the ping
 _SILENT_S: Final = 5.0
 _READ_BYTES: Final = 256 * 1024  # as much as asyncio reads at once
 
@@ -53,7 +56,9 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         self._expiry: asyncio.TimerHandle | None = None  # one for all calls: a timer for each costs more
         self._expiry_s = math.inf  # when it fires
         self._streams: dict[int, ClientStream] = {}
-        self._heard_s = 0.0
+        self.on_silence: Callable[[str, Abandon], None] = lambda address, abandon: None
+        self._leader_calls: set[int] = set()
+        self._heard_s = self._asked_s = 0.0
         self._watch: asyncio.TimerHandle | None = None
         self._welcome: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -82,6 +87,8 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         answered = self._calls[number] = self._loop.create_future()
         self.send(Kind.CALL, number, _request(method, request, timeout_s, no_forward=no_forward))
         self._keep_watch()
+        if no_forward:
+            self._leader_calls.add(number)
         deadline_s = self._deadlines_s[number] = self._loop.time() + timeout_s
         if deadline_s < self._expiry_s:
             self._expire_at(deadline_s)
@@ -93,6 +100,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
             raise
         finally:
             del self._calls[number], self._deadlines_s[number]
+            self._leader_calls.discard(number)
 
     def open(
         self, method: int, request: bytes, decode: Callable[[bytes], Any], *, no_forward: bool
@@ -100,6 +108,8 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         """Open a stream."""
         number = self._next_number()
         stream = self._streams[number] = ClientStream(self, number, decode)
+        stream.is_read = method == Method.CONSUME.number
+        stream.needs_leader = no_forward and method == Method.JOIN_GROUP.number
         self.send(Kind.OPEN, number, _request(method, request, 0.0, no_forward=no_forward))
         self._keep_watch()
         return stream
@@ -234,9 +244,28 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
             self._why = lost(self.address, f"no data from the node for {silent_s:.0f} s")
             self.transport.abort()
             return
-        if silent_s >= _ASK_S:
+        now_s, wait_s = loop.time(), _SUSPECT_S
+        if self._asked_s > self._heard_s:
+            self.on_silence(self.address, partial(self._abandon, self._heard_s))
+        elif silent_s >= _ASK_S:
+            self._asked_s = now_s
             self.send(Kind.PING, 0)
-        self._watch = loop.call_later(_ASK_S / 2, self._look)
+        else:
+            wait_s = max(_ASK_S - silent_s, _SUSPECT_S / 10)
+        self._watch = loop.call_later(wait_s, self._look)
+
+    def _abandon(self, heard_s: float, is_deposed: bool) -> None:
+        if self._heard_s != heard_s:
+            return
+        why = lost(self.address, "no response, while another node responds")
+        for number, stream in list(self._streams.items()):
+            if stream.is_read or (is_deposed and stream.needs_leader):
+                self.forget(number)
+                stream.end(why)
+        for number in self._leader_calls if is_deposed else ():
+            if not self._calls[number].done():
+                self.send(Kind.CANCEL, number)
+                self._calls[number].set_exception(why)
 
 
 class ClientStream(ProduceStream):
@@ -247,6 +276,7 @@ class ClientStream(ProduceStream):
         self._connection = connection
         self._number = number
         self._decode = decode
+        self.is_read = self.needs_leader = False
         self._is_accepted: bool | None = None  # None: the node has not decided yet
         self._deciding: asyncio.Future[None] | None = None
 

@@ -21,7 +21,7 @@ from google.protobuf.message import Message
 
 from quorumlog.client.base import errors, forking
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.connection.link import ProduceStream, Response, ResponseStream, lost
+from quorumlog.client.connection.link import Abandon, ProduceStream, Response, ResponseStream, lost
 from quorumlog.client.connection.tls import Tls, authorization_of
 from quorumlog.client.grpc.link import GrpcLink, GrpcStream
 from quorumlog.client.grpc.methods import CALLS, STREAMS
@@ -52,6 +52,7 @@ class WireLink:
         self._dialling: dict[str, asyncio.Task[None]] = {}
         self._not_before_s: dict[str, float] = {}
         self._is_closed = False
+        self._suspect: Callable[[str, Abandon], None] = lambda address, abandon: None
         # The event loop keeps open sockets alive, so they would outlive a client that is never closed.
         weakref.finalize(self, _abort_all, self._connections, forking.generation()).atexit = False
 
@@ -60,6 +61,10 @@ class WireLink:
         self._cluster = (name or "", cluster_id)
         for address, connection in self._connections.items():
             connection.send_hello(self._hello(address))
+
+    def watch_silence(self, suspect: Callable[[str, Abandon], None]) -> None:
+        self._suspect = suspect
+        self._slow.watch_silence(suspect)
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         path, decode = CALLS[request.DESCRIPTOR.full_name]
@@ -188,6 +193,7 @@ class WireLink:
         wire, _ = self._wires[address]
         host, _, port = wire.rpartition(":")
         connection = ClientConnection(address, self._hello(address), partial(_forget, self._connections))
+        connection.on_silence = partial(_suspect, weakref.ref(self))
         try:
             async with asyncio.timeout(_DIAL_S):
                 await asyncio.get_running_loop().create_connection(
@@ -304,6 +310,12 @@ class LazyStream(ProduceStream):
         if self._choosing.cancelled():
             raise lost(self._address, "the stream was cancelled")
         return self._choosing.result()
+
+
+def _suspect(link: weakref.ref[WireLink], address: str, abandon: Abandon) -> None:
+    """The event loop holds the connections, which must not keep a forgotten client alive."""
+    if (alive := link()) is not None:
+        alive._suspect(address, abandon)
 
 
 def _forget(connections: dict[str, ClientConnection], ended: ClientConnection) -> None:

@@ -61,7 +61,7 @@ def test_a_group_member_resumes_at_the_restored_offset(tmp_path, library):
 @pytest.mark.sample(2)
 def test_a_restore_fences_the_idempotent_producers_before_it(tmp_path):
     def opened(wire):
-        answer = wire.call("init_producer_id", 4, transactional_id=None, transaction_timeout_ms=0)
+        answer = wire.call("InitProducerId", 4, transactional_id=None, transaction_timeout_ms=0)
         return answer.producer_id
 
     def produce(wire, producer_id, sequence):

@@ -200,7 +200,9 @@ def test_a_node_that_does_not_know_its_cluster_yet_matches_no_client(start_clust
     original, backups = start_cluster(1), str(tmp_path / "backups")
     with Client(original.bootstrap_servers) as client:
         client.create_topic(TOPIC)
-        token = client.producer().send(TOPIC, b"old").token
+        producer = client.producer()
+        eventually(lambda: producer.send(TOPIC, b"old").token.birth_id, "the cluster has its id")
+        token = producer.send(TOPIC, b"old").token
     cluster = start_cluster(serving=False)
     if is_restored:
         quorumlog("backup", "create", backups, "--servers", original.bootstrap_servers[0])

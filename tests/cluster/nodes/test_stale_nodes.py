@@ -8,6 +8,8 @@ import urllib.request
 import pytest
 
 from quorumlog.client import Client, NotCaughtUp, OutcomeUnknown, Timeout
+from quorumlog.client.grpc import link as grpc_link
+from quorumlog.client.wire import connection as wire_connection
 from quorumlog.testing.cluster import LocalCluster
 from tests.support.waiting import eventually
 
@@ -176,3 +178,18 @@ def test_a_resolved_transaction_joins_the_session(cluster, topic):
     assert [(each.topic, each.offset) for each in tx.result.records] == [(topic, -1)]
     assert not first.result.token.covers(client.session_token)
     assert values(client, topic, from_node=leader)[-1] == b"late"
+
+
+@pytest.mark.parametrize("fast_wire", [True, False])
+def test_a_reader_leaves_a_frozen_node_without_waiting_for_a_timeout(cluster, topic, fast_wire, monkeypatch):
+    monkeypatch.setattr(wire_connection, "_SILENT_S", 600.0)
+    monkeypatch.setattr(grpc_link, "_PROBE_S", 600.0)
+    frozen = cluster.wait_leader()
+    with Client(cluster.servers, fast_wire=fast_wire) as client, client.producer() as producer:
+        consumer = client.consumer(topic, start="latest", from_node="leader")
+        consumer.getmany(timeout_ms=500)
+        producer.send(topic, b"before")
+        assert consumer.getone().value == b"before"
+        cluster.pause(frozen)
+        producer.send(topic, b"after")
+        assert [each.value for each in consumer.getmany(timeout_ms=20_000)] == [b"after"]

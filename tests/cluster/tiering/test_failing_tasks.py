@@ -62,5 +62,5 @@ def test_every_task_is_reported_and_restarted(tmp_path, seaweed):
         assert {alarm for alarm in alarms if "TASK" in alarm} == {f"TASK_FAILED {duty}" for duty in NodeDuty}
         eventually(lambda: not any(node.stale for node in client.status().nodes), "current reads")
         cluster.stop(cluster.wait_leader())
-        with client.consumer("events", group="readers", end="latest") as records:
-            assert [record.value for record in records] == list(map(value_of, range(COUNT)))
+        with client.consumer("events", group="readers") as records:
+            assert [records.getone().value for _ in range(COUNT)] == list(map(value_of, range(COUNT)))

@@ -82,6 +82,9 @@ class SimulatedLink:
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
         """See Link: there is one cluster."""
 
+    def watch_silence(self, suspect) -> None:
+        """See Link: there are no keepalives."""
+
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         """See Link."""
         path, decode = CALLS[request.DESCRIPTOR.full_name]

@@ -26,6 +26,12 @@ def _one_way(cluster: LocalCluster, node: str, seed: int) -> None:
         cluster.block_link(*((peer, node) if is_deaf else (node, peer)))
 
 
+def _slow_disks(cluster: LocalCluster, _node: str, _seed: int) -> None:
+    for node in cluster.node_ids:
+        cluster.slow_disk(node, 0.2 * UNIT_S)
+    cluster.client().transfer_leadership()  # every node saves a term and a vote
+
+
 FAULTS: dict[str, Callable[[LocalCluster, str, int], None]] = {
     "full-disk": lambda cluster, node, _: cluster.fill_disk(node),
     "slow-disk": lambda cluster, node, _: cluster.slow_disk(node, 1.5 * UNIT_S),
@@ -36,6 +42,8 @@ FAULTS: dict[str, Callable[[LocalCluster, str, int], None]] = {
     "removed": lambda cluster, node, _: cluster.remove(node),
 }
 SCENARIOS = [f"{fault}-{role}" for fault in FAULTS for role in ("leader", "follower")]
+FAULTS["slow-disks"] = _slow_disks
+SCENARIOS.append("slow-disks-all")
 
 
 def run(scenario: str, directory: Path, seed: int, pause_s_max: float) -> list[Result]:
