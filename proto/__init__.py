@@ -7,6 +7,7 @@ The lowest layer: it imports nothing of ours, does no I/O and keeps no state.
     peer.proto     messages between nodes
     service.proto  the services for clients (gRPC)
     methods.py     the table of RPC methods
+    features.py    the table of features and their levels
     batch.py       records <-> batch bytes: codecs, checksums, limits
     checksum.py    crc32c and its mask
     units.py       human-readable durations and sizes

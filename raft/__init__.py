@@ -7,9 +7,11 @@ Guarantees, given a majority of nodes and their disks
 - No node applies an entry that could still be truncated.
 - A command has exactly one outcome: committed, certainly not applied, or unknown.
 - A node never votes twice in a term, nor with a stale data directory.
+- The event loop never waits for an fsync (loop_guard.py checks), so slow disks cause no election.
 - No election replaces a leader that a majority can reach. A partitioned node rejoins without an election.
 
-The package knows neither gRPC nor what entries mean: the state machine is an argument (base/machine.py).
+The package knows neither gRPC nor what commands do: the state machine is an argument (base/machine.py). It
+does replicate the archive files that entries name, by topic id (files.py).
 
 Where each rule is
 ------------------
@@ -23,7 +25,8 @@ Where each rule is
     a follower's commit index (Figure 2)       log.py          RaftLog.follow_commit
     apply                                      applier.py      Applier.apply
     majorities                                 quorum.py
-    fsync before acknowledging                 durability.py, syncer.py; hard_state.py for term and vote
+    fsync before acknowledging                 durability.py; outbox.py holds messages for term and vote
+    one ordered worker for every fsync         syncer.py
     membership changes (§6), one at a time     member_changes.py, membership.py
     snapshots (§7)                             snapshot.py, snapshot_loader.py
     linearizable reads (§8)                    read_index.py

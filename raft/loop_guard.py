@@ -23,8 +23,8 @@ _node_counts: WeakKeyDictionary[asyncio.AbstractEventLoop, int] = WeakKeyDiction
 
 def enforce() -> None:
     """Turn the check on for this process."""
-    if _check not in SYNC_CHECKS:
-        SYNC_CHECKS.append(_check)
+    if not SYNC_CHECKS:
+        SYNC_CHECKS.append(check)
 
 
 def count_nodes(change: int) -> None:
@@ -45,7 +45,8 @@ def blocking_allowed() -> Iterator[None]:
             count_nodes(count)
 
 
-def _check() -> None:
+def check() -> None:
+    """Raise AssertionError on the loop of a serving node."""
     loop = _running_loop()
     assert loop is None or not _node_counts.get(loop), "an fsync must not block the loop of a serving node"
 

@@ -15,6 +15,7 @@ from typing import Final
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.base.histogram import Histogram
+from quorumlog.raft.base.host import Timer
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.storage.errors import NoSpace
 from quorumlog.storage.log import PendingSync
@@ -38,7 +39,7 @@ class Syncer:
     def __init__(
         self,
         context: ReplicaContext,
-        on_durable: Callable[[], bool],
+        on_durable: Callable[[], Timer],
         on_saved: Callable[[float], None],
         on_changed: Callable[[bool], None],
     ) -> None:
@@ -163,7 +164,7 @@ class Syncer:
     def _progressed(self) -> None:
         self._began = self._clock()  # two slow fsyncs are not a hung one
 
-    def _done(self, error: BaseException | None) -> bool:
+    def _done(self, error: BaseException | None) -> Timer:
         ticket, self._ticket, self.busy = self._ticket, None, False
         assert ticket is not None
         if error is not None:
@@ -176,12 +177,12 @@ class Syncer:
             self.continue_changes()
         elif log.durable_index < self._raft_log.last_index:
             self.start()
-        needs_timer = self._on_durable()  # before the bookkeeping, because a writer waits for it
+        timer = self._on_durable()  # before the bookkeeping, because a writer waits for it
         self.histogram.add(took_s)
         if log.wants_next and not self._preparing:
             self._preparing = True
             self._worker.submit(log.prepare_next, self._prepared)
-        return needs_timer
+        return timer
 
     def _prepared(self, error: BaseException | None) -> None:
         self._preparing = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import traceback
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -18,6 +19,7 @@ from hypothesis import HealthCheck, settings
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.proto.invariants import enforce
 from quorumlog.raft import loop_guard
+from quorumlog.storage.files import SYNC_CHECKS
 from tests.support.compose import build_image, compose_command
 from tests.support.nodes import NodeCluster
 from tests.support.object_store import WEED, Seaweed
@@ -45,8 +47,18 @@ class HasLogs(Protocol):
         """What its nodes said last."""
 
 
+def _check_sync():
+    """Exempt the backup tool: it has a process of its own, but tests run it beside an embedded log."""
+    try:
+        loop_guard.check()
+    except AssertionError:
+        modules = (frame.f_globals["__name__"] for frame, _ in traceback.walk_stack(None))
+        if not any(name.startswith("quorumlog.backup.") for name in modules):
+            raise
+
+
 os.environ[loop_guard.VARIABLE] = "1"  # for node processes
-loop_guard.enforce()
+SYNC_CHECKS[:] = [_check_sync]
 enforce()  # every change of an object with invariants is checked
 
 # The clusters that a test uses, kept with the test for the report of its failure.

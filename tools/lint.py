@@ -1,4 +1,4 @@
-"""The project's own lint rules, for calls that are safe in only one file. `make check` runs them."""
+"""The project's own lint rules, for code that is safe in only one file. `make check` runs them."""
 
 from __future__ import annotations
 
@@ -19,12 +19,13 @@ PACKAGES: Final = (
     "quorumlog/backup",
 )
 TASKS: Final = "proto/tasks.py"
+FEATURES: Final = "proto/features.py"
 # They check the limits of a request before they parse it.
 PARSERS: Final = ("node/service/call.py", "node/service/appending/produce.py")
 
 
 def problems(name: str, source: str) -> Iterator[str]:
-    """Yield a message for each forbidden call in a file. `name` is its path in the repository."""
+    """Yield a message for each forbidden construct in a file. `name` is its path in the repository."""
     nodes = list(ast.walk(ast.parse(source)))
     groups = {  # a TaskGroup passes the failures of its tasks on
         ast.unparse(node.optional_vars)
@@ -34,6 +35,8 @@ def problems(name: str, source: str) -> Iterator[str]:
         and "TaskGroup" in ast.unparse(node.context_expr)
     }
     for node in nodes:
+        if isinstance(node, ast.Compare) and _compares_level(node):
+            yield f"{name}:{node.lineno}: a feature level is compared with a number: use {FEATURES}"
         if not isinstance(node, ast.Call):
             continue
         owner, _, called = ast.unparse(node.func).rpartition(".")
@@ -42,6 +45,12 @@ def problems(name: str, source: str) -> Iterator[str]:
         is_request = owner.endswith("Request") and name.startswith("node/")
         if called == "FromString" and is_request and name not in PARSERS:
             yield f"{name}:{node.lineno}: FromString skips the request limits: use parse() of {PARSERS[0]}"
+
+
+def _compares_level(node: ast.Compare) -> bool:
+    sides = [ast.unparse(side) for side in (node.left, *node.comparators)]
+    is_level = any(side.endswith(("feature_level", "_level.level")) for side in sides)
+    return is_level and any(side.isdigit() and int(side) > 1 for side in sides)
 
 
 def main() -> int:

@@ -23,6 +23,7 @@ from quorumlog.node.config.node_config import LogConfig
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.tasks import NodeDuty, Supervised
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
@@ -137,7 +138,7 @@ class _Term:
         blockers += self._raft_group.backup_leases.problems
         is_paused = facts.why_no_rewrites or facts.is_backing_up
         blockers += self._lag.problems(0 if is_paused else plan.due_bytes, began_s)
-        if plan.drop is not None and not self._consensus.may_start_at(plan.drop.base):
+        if plan.drop is not None and not self._consensus.files.may_start_at(plan.drop.base):
             blockers.append(
                 "old segments are kept until a majority has fsynced the log and this node "
                 "has all archive files"
@@ -166,7 +167,7 @@ class _Term:
                 raft_index=plan.drop.base,
                 topics=_starts(plan.drop.starts),
                 archived_at=facts.archived_at,
-                keeps_undo=facts.feature_level >= 3,
+                keeps_undo=facts.has(Feature.ARCHIVED_UNDO),
             )
             operations.insert(0, entry_pb2.Operation(move_log_start=move))
         refusals = await run_each(self._raft_group, operations)
@@ -223,7 +224,7 @@ class _Term:
                     and redactions.is_done(topic_id, index)
                     and self._sweeper.is_erased(topic_id, index)
                 ):
-                    through = index if self._machine.feature_level >= 3 else 0
+                    through = index if self._machine.has(Feature.REDACTION_ROUNDS) else 0
                     done = entry_pb2.Redact(topic_id=topic_id, done=True, through=through)
                     yield entry_pb2.Operation(redact=done)
                     break

@@ -25,8 +25,8 @@ from quorumlog.node.cleaner import compaction_steps, layout, tiering
 from quorumlog.node.cleaner.facts import Facts, Segment, TopicFacts
 from quorumlog.node.cleaner.layout import LoggedRecords, highest
 from quorumlog.node.cleaner.plan import Compaction, Drop, Plan, Rewrite
-from quorumlog.node.machine.feature_level import CLEANER_LEVEL
 from quorumlog.node.machine.transaction_index import MAX_RANGES
+from quorumlog.proto.features import ADVICE, Feature
 
 LEAST_PART: Final = 100  # trim only when at least 1% of a partition goes, or each pass would add an entry
 COMPACT_BYTES: Final = 1 << 20  # less data is not worth a new file
@@ -52,7 +52,7 @@ def plan(facts: Facts) -> Plan:
     result = Plan()
     is_held = facts.is_backing_up and facts.free_bytes >= LOW_BYTES
     is_limit_waiting = _drop(facts, result, is_held=is_held)
-    if facts.feature_level < 2:
+    if not facts.has(Feature.ARCHIVES):
         return result
     result.rolls = bool(facts.purges) and max(facts.purges) >= _last_boundary(facts)
     if not is_held:
@@ -93,7 +93,7 @@ def _erasures(facts: Facts) -> list[int]:
 def _last_boundary(facts: Facts) -> int:
     """Return the highest Raft index that the log's start could advance to by deleting whole segments."""
     if (
-        facts.feature_level < CLEANER_LEVEL
+        not facts.has(Feature.INCREMENTAL_CLEANING)
         or not facts.oldest_segments
         or facts.oldest_segments[-1].next_base < facts.active_base
     ):
@@ -198,7 +198,7 @@ def _is_needed(facts: Facts, segment: Segment) -> bool:
 
 def _pinning(facts: Facts, segment: Segment) -> str:
     """Name a topic that needs this segment to undo a compaction, or "". From feature level 3, none does."""
-    for topic in facts.topics.values() if facts.feature_level < 3 else ():
+    for topic in () if facts.has(Feature.ARCHIVED_UNDO) else facts.topics.values():
         if topic.archived.before is not None and topic.archived.before.next_base < segment.next_base:
             return topic.name
     return ""
@@ -210,7 +210,7 @@ def _protected(facts: Facts, segment: Segment) -> set[int]:
         topic.topic_id
         for topic, run in facts.runs_of(segment)
         if (topic.settings.is_compacted and topic.needs(run, segment.base, topic.archived))
-        or (facts.feature_level >= 3 and topic.needs(run, segment.base, topic.archived.before))
+        or (facts.has(Feature.ARCHIVED_UNDO) and topic.needs(run, segment.base, topic.archived.before))
     }
 
 
@@ -289,15 +289,15 @@ def _size_cutoff_ms(facts: Facts) -> float:
 
 def _tidy(facts: Facts, topic: TopicFacts, result: Plan) -> None:
     """Plan to delete archive files that are fully trimmed, or no longer kept for undoing a compaction."""
-    undo, is_level_3 = topic.archived.before, facts.feature_level >= 3
+    undo, keeps_undo = topic.archived.before, facts.has(Feature.ARCHIVED_UNDO)
     if undo is not None and (
         undo.archived_ms + facts.limits.clean_undo_s * 1000 <= facts.now_ms
-        or (topic.hidden is not None and not is_level_3)
+        or (topic.hidden is not None and not keeps_undo)
     ):
         result.settles.append(topic.topic_id)
     elif (
         topic.topic_id not in facts.busy
-        and (is_level_3 or (undo is None and not topic.settings.is_compacted))
+        and (keeps_undo or (undo is None and not topic.settings.is_compacted))
         and (smaller := layout.released(topic, facts.files)) is not None
     ):
         result.releases[topic.topic_id] = Rewrite(topic, smaller)
@@ -346,7 +346,7 @@ def _compaction_step(facts: Facts, topic: TopicFacts, compaction: Compaction) ->
     """Plan the next increment of a topic's compaction. Return that plan and the bytes that it must read."""
     assert topic.backlog is not None
     files, size = layout.untrimmed(topic, facts.files), topic.archived.size_bytes + topic.backlog.size
-    if facts.feature_level < CLEANER_LEVEL:
+    if not facts.has(Feature.INCREMENTAL_CLEANING):
         whole = layout.compacted(topic, files, topic.backlog.next_base)
         return Rewrite(topic, whole, compaction=compaction), size
     step_bytes = min(STEP_BYTES, max(size // STEPS, STEP_S * facts.rewrite_bytes_per_s))
@@ -375,7 +375,7 @@ def _dirty(facts: Facts, topic: TopicFacts, young_after_ms: int) -> tuple[int, i
 
 
 def _may_compact(facts: Facts, topic: TopicFacts, young_after_ms: int) -> bool:
-    if facts.feature_level >= 3:
+    if facts.has(Feature.ARCHIVED_UNDO):
         return not topic.archived.remote  # tiering was turned off, and they are being brought back
     files = filter(None, map(facts.files.get, topic.archived.files))
     return topic.hidden is None and not any(0 < young_after_ms < file.last_ms for file in files)
@@ -430,7 +430,7 @@ def _move(
     download_bytes: int,
 ) -> Rewrite | None:
     archived, index = topic.archived, topic.hidden.raft_index if topic.hidden else 0
-    undo = archived.before if facts.feature_level >= 3 else None
+    undo = archived.before if facts.has(Feature.ARCHIVED_UNDO) else None
     if logged is None and layout.has_gap(topic, facts.files):
         logged = LoggedRecords(archived.next_base, 0, 0, [])
     moves_undo = undo is not None and (undo_logged is not None or undo.redacted_through < index)
@@ -461,7 +461,7 @@ def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
             break
         if name := _pinning(facts, group[-1]):
             if is_purged:
-                advice = "run `quorumlog cluster upgrade`"
+                advice = ADVICE
                 result.blockers.append(
                     f"topic {name}: files kept to undo a compaction hold redacted or deleted data: {advice}"
                 )

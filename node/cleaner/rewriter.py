@@ -23,12 +23,12 @@ from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import File, TopicFacts
 from quorumlog.node.cleaner.layout import highest, unchanged
 from quorumlog.node.cleaner.plan import Compaction, Layout, Piece, Rewrite
-from quorumlog.node.machine.feature_level import MERGE_LEVEL, TIMESTAMPS_LEVEL
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import delays, entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
 from quorumlog.storage.archive.request import Outcome, RewriteRequest, RewriteResult
@@ -82,7 +82,7 @@ class Rewriter:
         running compaction or archiving task, so the caller must ensure that there is none.
         """
         operations = []
-        for topic_id, replaces in sorted(self._raft_group.consensus.take_unpublished().items()):
+        for topic_id, replaces in sorted(self._raft_group.consensus.files.take_unpublished().items()):
             archived = self._machine.archives.topics.get(topic_id, NOT_ARCHIVED)
             topic = self._machine.topics.with_id(topic_id)
             if topic is not None and archived.raft_index == replaces and self._can_abandon:
@@ -99,7 +99,7 @@ class Rewriter:
         Such files are discarded by committing the topic's current file list again. Below level 3, that would
         make the topic's last compaction irreversible, and restart the retention period of its tombstones.
         """
-        return self._machine.feature_level >= 3
+        return self._machine.has(Feature.ARCHIVED_UNDO)
 
     async def rewrite(self, rewrites: Sequence[Rewrite], keep_free_bytes: int = 0) -> dict[int, str]:
         """Write, replicate and commit the planned archive files. Return error messages by topic id.
@@ -155,7 +155,7 @@ class Rewriter:
                     newest_only=rewrite.compaction is not None,
                     tombstones_before=compaction.tombstones_before,
                     # Delayed jobs are scheduled by the header of their own batch.
-                    merges=self._machine.feature_level >= MERGE_LEVEL
+                    merges=self._machine.has(Feature.MERGED_BATCHES)
                     and not topic.name.startswith(delays.PREFIX),
                     redacted=tuple(_within(hidden.items(), ends)),
                     keys=self._raft_group.encryption.keyring.to_text(),
@@ -167,7 +167,7 @@ class Rewriter:
                     ),
                     keep_free_bytes=keep_free_bytes,
                     rewinds=tuple(self._machine.clock_changes.rewinds),
-                    with_timestamps=self._machine.feature_level >= TIMESTAMPS_LEVEL,
+                    with_timestamps=self._machine.has(Feature.TIMESTAMPS),
                     aborted=aborted,
                     bucket=self._machine.tiering.bucket
                     if any(file.is_remote for file in piece.files)
@@ -227,7 +227,7 @@ class Rewriter:
                 files = [file for _, rewritten in written for each in rewritten for file in each.files]
                 try:
                     if files:
-                        await self._raft_group.consensus.replicate_files(files, SPREAD_S)
+                        await self._raft_group.consensus.files.replicate(files, SPREAD_S)
                     break
                 except NotConfirmed as error:
                     if attempt >= SPREAD_ATTEMPTS and self._can_abandon:
@@ -294,7 +294,7 @@ class Rewriter:
             change.progress.CopyFrom(entry_pb2.CompactionProgress(**rewrite.layout.progress._asdict()))
             if rewrite.compaction is not None:
                 _add_step(change, rewrite.layout.pieces, rewritten)
-        if self._machine.feature_level >= 3:
+        if self._machine.has(Feature.ARCHIVED_UNDO):
             change.keeps_undo = rewrite.compaction is None
             change.records_written = sum(each.records for each in rewritten)
         else:

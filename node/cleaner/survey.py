@@ -20,12 +20,12 @@ from quorumlog.node.cleaner.layout import highest
 from quorumlog.node.cleaner.local_window import local_window, object_bytes_for
 from quorumlog.node.cleaner.record_counts import CountedRange
 from quorumlog.node.config.retention_limits import RetentionLimits
-from quorumlog.node.machine.feature_level import CLEANER_LEVEL
 from quorumlog.node.machine.topics import UNLIMITED, Topic, TopicSettings
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import YieldBudget, yield_now
+from quorumlog.proto.features import Feature
 from quorumlog.storage.archive.archive import Differences, archive_file
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.catalogue.archived import FileSummary, TopicFiles
@@ -104,7 +104,7 @@ class Survey:
         if planner.uses_segments(facts):
             facts.oldest_segments = await self._oldest_segments(bases[first : first + 2 * OLDEST_SEGMENTS])
             facts.usage = await self._renewed_usage(bases[first:])
-        if limits.size_bytes is not None and facts.feature_level >= CLEANER_LEVEL:
+        if limits.size_bytes is not None and facts.has(Feature.INCREMENTAL_CLEANING):
             await self._overhead.add_to(facts)
         facts.topics = await self._topics(self._oldest_topics if facts.oldest_segments else set())
         facts.files = await self._intact_files(facts)

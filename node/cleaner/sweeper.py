@@ -153,7 +153,7 @@ class Sweeper:
     async def _sweep(self, lists: Lists, erasing: Mapping[str, tuple[int, int]], claim: Claim) -> None:
         await asyncio.sleep(GRACE_S)
         # Under a weak sync policy, a power failure could otherwise bring an older list back.
-        while not self._raft_group.consensus.is_archive_safe():  # noqa: ASYNC110 - no event reports it
+        while not self._raft_group.consensus.files.is_archive_safe():  # noqa: ASYNC110 - no event reports it
             await asyncio.sleep(_POLL_S)
         for prefix in list(self._sweeping):
             try:

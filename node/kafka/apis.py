@@ -24,7 +24,7 @@ from quorumlog.node.kafka.handlers import (
     topics,
     transactions,
 )
-from quorumlog.node.machine.feature_level import KAFKA_LEVEL, TRANSACTIONS_LEVEL
+from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 
 
@@ -38,7 +38,7 @@ class Api(NamedTuple):
     method: Method | None  # the permission that it needs; None: allowed before authentication
     handler: Handler | None  # None: Produce, which the connection pipelines
     lists: bool = False  # the response may be large, so a thread encodes it
-    level: int = KAFKA_LEVEL  # the feature level from which it is advertised
+    feature: Feature = Feature.KAFKA  # it is advertised only if the log has this
 
     @property
     def is_throttled(self) -> bool:
@@ -49,7 +49,9 @@ class Api(NamedTuple):
 async def api_versions(call: KafkaCall, request: Fields) -> Fields:
     """Handle ApiVersions."""
     return {
-        "api_keys": [versions_of(api) for api in APIS.values() if api.level <= call.context.feature_level]
+        "api_keys": [
+            versions_of(api) for api in APIS.values() if api.feature.is_in(call.context.feature_level)
+        ]
     }
 
 
@@ -93,7 +95,7 @@ _TABLE: Final = (
         3,
         Method.PRODUCE,
         transactions.add_partitions_to_txn,
-        level=TRANSACTIONS_LEVEL,
+        feature=Feature.KAFKA_TRANSACTIONS,
     ),
     Api(
         25,
@@ -102,9 +104,9 @@ _TABLE: Final = (
         3,
         Method.OPEN_PRODUCER,
         transactions.add_offsets_to_txn,
-        level=TRANSACTIONS_LEVEL,
+        feature=Feature.KAFKA_TRANSACTIONS,
     ),
-    Api(26, "EndTxn", 0, 3, Method.OPEN_PRODUCER, transactions.end_txn, level=TRANSACTIONS_LEVEL),
+    Api(26, "EndTxn", 0, 3, Method.OPEN_PRODUCER, transactions.end_txn, feature=Feature.KAFKA_TRANSACTIONS),
     Api(
         28,
         "TxnOffsetCommit",
@@ -112,7 +114,7 @@ _TABLE: Final = (
         3,
         Method.COMMIT_OFFSETS,
         transactions.txn_offset_commit,
-        level=TRANSACTIONS_LEVEL,
+        feature=Feature.KAFKA_TRANSACTIONS,
     ),
     Api(29, "DescribeAcls", 1, 3, Method.STATUS, cluster.describe_acls),
     Api(32, "DescribeConfigs", 1, 4, Method.DESCRIBE_TOPIC, configs.describe_configs, lists=True),
@@ -134,7 +136,7 @@ _TABLE: Final = (
         Method.FETCH,
         producers.describe_producers,
         lists=True,
-        level=TRANSACTIONS_LEVEL,
+        feature=Feature.KAFKA_TRANSACTIONS,
     ),
     Api(
         65,
@@ -144,7 +146,7 @@ _TABLE: Final = (
         Method.LIST_PRODUCERS,
         producers.describe_transactions,
         lists=True,
-        level=TRANSACTIONS_LEVEL,
+        feature=Feature.KAFKA_TRANSACTIONS,
     ),
     Api(
         66,
@@ -154,7 +156,7 @@ _TABLE: Final = (
         Method.LIST_PRODUCERS,
         producers.list_transactions,
         lists=True,
-        level=TRANSACTIONS_LEVEL,
+        feature=Feature.KAFKA_TRANSACTIONS,
     ),
     Api(74, "ListConfigResources", 0, 1, Method.LIST_TOPICS, configs.list_config_resources, lists=True),
     Api(

@@ -13,13 +13,13 @@ from typing import Final, NamedTuple
 from quorumlog.node.config.node_config import KafkaConfig
 from quorumlog.node.config.parse import BadValue, parse_address
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
-from quorumlog.node.machine.feature_level import EPOCHS_LEVEL
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.features import Feature
 from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.status import Role
@@ -94,7 +94,7 @@ class Brokers:
     def epoch(self) -> int:
         """The leader epoch of every partition."""
         machine = self._raft_group.machine
-        if machine.feature_level < EPOCHS_LEVEL:
+        if not machine.has(Feature.LEADER_EPOCHS):
             return self._leader_term
         return max(0, machine.leader_epochs.of_term(self._leader_term, machine.applied_index))
 
@@ -103,7 +103,7 @@ class Brokers:
 
         No leader has epoch 0, so it counts as absent. Below feature level 4, a restore lowers the epoch.
         """
-        if given <= 0 or given == self.epoch or self._raft_group.machine.feature_level < EPOCHS_LEVEL:
+        if given <= 0 or given == self.epoch or not self._raft_group.machine.has(Feature.LEADER_EPOCHS):
             return None
         return KafkaError(
             ErrorCode.fenced_leader_epoch if given < self.epoch else ErrorCode.unknown_leader_epoch
@@ -182,7 +182,7 @@ class Brokers:
 
     def _on_leader_ready(self) -> None:
         machine = self._raft_group.machine
-        if machine.feature_level >= EPOCHS_LEVEL and machine.leader_epochs.is_restored(machine.applied_index):
+        if machine.has(Feature.LEADER_EPOCHS) and machine.leader_epochs.is_restored(machine.applied_index):
             self._epoch_start = spawn(self._start_epoch())
 
     async def _start_epoch(self) -> None:

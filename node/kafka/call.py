@@ -17,7 +17,6 @@ from quorumlog.node.kafka.forwarder import Forwarder
 from quorumlog.node.kafka.request_order import RequestOrder
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.kafka.time_index import TimeIndex
-from quorumlog.node.machine.feature_level import TRANSACTIONS_LEVEL
 from quorumlog.node.machine.producer.producers import why_bad_name, why_not_owner
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -28,6 +27,7 @@ from quorumlog.node.raft_group.yield_budget import TurnAllowance
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
+from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.reason import Reason
@@ -145,10 +145,8 @@ class KafkaCall:
     def require_transactional_id(self, name: str) -> bool:
         """Raise KafkaError unless the caller may use a transactional id. Return whether a grant lists it."""
         code = ErrorCode.transactional_id_authorization_failed  # no client retries it
-        if self.context.feature_level < TRANSACTIONS_LEVEL:
-            raise KafkaError(
-                code, f"transactions need feature level {TRANSACTIONS_LEVEL}: run `quorumlog cluster upgrade`"
-            )
+        if advice := Feature.KAFKA_TRANSACTIONS.why_missing(self.context.feature_level, "a transaction"):
+            raise KafkaError(code, advice)
         try:
             is_granted = self.caller.calling(Method.OPEN_PRODUCER).require_producer(name)
         except Refusal as refusal:

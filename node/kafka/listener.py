@@ -13,7 +13,6 @@ from quorumlog.node.kafka.brokers import Brokers
 from quorumlog.node.kafka.call import ListenerContext
 from quorumlog.node.kafka.connection import KafkaConnection
 from quorumlog.node.kafka.time_index import TimeIndex
-from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
@@ -21,6 +20,7 @@ from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.node.sockets import TcpListener
+from quorumlog.proto.features import Feature
 from quorumlog.proto.protocol import MIB
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ class KafkaListener(TcpListener[KafkaConnection]):
     def _follow_level(self) -> None:
         """Disconnect the clients when the feature level adds APIs, because they cache the list."""
         before, self._level = self._level, self.context.feature_level
-        if before < self._level and any(before < api.level <= self._level for api in APIS.values()):
+        if before < self._level and any(before < api.feature.level <= self._level for api in APIS.values()):
             for connection in list(self._connections):
                 connection.renegotiate()
 
@@ -84,8 +84,9 @@ class KafkaListener(TcpListener[KafkaConnection]):
             connection.abort()
 
     def register(self, connection: KafkaConnection) -> bool:
-        if 0 < (level := self.context.raft_group.machine.feature_level) < KAFKA_LEVEL:
-            self._warn(f"feature level {level} is too low for Kafka clients; run `quorumlog cluster upgrade`")
+        level = self.context.raft_group.machine.feature_level
+        if advice := Feature.KAFKA.why_missing(level, "a Kafka client"):
+            self._warn(advice)
             return False
         return super().register(connection) and self._is_open
 

@@ -12,10 +12,10 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
-from quorumlog.node.machine.archive.tiering import NOT_WITH_COMPACTION
-from quorumlog.node.machine.feature_level import TIMESTAMPS_LEVEL
+from quorumlog.node.machine.bucket import NOT_WITH_COMPACTION
 from quorumlog.node.machine.topics import KAFKA_CONFIGS_BYTES, UNLIMITED, TopicSettings
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.kafka.validation import BATCH_BYTES
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 
@@ -117,8 +117,8 @@ def changes_for(
     """
     for name, text in configs.items():
         _check(name, text)
-    if configs.get(TIMESTAMP_TYPE) == "LogAppendTime" and 0 < feature_level < TIMESTAMPS_LEVEL:
-        problem = f"LogAppendTime needs feature level {TIMESTAMPS_LEVEL}; run `quorumlog cluster upgrade`"
+    problem = Feature.TIMESTAMPS.why_missing(feature_level, "LogAppendTime")
+    if configs.get(TIMESTAMP_TYPE) == "LogAppendTime" and problem:
         raise KafkaError(ErrorCode.invalid_config, problem)
     stored = json.dumps(dict(configs), sort_keys=True, separators=(",", ":")) if configs else ""
     if len(stored) > KAFKA_CONFIGS_BYTES:

@@ -36,7 +36,7 @@ and position in the entry), used as an id or a generation.
 
 To add a part, add its operations and its state to entry.proto, subclass Part, and list it in machine.PARTS.
 It can look up other parts by class (`parts[Topics]`). New operations need a new feature level, because older
-releases do not know them (feature_level.py).
+releases do not know them (proto/features.py).
 
 Traffic counters and waiting readers are not replicated, so they are not here: the state machine only reports
 which partitions changed. Decisions that need a clock, such as retention, are made and proposed by the leader.

@@ -17,6 +17,7 @@ from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import AccessChanged, Refused, table_full
 from quorumlog.node.machine.topics import has_controls
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature, upgrade_advice
 from quorumlog.proto.identity import DESCRIBE, ROLES, is_name
 from quorumlog.proto.login.scram import why_invalid
 from quorumlog.proto.reason import Reason
@@ -26,7 +27,6 @@ MAX_ROLES: Final = 1_000
 MAX_USERS: Final = 10_000
 MAX_BYTES: Final = 1_024  # per grant, role or user, so that all of them fit into one message
 MAX_NAME_BYTES: Final = 249
-DESCRIBE_LEVEL: Final = 4  # below it, `describe` is not built in, and a custom role can take that name
 
 
 class Access(Part):
@@ -40,10 +40,15 @@ class Access(Part):
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
-            "add_grant": Handler(self._check_grant, self._add_grant, level=2),
-            "remove_grant": Handler(self._check_removal, self._remove_grant, level=2),
-            "set_role": Handler(self._check_role, self._set_role, level=2),
-            "set_user": Handler(self._check_user, self._set_user, level=2, field_levels={"expires_ms": 3}),
+            "add_grant": Handler(self._check_grant, self._add_grant, feature=Feature.ACCESS_CONTROL),
+            "remove_grant": Handler(self._check_removal, self._remove_grant, feature=Feature.ACCESS_CONTROL),
+            "set_role": Handler(self._check_role, self._set_role, feature=Feature.ACCESS_CONTROL),
+            "set_user": Handler(
+                self._check_user,
+                self._set_user,
+                feature=Feature.ACCESS_CONTROL,
+                field_features={"expires_ms": Feature.USER_EXPIRY},
+            ),
         }
 
     def save(self) -> Saved:
@@ -62,15 +67,12 @@ class Access(Part):
         self.grants, self.roles, self.users = grants, roles, users
 
     def _is_built_in(self, role: str) -> bool:
-        return role in ROLES and (role != DESCRIBE or self._level.level >= DESCRIBE_LEVEL)
+        return role in ROLES and (role != DESCRIBE or self._level.has(Feature.DESCRIBE_ROLE))
 
     def _unknown_role(self, role: str, custom: Iterable[str] = ()) -> Refused:
         if role == DESCRIBE:
-            return Refused(
-                Reason.UNSUPPORTED,
-                f"role {role} requires feature level {DESCRIBE_LEVEL}, but the log is at level "
-                f"{self._level.level}: when every node runs this version, run `quorumlog cluster upgrade`",
-            )
+            advice = upgrade_advice(f"role {role}", Feature.DESCRIBE_ROLE.level, self._level.level)
+            return Refused(Reason.UNSUPPORTED, advice)
         return _refused(f"role: expected {', '.join((*ROLES, *custom))}, got {role[:64]!r}")
 
     def _check_grant(self, grant: entry_pb2.Grant, _context: Context) -> Refused | None:

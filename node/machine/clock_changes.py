@@ -9,7 +9,6 @@ from typing import Final
 from quorumlog.node.machine.part import Context, Part, Parts, Saved
 from quorumlog.proto import entry_pb2
 
-CLOCK_LEVEL: Final = 3  # the feature level that introduced rewinds and steps
 MAX_STEPS: Final = 16  # older steps are summed, which can only make a wait longer
 
 _Pairs = Sequence[tuple[int, int]]

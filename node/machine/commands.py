@@ -19,6 +19,7 @@ from quorumlog.node.machine.feature_level import FeatureLevel, UnknownEntry
 from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part, Parts
 from quorumlog.node.machine.result import NO_OFFSET, Appended, CommandResult, OperationResult, Refused
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import upgrade_advice
 from quorumlog.proto.reason import Reason
 
 # An operation of a command: its handler, its message, and the position of its body in the segment's file.
@@ -44,9 +45,7 @@ class Commands:
         needed = self.level_of(command)
         if needed <= level:
             return None
-        problem = f"this operation requires feature level {needed}, but the log is at level {level}"
-        advice = "when every node runs this version, run `quorumlog cluster upgrade`"
-        return Refused(Reason.UNSUPPORTED, f"{problem}: {advice}; for an embedded log, call log.upgrade()")
+        return Refused(Reason.UNSUPPORTED, upgrade_advice("this operation", needed, level))
 
     def level_of(self, command: entry_pb2.Command) -> int:
         """Return the feature level that a log needs for the command."""

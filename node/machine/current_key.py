@@ -6,15 +6,14 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from quorumlog.node.machine.archive.archives import Archives
 from quorumlog.node.machine.archive.redactions import Redactions
 from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import KeyChosen
 from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 
-COUNTING_LEVEL: Final = 3
 MAX_KEYS: Final = 1_000  # keys whose counts are kept: a dozen bytes each in every snapshot
 
 
@@ -32,7 +31,6 @@ class CurrentKey(Part):
         self._level = parts[FeatureLevel]
         self.key_id: int | None = None  # 0: encryption is off; None: undecided
         self._counts: dict[int, int] = {}  # by key, most recently chosen last
-        parts[Archives].on_written = self._count
 
     @property
     def encryptions(self) -> int:
@@ -57,8 +55,11 @@ class CurrentKey(Part):
             self._choose(key_id)
         self._count(1)
 
+    def count_archived(self, records: int) -> None:
+        self._count(records)
+
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        return {"use_key": Handler(lambda _use, _context: None, self._use, level=2)}
+        return {"use_key": Handler(lambda _use, _context: None, self._use, feature=Feature.ENCRYPTION)}
 
     def save(self) -> Saved:
         return partial(_write, self.key_id, dict(self._counts))
@@ -71,7 +72,7 @@ class CurrentKey(Part):
         self.key_id, self._counts = key_id, counts
 
     def _use(self, use: entry_pb2.UseKey, _finding: None, context: Context) -> KeyChosen:
-        self._count(0)  # stores the estimate for a key from before COUNTING_LEVEL
+        self._count(0)  # stores the estimate for a key that was never counted
         self._choose(use.key_id)
         if use.rewrite:
             self._redactions.rewrite_all(context)
@@ -79,13 +80,13 @@ class CurrentKey(Part):
 
     def _choose(self, key_id: int) -> None:
         self.key_id = key_id
-        if key_id and self._level.level >= COUNTING_LEVEL:
+        if key_id and self._level.has(Feature.KEY_COUNTS):
             self._counts[key_id] = self._counts.pop(key_id, 0)
             if len(self._counts) > MAX_KEYS:
                 del self._counts[next(iter(self._counts))]
 
     def _count(self, encryptions: int) -> None:
-        if self.key_id and self._level.level >= COUNTING_LEVEL:
+        if self.key_id and self._level.has(Feature.KEY_COUNTS):
             self._counts[self.key_id] = self.encryptions + encryptions
 
 

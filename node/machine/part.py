@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 
 from quorumlog.node.machine.result import OperationResult, Refused
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.storage.offset_index import ActiveOffsetIndex, PartitionKey
 
 Operation = TypeVar("Operation")  # a message of Operation.operation in entry.proto
@@ -82,14 +83,18 @@ class Handler(Generic[Operation, Finding]):
     check: Callable[[Operation, Context], Finding | Refused]
     apply: Callable[[Operation, Finding, Context], OperationResult]
     place: CommandPosition = CommandPosition.ALONE
-    level: int = 1  # the feature level that introduced the operation
-    field_levels: Mapping[str, int] = field(default_factory=dict)  # of fields that came later, by dotted name
+    feature: Feature | None = None  # None: every feature level has the operation
+    field_features: Mapping[str, Feature] = field(default_factory=dict)  # of later fields, by dotted name
     first_result: Callable[[Operation, Context], OperationResult | Refused | None] = _no_result
+    level: int = field(init=False)  # the feature level that introduced the operation
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "level", 1 if self.feature is None else self.feature.level)
 
     def level_of(self, operation: Operation) -> int:
         """Return the feature level that this operation needs, given the fields that are set."""
         levels = [
-            level for name, level in self.field_levels.items() if _is_given(attrgetter(name)(operation))
+            each.level for name, each in self.field_features.items() if _is_given(attrgetter(name)(operation))
         ]
         return max(self.level, *levels) if levels else self.level
 
@@ -102,6 +107,7 @@ class Part:
     """A component of the state machine, such as Topics: some state, and the operations that change it.
 
     It must not use a clock, randomness or I/O. The default methods suit a component without state.
+    A part tells the parts above it of an event through these hooks, never through a stored callback.
     """
 
     def __init__(self, parts: Parts) -> None:
@@ -111,6 +117,9 @@ class Part:
         """Return this component's operation handlers, keyed by the operation's field name in entry.proto."""
         return {}
 
+    def before_topic_deletion(self, topic_id: int, context: Context) -> None:
+        """Handle the deletion of a topic, which can still be looked up."""
+
     def forget_topic(self, topic_id: int, context: Context) -> None:
         """Remove all references to a deleted topic."""
 
@@ -119,6 +128,13 @@ class Part:
 
     def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
         """React to a trim of these topics: discard any state that refers to their deleted records."""
+
+    def count_archived(self, records: int) -> None:
+        """Count the records that the cleaner has written into archive files."""
+
+    def reserves_producer_name(self, name: str) -> bool:
+        """Return whether this component uses a name, so that no native producer may take it."""
+        return False
 
     def rewind_time(self, context: Context) -> None:
         """Cap the timestamps used for expiry at `context.time_ms`, after an operator set the time back."""

@@ -10,6 +10,7 @@ from quorumlog.node.machine.part import Context, Handler, Part, Parts
 from quorumlog.node.machine.result import PartitionsAdded, Refused
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, Topics, unknown_id
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
 
@@ -21,7 +22,7 @@ class PartitionGrowth(Part):
         self._groups = parts[Groups]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        return {"add_partitions": Handler(self._check, self._add, level=2)}
+        return {"add_partitions": Handler(self._check, self._add, feature=Feature.SETTINGS)}
 
     def _check(self, request: entry_pb2.AddPartitions, _context: Context) -> Topic | Refused:
         topic = self._topics.with_id(request.topic_id)

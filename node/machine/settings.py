@@ -6,11 +6,12 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from quorumlog.node.machine.feature_level import CAPACITY_LEVEL, FeatureLevel
+from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import LogLimitSet, PolicySet, QuotaSet, Refused, table_full
 from quorumlog.node.machine.topics import has_controls
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
 MAX_QUOTAS: Final = 1_000
@@ -45,8 +46,8 @@ class Settings(Part):
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
             "set_sync_policy": Handler(self._check_policy, self._set_policy),
-            "set_quota": Handler(self._check_quota, self._set_quota, level=2),
-            "set_log_limit": Handler(self._check_limit, self._set_limit, level=2),
+            "set_quota": Handler(self._check_quota, self._set_quota, feature=Feature.SETTINGS),
+            "set_log_limit": Handler(self._check_limit, self._set_limit, feature=Feature.SETTINGS),
         }
 
     def save(self) -> Saved:
@@ -78,7 +79,7 @@ class Settings(Part):
         return QuotaSet(quota.clients)
 
     def _check_limit(self, setting: entry_pb2.SetLogLimit, _context: Context) -> Refused | None:
-        is_too_new = setting.limit == entry_pb2.LOG_GROUP_EXPIRY_MS and self._level.level < CAPACITY_LEVEL
+        is_too_new = setting.limit == entry_pb2.LOG_GROUP_EXPIRY_MS and not self._level.has(Feature.CAPACITY)
         if is_too_new or setting.limit not in entry_pb2.LogLimit.values():
             return Refused(Reason.BAD_REQUEST, f"unknown cluster-wide retention setting: {setting.limit}")
         return None

@@ -16,10 +16,11 @@ from functools import partial
 from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
-from quorumlog.node.machine.feature_level import KAFKA_LEVEL, TIERING_LEVEL
+from quorumlog.node.machine.bucket import BUCKET, NOT_WITH_COMPACTION, Bucket
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import Refused, TopicConfigured, TopicCreated, TopicDeleted, table_full
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.offset_index import PartitionKey
@@ -32,9 +33,9 @@ MAX_PARTITIONS_PER_TOPIC = 1_000
 # Each takes 200 B here and 48 B in every segment's offset index: 20,000 take 4 MB of memory.
 MAX_PARTITIONS = 20_000
 KAFKA_CONFIGS_BYTES: Final = 2_048
-_FIELD_LEVELS: Final = {
-    **dict.fromkeys(("settings.kafka_batch_bytes", "settings.kafka_configs"), KAFKA_LEVEL),
-    **dict.fromkeys(("settings.local_retention_ms", "settings.local_retention_bytes"), TIERING_LEVEL),
+_FIELD_FEATURES: Final = {
+    **dict.fromkeys(("settings.kafka_batch_bytes", "settings.kafka_configs"), Feature.KAFKA),
+    **dict.fromkeys(("settings.local_retention_ms", "settings.local_retention_bytes"), Feature.TIERING),
 }
 
 
@@ -182,8 +183,7 @@ class Topics(Part):
 
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
-        self.on_deleted: Callable[[Topic, Context], None] = lambda topic, context: None  # for Redactions
-        self.why_invalid: Callable[[TopicSettings], Refused | None] = lambda settings: None  # for Tiering
+        self._bucket = parts[Bucket]
         self._by_id: dict[int, Topic] = {}  # ascending: ids only rise
         self._by_name: dict[str, Topic] = {}
         self._partition_count = 0
@@ -280,10 +280,15 @@ class Topics(Part):
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
             "create_topic": Handler(
-                self._check_creation, self._create, field_levels={"settings": 2, **_FIELD_LEVELS}
+                self._check_creation,
+                self._create,
+                field_features={"settings": Feature.SETTINGS, **_FIELD_FEATURES},
             ),
             "configure_topic": Handler(
-                self._check_settings, self._configure, level=2, field_levels=_FIELD_LEVELS
+                self._check_settings,
+                self._configure,
+                feature=Feature.SETTINGS,
+                field_features=_FIELD_FEATURES,
             ),
             "delete_topic": Handler(self._check_deletion, self._delete),
         }
@@ -314,7 +319,9 @@ class Topics(Part):
     def _check_creation(self, creation: entry_pb2.CreateTopic, context: Context) -> Refused | None:
         refused = self.check_creation(context.raft_index, creation.name, creation.partitions)
         return (
-            refused or _why_bad(creation.settings) or self.why_invalid(UNLIMITED.changed(creation.settings))
+            refused
+            or _why_bad(creation.settings)
+            or self._why_not_tiered(UNLIMITED.changed(creation.settings))
         )
 
     def _create(self, creation: entry_pb2.CreateTopic, _finding: None, context: Context) -> TopicCreated:
@@ -327,7 +334,19 @@ class Topics(Part):
     def _check_settings(self, change: entry_pb2.ConfigureTopic, _context: Context) -> Topic | Refused:
         if (topic := self._by_id.get(change.topic_id)) is None:
             return _why_bad(change.settings) or unknown_id(change.topic_id)
-        return _why_bad(change.settings) or self.why_invalid(topic.settings.changed(change.settings)) or topic
+        return (
+            _why_bad(change.settings)
+            or self._why_not_tiered(topic.settings.changed(change.settings))
+            or topic
+        )
+
+    def _why_not_tiered(self, settings: TopicSettings) -> Refused | None:
+        if settings.is_tiered and settings.is_compacted:
+            return Refused(Reason.BAD_REQUEST, f"local_retention: {NOT_WITH_COMPACTION}")
+        if settings.is_tiered and not self._bucket.url:
+            advice = f"quorumlog cluster config set {BUCKET} s3://BUCKET/PREFIX"
+            return Refused(Reason.BAD_REQUEST, f"local_retention needs a bucket; first run: {advice}")
+        return None
 
     def _configure(self, change: entry_pb2.ConfigureTopic, topic: Topic, context: Context) -> TopicConfigured:
         before, topic.settings = topic.settings, topic.settings.changed(change.settings)
@@ -341,8 +360,9 @@ class Topics(Part):
 
     def _delete(self, deletion: entry_pb2.DeleteTopic, _finding: None, context: Context) -> TopicDeleted:
         topic_id = deletion.topic_id
+        for part in self._parts:
+            part.before_topic_deletion(topic_id, context)
         topic = self.delete(topic_id)
-        self.on_deleted(topic, context)
         for part in self._parts:
             part.forget_topic(topic_id, context)
         context.offset_index.remove_topic(topic_id)

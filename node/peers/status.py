@@ -135,7 +135,7 @@ class StatusCollector:
             feature_level_max=self._machine.newest_feature_level,
             key_ids=[f"{each:08x}" for each in self._encryption.keyring.ids],
             key_id=f"{self._encryption.key_id:08x}" if self._encryption.key_id else "",
-            topics_to_rewrite=sum(each.changes_key for each in self._machine.redactions.topics.values()),
+            topics_to_rewrite=self._machine.redactions.rotating_count,
         )
         if self._describe_host is not None:
             self._describe_host(message)

@@ -11,12 +11,12 @@ from functools import partial
 from typing import Final
 
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
-from quorumlog.node.machine.archive.tiering import BUCKET
-from quorumlog.node.machine.feature_level import TIERING_LEVEL
+from quorumlog.node.machine.bucket import BUCKET
 from quorumlog.node.raft_group import object_store
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.refusal import Refusal, require
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.bucket import Bucket
 from quorumlog.storage.errors import StorageError
@@ -55,9 +55,7 @@ class BucketSetting:
             raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: expected {expected}; {advice}")
         if url and not self._raft_group.may_tier:
             raise Refusal(Reason.UNSUPPORTED, f"{BUCKET}: an embedded log has no tiered storage")
-        if 0 < self._machine.feature_level < TIERING_LEVEL:
-            problem = f"{BUCKET} needs feature level {TIERING_LEVEL}: run `quorumlog cluster upgrade`"
-            raise Refusal(Reason.UNSUPPORTED, problem)
+        require(self._machine, Feature.TIERING, BUCKET)
         return entry_pb2.Operation(set_bucket=entry_pb2.SetBucket(url=url))
 
     async def check(self, url: str, timeout_s: float) -> None:

@@ -12,12 +12,12 @@ import logging
 from collections.abc import Coroutine
 from typing import Any, Final
 
-from quorumlog.node.machine.clock_changes import CLOCK_LEVEL
 from quorumlog.node.raft_group.proposals import PROPOSAL_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.refusal import Refusal, require
 from quorumlog.node.raft_group.stopwatch import monotonic_ms
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
@@ -64,7 +64,7 @@ class ClockMonitor:
 
     async def _record(self, step_ms: int) -> bool:
         """Replicate a clock jump if the feature level allows it. Return False if that must be retried."""
-        if self._machine.feature_level >= CLOCK_LEVEL:
+        if self._machine.has(Feature.CLOCK_CHANGES):
             try:
                 await self._consensus.propose(_proposal(entry_pb2.EntryHeader(step_ms=step_ms)), PROPOSAL_S)
             except RaftError as error:
@@ -76,11 +76,8 @@ class ClockMonitor:
 
 async def rewind(raft_group: RaftGroup, timeout_s: float) -> Committed:
     """Reset the log's append time if it is ahead of the nodes' clocks. Raises Refusal, raft.errors."""
-    consensus, level = raft_group.consensus, raft_group.machine.feature_level
-    if 0 < level < CLOCK_LEVEL:
-        problem = f"rewind-time requires feature level {CLOCK_LEVEL}, but the log is at level {level}"
-        advice = "run `quorumlog cluster upgrade`; for an embedded log, call log.upgrade()"
-        raise Refusal(Reason.UNSUPPORTED, f"{problem}: {advice}")
+    require(raft_group.machine, Feature.CLOCK_CHANGES, "rewind-time")
+    consensus = raft_group.consensus
     if not consensus.cluster_time_ms:
         raise Refusal(
             Reason.BUSY,
@@ -92,4 +89,6 @@ async def rewind(raft_group: RaftGroup, timeout_s: float) -> Committed:
 def _proposal(header: entry_pb2.EntryHeader) -> Proposal:
     header.commands.add()
     fragment = header.SerializeToString()
-    return Proposal(fragment, solo=True, feature_level=CLOCK_LEVEL, rolls=header.rewinds, is_urgent=True)
+    return Proposal(
+        fragment, solo=True, feature_level=Feature.CLOCK_CHANGES.level, rolls=header.rewinds, is_urgent=True
+    )

@@ -15,13 +15,13 @@ from quorumlog.node.machine.transaction_index import TransactionIndex
 from quorumlog.node.raft_group.reader import Batches, Isolation, Reader, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.extras import MissingExtra
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.filtering import decode_unless_malformed
 from quorumlog.storage.offset_index import BatchRow
 
 MAX_KEY_VALUES: Final = 1_000_000  # their offsets take 4 MB of an entry, and of each snapshot meanwhile
 _READ_BYTES: Final = 1 << 20
-_WHOLE_BATCH_LEVEL: Final = 3  # older nodes decode a batch even if all its offsets are redacted
 
 
 async def offsets_to_redact(
@@ -62,8 +62,8 @@ async def offsets_to_redact(
 def _whole_batch(place: TopicPartition, row: BatchRow, level: int, warn: Callable[[str], None]) -> list[int]:
     where = f"{place.topic.name}/{place.number}"
     batch = f"malformed batch at offsets {row.base_offset} to {row.next_offset - 1}"
-    if level < _WHOLE_BATCH_LEVEL:
-        problem = f"that needs feature level {_WHOLE_BATCH_LEVEL}"
+    if not Feature.WHOLE_BATCH_REDACTION.is_in(level):
+        problem = f"that needs feature level {Feature.WHOLE_BATCH_REDACTION.level}"
     elif row.span > MAX_KEY_VALUES:
         problem = f"it has more than {MAX_KEY_VALUES:,} records"
     else:

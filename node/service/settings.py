@@ -11,12 +11,11 @@ from typing import Final
 from quorumlog.node.config.node_config import Config, ShownSetting
 from quorumlog.node.config.parse import BadValue, duration_text, size_text
 from quorumlog.node.config.settings import SETTINGS
-from quorumlog.node.machine.archive.tiering import BUCKET
-from quorumlog.node.machine.feature_level import CAPACITY_LEVEL
+from quorumlog.node.machine.bucket import BUCKET
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.refusal import Refusal, require
 from quorumlog.node.raft_group.session_tokens import raft_index_after, token_at
 from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.bucket_setting import BucketSetting
@@ -24,6 +23,7 @@ from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles,
 from quorumlog.node.service.clock_monitor import rewind
 from quorumlog.node.service.group.expiry import UNUSED_MS
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
@@ -135,9 +135,7 @@ class SettingsService:
         )
 
     def _set_group_expiry(self, value: str) -> entry_pb2.Operation:
-        if 0 < self._machine.feature_level < CAPACITY_LEVEL:
-            problem = f"{GROUP_EXPIRY} needs feature level {CAPACITY_LEVEL}: run `quorumlog cluster upgrade`"
-            raise Refusal(Reason.UNSUPPORTED, problem)
+        require(self._machine, Feature.CAPACITY, GROUP_EXPIRY)
         after_ms = self._limit("log.retention_age", value)  # it takes the same values
         limit = entry_pb2.SetLogLimit(limit=entry_pb2.LOG_GROUP_EXPIRY_MS, value=after_ms)
         return entry_pb2.Operation(set_log_limit=limit)

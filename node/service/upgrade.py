@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-from quorumlog.node.machine.feature_level import BIRTH_ID_LEVEL
 from quorumlog.node.machine.result import LevelSet
 from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.proposals import propose_one
@@ -14,6 +13,7 @@ from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.cluster import StatusSource
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.birth_id import birth_id_of
+from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.format import KIND_MEMBERSHIP
@@ -36,9 +36,9 @@ class UpgradeService:
             await Leadership(self._raft_group.consensus).confirm(left_s / 2)
             before = self._raft_group.machine.feature_level
             level = request.level or self._common_level()
-            if level != before or (level >= BIRTH_ID_LEVEL and self._lacks_birth_id):
+            if level != before or (Feature.BIRTH_ID.is_in(level) and self._lacks_birth_id):
                 self._check_members(level)
-                birth_id = await self._birth_id(left_s / 4) if level >= BIRTH_ID_LEVEL else b""
+                birth_id = await self._birth_id(left_s / 4) if Feature.BIRTH_ID.is_in(level) else b""
                 level = await self._set(level, birth_id, left_s / 2)
             return service_pb2.UpgradeResponse(feature_level=level, before=before).SerializeToString()
 

@@ -17,10 +17,10 @@ from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base import errors
 from quorumlog.client.connection.discovery import NodeRoute
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.node.machine.feature_level import MERGE_LEVEL
 from quorumlog.node.raft_group.backup_leases import LEASE_S
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
+from quorumlog.proto.features import Feature
 from quorumlog.proto.tasks import spawn
 from quorumlog.proto.token import NO_TOKEN, Token
 
@@ -111,7 +111,7 @@ class ClusterReader:
         self._token = Token.of(state.birth_id, {0: state.raft_index})
         self.overtaken = set()
         # The level may rise during the backup. Older releases check the level of its snapshot.
-        self._encodings = (ENCODING_MERGED,) if state.feature_level >= MERGE_LEVEL else ()
+        self._encodings = (ENCODING_MERGED,) if Feature.MERGED_BATCHES.is_in(state.feature_level) else ()
         return cluster, state
 
     async def _state_of_leader(self) -> tuple[str, entry_pb2.StateSnapshot]:

@@ -17,8 +17,8 @@ from quorumlog.backup.checker import is_intact
 from quorumlog.backup.index import FILES, FORMAT, MERGED_FORMAT, Backup, BackupError, BackupFile, BackupTopic
 from quorumlog.backup.lock import Lock
 from quorumlog.backup.target import FILES_AT_ONCE, MemoryFiles, Target
-from quorumlog.node.machine.feature_level import MERGE_LEVEL, TIMESTAMPS_LEVEL
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.storage.archive.request import RewriteRequest
 from quorumlog.storage.archive.writer import ArchiveWriter
 from quorumlog.storage.format import ROW_WITH_OFFSETS, new_archive_sum
@@ -199,7 +199,7 @@ class BackupMaker:
             time_ms=state.time_ms,
             state=await self._put_state(state),
             is_agreed=self._source.is_agreed,
-            format=MERGED_FORMAT if state.feature_level >= MERGE_LEVEL else FORMAT,
+            format=MERGED_FORMAT if Feature.MERGED_BATCHES.is_in(state.feature_level) else FORMAT,
         )
         known = self._copied or await asyncio.to_thread(self._prepare_reuse, backup)
         copied: dict[int, BackupTopic] = {}
@@ -323,7 +323,7 @@ class BackupMaker:
         )
         if all(first == end for first, end in extents):
             return
-        raft_index, with_timestamps = state.raft_index, state.feature_level >= TIMESTAMPS_LEVEL
+        raft_index, with_timestamps = state.raft_index, Feature.TIMESTAMPS.is_in(state.feature_level)
         order = RewriteRequest(
             topic.topic_id, 0, (), (), raft_index + 1, extents, with_timestamps=with_timestamps
         )
@@ -398,5 +398,9 @@ def _compacted_or_deleted(state: entry_pb2.StateSnapshot, later: entry_pb2.State
         now = topics.get(topic.topic_id)
         if now is None or now.compacted_at != topic.compacted_at:
             yield topic.name
-        elif state.feature_level < 3 and now.thinned_at != topic.thinned_at and now.topic_id in rewritten:
+        elif (
+            not Feature.TOPIC_HISTORY.is_in(state.feature_level)
+            and now.thinned_at != topic.thinned_at
+            and now.topic_id in rewritten
+        ):
             yield topic.name  # such a log does not say whether that was a compaction

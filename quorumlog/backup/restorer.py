@@ -27,6 +27,7 @@ from quorumlog.node.machine.producer.producers import RESTORE_IDS
 from quorumlog.node.machine.producer.transactional import EXHAUSTED_EPOCH
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.birth_id import origin_of
+from quorumlog.proto.features import Feature
 from quorumlog.storage.files import OsFiles, locked_directory
 from quorumlog.storage.format import first_chain
 from quorumlog.storage.log import Log
@@ -35,7 +36,6 @@ from quorumlog.storage.segment_header import SegmentHeader
 # Added to the epochs, to skip every value that the old cluster has issued since the backup.
 EPOCHS_LATER: Final = 1 << 16
 
-_RESTORES_LEVEL: Final = 3  # nodes of a lower feature level would forget where the topics ended
 _UINT32_MAX: Final = 2**32 - 1
 _DRAFT: Final = ".restoring"  # the directory without its records; it also marks a restore as unfinished
 _GROUP: Final = "group-0"
@@ -154,7 +154,8 @@ def restored_state(
     state.deleted_before = state.deleted_ms = 0
     for topic in state.topics:
         topic.restores.add(raft_index=next_base, ends=[each.next_offset for each in topic.partitions])
-        state.feature_level = max(state.feature_level, _RESTORES_LEVEL)
+        # Nodes of a lower feature level would forget where the topics ended.
+        state.feature_level = max(state.feature_level, Feature.TOPIC_HISTORY.level)
     topics = {topic.topic_id: topic for topic in state.topics}
     for backed in backup.topics:
         if not backed.files:

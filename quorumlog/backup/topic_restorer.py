@@ -21,7 +21,7 @@ from quorumlog.backup.target import MemoryFiles, Target
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import TopicExists
 from quorumlog.client.producer.outgoing import ProducerRecord
-from quorumlog.node.machine.archive.tiering import BUCKET
+from quorumlog.node.machine.bucket import BUCKET
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.node.machine.transaction_index import PartitionTransactions
 from quorumlog.proto import entry_pb2

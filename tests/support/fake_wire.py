@@ -31,7 +31,7 @@ def runner_of(handlers: dict[Method, Any], leader: tuple[str, str] | None = None
     consensus = SimpleNamespace(leader_id=leader_id, leader_client_address=address, catch_up=lambda: None)
     raft_group: Any = SimpleNamespace(consensus=consensus, machine=SimpleNamespace(quotas=()))
     runner: Any = CallRunner(raft_group, "", handlers, Throttle(raft_group.machine))
-    runner.admit = lambda cluster, cluster_id: None
+    runner.admit = lambda cluster, cluster_id, method: None
     return runner
 
 

@@ -39,12 +39,29 @@ from quorumlog.storage.log import Log
 _Waiting = tuple[Proposal, "asyncio.Future[Committed]"]
 
 
+class LocalFiles:
+    """See raft.files.Files: there are no peers."""
+
+    async def replicate(self, files: Sequence[int], timeout_s: float) -> None:
+        pass
+
+    def take_unpublished(self) -> dict[int, int]:
+        return {}
+
+    def is_archive_safe(self) -> bool:
+        return True
+
+    def may_start_at(self, base: int) -> bool:
+        return True
+
+
 class LocalConsensus:
     """See the module. Every call is made on one event loop."""
 
     def __init__(
         self, log: Log, machine: Machine, node_id: str = "n1", client_address: str = "127.0.0.1:0"
     ) -> None:
+        self.files = LocalFiles()
         self.node_id = node_id
         self.log = log
         self.machine = machine
@@ -231,21 +248,6 @@ class LocalConsensus:
         if self.leader is None:
             raise NotConfirmed("no majority confirmed the leader in time")
         return self.leader.commit_index
-
-    async def replicate_files(self, files: Sequence[int], timeout_s: float) -> None:
-        """See Consensus."""
-
-    def take_unpublished(self) -> dict[int, int]:
-        """See Consensus."""
-        return {}
-
-    def is_archive_safe(self) -> bool:
-        """See Consensus."""
-        return True
-
-    def may_start_at(self, base: int) -> bool:
-        """See Consensus."""
-        return True
 
     async def transfer_leadership(self, target: str | None, timeout_s: float) -> str:
         """See Consensus."""

@@ -15,7 +15,6 @@ from quorumlog.node.kafka.handlers.membership import (
     current_member,
     kafka_group,
 )
-from quorumlog.node.machine.feature_level import EPOCHS_LEVEL
 from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
@@ -26,6 +25,7 @@ from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
 # Error codes for a group that changed between validation and applying the commit.
@@ -84,7 +84,7 @@ async def commit_offsets(
         given = service_pb2.GroupOffset(
             topic_id=place.topic.topic_id, partition=place.number, offset=max(0, offset), metadata=metadata
         )
-        has_epochs = call.context.raft_group.machine.feature_level >= EPOCHS_LEVEL
+        has_epochs = call.context.raft_group.machine.has(Feature.LEADER_EPOCHS)
         epoch = max(0, each.get("committed_leader_epoch", NO_EPOCH) + 1) if has_epochs else 0
         commits[place.key] = Commit(given, offset < 0, epoch)
         return None

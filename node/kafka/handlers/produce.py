@@ -17,7 +17,6 @@ from quorumlog.node.kafka.codec import writer
 from quorumlog.node.kafka.codec.errors import PARTITIONS, TRANSACTIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from quorumlog.node.machine.result import Appended, Refused
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
 from quorumlog.node.raft_group.leadership import depends_on_state, not_leader
@@ -30,6 +29,7 @@ from quorumlog.node.service.appending.append_request import (
     writable_topic,
 )
 from quorumlog.node.service.throttle import WRITING
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import NotConfirmed, NotLeader
 from quorumlog.raft.base.proposal import Committed
@@ -184,7 +184,7 @@ class ProduceHandler:
             if call.client.forwarder.is_busy:
                 raise not_leader(self._raft_group.consensus)
             proposal = append.proposal(self._raft_group, call.owner)
-            proposal.feature_level = max(proposal.feature_level, KAFKA_LEVEL)
+            proposal.feature_level = max(proposal.feature_level, Feature.KAFKA.level)
             self._raft_group.consensus.submit(proposal, timeout_s, resolve)
         except Exception as error:  # noqa: BLE001 - as above
             resolve(error)

@@ -7,19 +7,25 @@ from functools import partial
 from itertools import zip_longest
 from typing import Any, Final
 
-from quorumlog.node.machine.feature_level import CLEANER_LEVEL, TIERING_LEVEL, FeatureLevel
+from quorumlog.node.machine.bucket import Bucket
+from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import Refused, TopicArchived, table_full
 from quorumlog.node.machine.topics import Topics, unknown_id
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic, CompactionProgress
 
 MAX_FILES: Final = 65_536  # across all topics: 20 bytes each in every snapshot
-_LEVEL_3: Final = dict.fromkeys(
-    ("keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written"), 3
-)
-_FIELD_LEVELS: Final = _LEVEL_3 | {"progress": CLEANER_LEVEL, "uploaded": TIERING_LEVEL}
+_FIELD_FEATURES: Final = {
+    **dict.fromkeys(
+        ("keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from"), Feature.ARCHIVED_UNDO
+    ),
+    "records_written": Feature.KEY_COUNTS,
+    "progress": Feature.INCREMENTAL_CLEANING,
+    "uploaded": Feature.TIERING,
+}
 
 
 class Archives(Part):
@@ -34,9 +40,8 @@ class Archives(Part):
         self._level = parts[FeatureLevel]
         self.topics: dict[int, ArchivedTopic] = {}  # never replaced, because storage holds a reference to it
         self._file_count = 0  # across all topics, excluding undo files
-        # CurrentKey counts the encrypted batches.
-        self.on_written: Callable[[int], None] = lambda records: None
-        self.is_bucket: Callable[[str], bool] = lambda url: False  # Tiering knows the current one
+        self._parts = parts
+        self._bucket = parts[Bucket]
 
     @property
     def file_count(self) -> int:
@@ -45,8 +50,10 @@ class Archives(Part):
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
-            "archive_topic": Handler(self._check, self._archive, level=2, field_levels=_FIELD_LEVELS),
-            "settle_archive": Handler(self._check_settling, self._settle, level=2),
+            "archive_topic": Handler(
+                self._check, self._archive, feature=Feature.ARCHIVES, field_features=_FIELD_FEATURES
+            ),
+            "settle_archive": Handler(self._check_settling, self._settle, feature=Feature.ARCHIVES),
         }
 
     @property
@@ -78,7 +85,7 @@ class Archives(Part):
     def reconfigure_topic(self, topic_id: int, context: Context) -> None:
         """Restart the time limit for undoing a topic's last compaction, because its settings changed."""
         present = self.topics.get(topic_id)
-        if present is not None and present.before is not None and self._level.level >= 3:
+        if present is not None and present.before is not None and self._level.has(Feature.ARCHIVED_UNDO):
             self.topics[topic_id] = present._replace(
                 before=present.before._replace(archived_ms=context.time_ms)
             )
@@ -125,7 +132,7 @@ class Archives(Part):
                 Reason.BAD_REQUEST,
                 f"expected one size per archive file: {len(change.files)} files, {len(change.sizes)} sizes",
             )
-        if change.uploaded and not self.is_bucket(change.bucket):
+        if change.uploaded and not (change.bucket and change.bucket == self._bucket.url):
             return Refused(Reason.BAD_REQUEST, f"{topic.name}: tiering.bucket changed during an upload")
         if change.newest_only and present is not None and present.remote:
             return Refused(Reason.BAD_REQUEST, f"cannot compact {topic.name}: it still has remote files")
@@ -158,7 +165,10 @@ class Archives(Part):
             )
         if change.newest_only:
             self._topics.mark_filtered(change.topic_id, context)
-            if self._level.level >= 3 and (topic := self._topics.with_id(change.topic_id)) is not None:
+            if (
+                self._level.has(Feature.TOPIC_HISTORY)
+                and (topic := self._topics.with_id(change.topic_id)) is not None
+            ):
                 topic.compacted_at = context.raft_index
             archived = _with_tombstones(archived, present, change, context)
             replaced = present or NOT_ARCHIVED
@@ -175,7 +185,8 @@ class Archives(Part):
         if stubs := (present or NOT_ARCHIVED).remote.union(change.uploaded):
             archived = archived._replace(remote=stubs.intersection(archived.files))
         self._put(change.topic_id, archived)
-        self.on_written(change.records_written)
+        for part in self._parts:
+            part.count_archived(change.records_written)
         return TopicArchived(change.topic_id)
 
     def _check_settling(self, change: entry_pb2.SettleArchive, _context: Context) -> ArchivedTopic | Refused:

@@ -18,12 +18,13 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from quorumlog.node.machine.archive.archives import Archives
-from quorumlog.node.machine.feature_level import CLEANER_LEVEL, TRANSACTIONS_LEVEL, FeatureLevel
+from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import RecordsRedacted, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.node.machine.transaction_index import TransactionIndex
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 
@@ -68,16 +69,25 @@ class Redactions(Part):
         self.topics: dict[int, RedactedRecords] = {}
         self.deleted_before = self.deleted_ms = 0
         self._log_start = 0
-        self._topics.on_deleted = self._purge
+        # Topics that are rewritten only to erase aborted batches. Snapshots of feature level 4 have no field
+        # for that, so it is not state: after a restart, such a topic counts as rotating until it is done.
+        self._purged: set[int] = set()
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        levels = {"through": 3, "rewrites": TRANSACTIONS_LEVEL}
-        return {"redact": Handler(self._check, self._redact, level=2, field_levels=levels)}
+        fields = {"through": Feature.REDACTION_ROUNDS, "rewrites": Feature.KAFKA_TRANSACTIONS}
+        return {"redact": Handler(self._check, self._redact, feature=Feature.ARCHIVES, field_features=fields)}
 
     @property
     def count(self) -> int:
         """The number of redacted records that may still be on disk."""
         return sum(len(offsets) for topic in self.topics.values() for offsets in topic.offsets.values())
+
+    @property
+    def rotating_count(self) -> int:
+        """The number of topics that may still have records under an older key."""
+        return sum(
+            each.changes_key and topic_id not in self._purged for topic_id, each in self.topics.items()
+        )
 
     def hidden(self, topic_id: int, partition: int) -> Sequence[int]:
         """Return a partition's redacted offsets, ascending."""
@@ -95,11 +105,14 @@ class Redactions(Part):
         if archived is None:
             return self._log_start > index
         undo = archived.before
-        is_undo_clean = undo is None or (self._level.level >= 3 and undo.redacted_through >= index)
+        is_undo_clean = undo is None or (
+            self._level.has(Feature.ARCHIVED_UNDO) and undo.redacted_through >= index
+        )
         return self._log_start > index and archived.redacted_through >= index and is_undo_clean
 
     def rewrite_all(self, context: Context) -> None:
         """Make the cleaner rewrite all records with the current encryption key, and erase the old files."""
+        self._purged.clear()
         for topic in self._topics:
             self._rewrite(topic.topic_id, context)
 
@@ -119,13 +132,16 @@ class Redactions(Part):
 
         Redacted records and deleted topics are erased by deleting segments, which needs a later snapshot.
         """
-        oldest = 1 if self._level.level >= CLEANER_LEVEL else base
+        oldest = 1 if self._level.has(Feature.INCREMENTAL_CLEANING) else base
         return bool(self.topics) or self.deleted_before >= oldest
 
-    def _purge(self, topic: Topic, context: Context) -> None:
-        if self._level.level < 3:
+    def before_topic_deletion(self, topic_id: int, context: Context) -> None:
+        topic = self._topics.with_id(topic_id)
+        assert topic is not None, f"topic {topic_id} must exist until its deletion"
+        self._purged.discard(topic_id)
+        if not self._level.has(Feature.REDACTION_ROUNDS):
             self.topics.pop(topic.topic_id, None)
-        is_known = self._level.level >= CLEANER_LEVEL and (
+        is_known = self._level.has(Feature.INCREMENTAL_CLEANING) and (
             topic.written_at or not any(each.next_offset for each in topic.partitions)
         )
         index = topic.written_at if is_known else context.raft_index
@@ -144,13 +160,15 @@ class Redactions(Part):
         return partial(self._adopt, topics, snapshot)
 
     def _adopt(self, topics: dict[int, RedactedRecords], snapshot: entry_pb2.StateSnapshot) -> None:
-        self.topics = topics
+        self.topics, self._purged = topics, set()
         self.deleted_before, self.deleted_ms = snapshot.deleted_before, snapshot.deleted_ms
         self._log_start = snapshot.log_start
 
     def _next_round(self, topic_id: int, context: Context) -> RedactedRecords:
         present = self.topics.get(topic_id)
-        earlier = present.oldest if present is not None and self._level.level >= 3 else None
+        earlier = (
+            present.oldest if present is not None and self._level.has(Feature.REDACTION_ROUNDS) else None
+        )
         return (present or _NOTHING)._replace(raft_index=context.raft_index, earlier=earlier)
 
     def _check(self, change: entry_pb2.Redact, _context: Context) -> Topic | Refused | None:
@@ -169,8 +187,8 @@ class Redactions(Part):
                 f"{topic.name}: cannot redact, because its archive files changed concurrently; try again"
             )
             return Refused(Reason.BUSY, problem)
-        partition, is_level_3 = topic.partitions[change.partition], self._level.level >= 3
-        first = 0 if is_level_3 else partition.start_offset  # a trimmed record may still be on the disks
+        partition, has_rounds = topic.partitions[change.partition], self._level.has(Feature.REDACTION_ROUNDS)
+        first = 0 if has_rounds else partition.start_offset  # a trimmed record may still be on the disks
         if not change.offsets or any(not first <= each < partition.next_offset for each in change.offsets):
             place = f"{topic.name}/{change.partition}"
             expected = (
@@ -183,7 +201,7 @@ class Redactions(Part):
                 f"{place}: offsets to redact: expected {expected}, got {[*change.offsets][:5]}",
             )
         # From level 3 on, redacting all values of one key may exceed the limit.
-        if self.count + (1 if is_level_3 else len(change.offsets)) > MAX_OFFSETS:
+        if self.count + (1 if has_rounds else len(change.offsets)) > MAX_OFFSETS:
             problem = f"{self.count} redacted records await erasure from disk; the limit is {MAX_OFFSETS}"
             return table_full("redactions", problem)
         return topic
@@ -212,6 +230,8 @@ class Redactions(Part):
             return RecordsRedacted(change.topic_id)
         assert topic is not None, "a topic must still exist when a validated redaction is applied to it"
         if change.rewrites:
+            if not self.topics.get(topic.topic_id, _NOTHING).changes_key:
+                self._purged.add(topic.topic_id)
             self._rewrite(topic.topic_id, context)
             return RecordsRedacted(topic.topic_id)
         hidden = self._next_round(topic.topic_id, context)

@@ -4,37 +4,35 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from quorumlog.node.machine.archive.archives import Archives
-from quorumlog.node.machine.feature_level import TIERING_LEVEL
+from quorumlog.node.machine.bucket import BUCKET, Bucket
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import BucketSet, Refused
-from quorumlog.node.machine.topics import Topic, Topics, TopicSettings
+from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 
-BUCKET: Final = "tiering.bucket"
-NOT_WITH_COMPACTION: Final = (
-    "a compacted topic cannot be tiered, because each compaction would have to download its history"
-)
-
 
 class Tiering(Part):
-    """Holds the setting `tiering.bucket`.
+    """Changes and stores the setting `tiering.bucket`.
 
-    - A topic is tiered only if there is a bucket, and never while it is compacted.
-    - The bucket does not change while a topic is tiered or has remote files.
+    The bucket does not change while a topic is tiered or has remote files.
     """
 
     def __init__(self, parts: Parts) -> None:
-        self.bucket = ""  # s3://BUCKET/PREFIX
         self.restored_folder = b""  # only a restore writes it, into the first snapshot
         self._topics = parts[Topics]
         self._archives = parts[Archives]
-        self._topics.why_invalid = self._why_invalid
-        self._archives.is_bucket = lambda url: bool(url) and url == self.bucket
+        self._bucket = parts[Bucket]
+
+    @property
+    def bucket(self) -> str:
+        """The bucket's URL, which is empty if there is none."""
+        return self._bucket.url
 
     def uses_bucket(self, topic: Topic) -> bool:
         """Return whether a topic is tiered, or still has remote files."""
@@ -50,7 +48,7 @@ class Tiering(Part):
         return Refused(Reason.BAD_REQUEST, f"{BUCKET}: topic {topic.name} uses {self.bucket}: {advice}")
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        return {"set_bucket": Handler(self._check, self._set, level=TIERING_LEVEL)}
+        return {"set_bucket": Handler(self._check, self._set, feature=Feature.TIERING)}
 
     def save(self) -> Saved:
         return partial(_write, self.bucket, self.restored_folder)
@@ -59,22 +57,14 @@ class Tiering(Part):
         return partial(self._adopt, snapshot.bucket, snapshot.restored_folder)
 
     def _adopt(self, bucket: str, restored_folder: bytes) -> None:
-        self.bucket, self.restored_folder = bucket, restored_folder
+        self._bucket.url, self.restored_folder = bucket, restored_folder
 
     def _check(self, setting: entry_pb2.SetBucket, _context: Context) -> Refused | None:
         return self.why_fixed(setting.url)
 
     def _set(self, setting: entry_pb2.SetBucket, _finding: None, _context: Context) -> BucketSet:
-        self.bucket = setting.url
+        self._bucket.url = setting.url
         return BucketSet()
-
-    def _why_invalid(self, settings: TopicSettings) -> Refused | None:
-        if settings.is_tiered and settings.is_compacted:
-            return Refused(Reason.BAD_REQUEST, f"local_retention: {NOT_WITH_COMPACTION}")
-        if settings.is_tiered and not self.bucket:
-            advice = f"quorumlog cluster config set {BUCKET} s3://BUCKET/PREFIX"
-            return Refused(Reason.BAD_REQUEST, f"local_retention needs a bucket; first run: {advice}")
-        return None
 
 
 def _write(bucket: str, restored_folder: bytes, snapshot: entry_pb2.StateSnapshot) -> Iterable[bytes]:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, KeysView, 
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from quorumlog.node.machine.feature_level import CAPACITY_LEVEL, FeatureLevel
+from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.group.group import FrozenGroup, Group, PatchedGroup, TopicChange
 from quorumlog.node.machine.group.ownership import Ownership
 from quorumlog.node.machine.group.pending import PendingOffsets
@@ -14,6 +14,7 @@ from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import GroupConfigured, GroupCreated, GroupDeleted, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, has_controls, unknown_id
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.protocol import FOR_EVER_MS
 from quorumlog.proto.reason import Reason
@@ -154,12 +155,12 @@ class Groups(Part):
     @property
     def max_groups(self) -> int:
         """The limit on groups at the current feature level."""
-        return MAX_GROUPS if self._level.level >= CAPACITY_LEVEL else min(MAX_GROUPS, LEVEL_3_GROUPS)
+        return MAX_GROUPS if self._level.has(Feature.CAPACITY) else min(MAX_GROUPS, LEVEL_3_GROUPS)
 
     @property
     def max_partitions(self) -> int:
         """The limit on the partitions of all groups at the current feature level."""
-        is_raised = self._level.level >= CAPACITY_LEVEL
+        is_raised = self._level.has(Feature.CAPACITY)
         return MAX_PARTITIONS if is_raised else min(MAX_PARTITIONS, LEVEL_3_PARTITIONS)
 
     def active(self) -> list[Group]:
@@ -177,7 +178,7 @@ class Groups(Part):
 
     def release_unused(self, group: Group) -> None:
         """If a group has no members, remove from it the topics in which it has no committed offsets."""
-        if self._level.level >= CAPACITY_LEVEL and group.is_idle:
+        if self._level.has(Feature.CAPACITY) and group.is_idle:
             for topic_id in [key for key, each in group.topics.items() if not any(each.offsets)]:
                 self.drop_topic(group, topic_id)
 
@@ -324,14 +325,14 @@ class Groups(Part):
         A group that is configured to stop when it loses unread records (GAP_STOP) also stops reading that
         partition. If there are very many groups, idle ones are updated at their next use, to keep trims fast.
         """
-        is_large = self._level.level >= CAPACITY_LEVEL and (
+        is_large = self._level.has(Feature.CAPACITY) and (
             len(self) > LEVEL_3_GROUPS or self.usage.partitions > LEVEL_3_PARTITIONS
         )
         self._lift_groups(self.active() if is_large else self, topic_ids, context)
 
     def wake(self, group: Group, context: Context, topic_ids: Collection[int] = ()) -> None:
         """Advance a memberless group's offsets past trimmed records, in `topic_ids` or in all its topics."""
-        if group.is_idle and self._level.level >= CAPACITY_LEVEL:
+        if group.is_idle and self._level.has(Feature.CAPACITY):
             self._lift_groups([group], topic_ids or group.topics, context)
 
     def _lift_groups(self, groups: Iterable[Group], topic_ids: Collection[int], context: Context) -> None:
@@ -392,9 +393,9 @@ class Groups(Part):
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
-            "create_group": Handler(self._check_creation, self._create, level=2),
-            "configure_group": Handler(self._check_settings, self._configure, level=2),
-            "delete_group": Handler(self._check_deletion, self._delete, level=2),
+            "create_group": Handler(self._check_creation, self._create, feature=Feature.GROUPS),
+            "configure_group": Handler(self._check_settings, self._configure, feature=Feature.GROUPS),
+            "delete_group": Handler(self._check_deletion, self._delete, feature=Feature.GROUPS),
         }
 
     def _check_creation(self, creation: entry_pb2.CreateGroup, _context: Context) -> Refused | None:

@@ -13,6 +13,7 @@ from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part,
 from quorumlog.node.machine.result import RecordsSettled, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
 # Runs and failed records per partition. A dispatcher stops delivering above half of this.
@@ -41,7 +42,7 @@ class JobAcks(Part):
         self._topics = parts[Topics]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        return {"settle": Handler(self._check, self._settle, CommandPosition.CHANGE, level=2)}
+        return {"settle": Handler(self._check, self._settle, CommandPosition.CHANGE, feature=Feature.GROUPS)}
 
     def _check(self, settle: entry_pb2.Settle, context: Context) -> _Finding | Refused:
         group, topic = self._groups.find(settle.group_id), self._topics.with_id(settle.topic_id)

@@ -7,7 +7,6 @@ from functools import partial
 from itertools import groupby, repeat
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from quorumlog.node.machine.feature_level import KAFKA_LEVEL
 from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import MAX_EVENTS, Group
 from quorumlog.node.machine.group.groups import FAIR_METADATA_BYTES, MAX_ALL_METADATA, Groups
@@ -17,6 +16,7 @@ from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part,
 from quorumlog.node.machine.result import GroupSought, OffsetsCommitted, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
 MAX_METADATA_BYTES: Final = 4_096
@@ -24,7 +24,7 @@ MAX_PENDING: Final = 65_536  # offsets in all open Kafka transactions
 MAX_PENDING_PER_TRANSACTION: Final = 4_096
 METADATA_IS_FULL: Final = ("full", "offset_metadata_bytes")  # in Refused.metadata
 _KAFKA_OFFSET_MAX: Final = 2**63 - 1
-_KAFKA_FIELDS: Final = {"generation": KAFKA_LEVEL, "deletes": KAFKA_LEVEL}
+_KAFKA_FIELDS: Final = {"generation": Feature.KAFKA, "deletes": Feature.KAFKA}
 
 _Offsets: TypeAlias = Sequence[entry_pb2.TopicOffsets]
 
@@ -58,9 +58,13 @@ class GroupOffsets(Part):
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
             "commit_offsets": Handler(
-                self._check_commit, self._commit, CommandPosition.CHANGE, level=2, field_levels=_KAFKA_FIELDS
+                self._check_commit,
+                self._commit,
+                CommandPosition.CHANGE,
+                feature=Feature.GROUPS,
+                field_features=_KAFKA_FIELDS,
             ),
-            "seek_group": Handler(self._check_seek, self._seek, level=2),
+            "seek_group": Handler(self._check_seek, self._seek, feature=Feature.GROUPS),
         }
 
     def _check_commit(self, commit: entry_pb2.CommitOffsets, context: Context) -> Group | Refused:

@@ -13,6 +13,7 @@ from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part,
 from quorumlog.node.machine.result import GuardHeld, Refused
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
 _HELD = GuardHeld()
@@ -27,7 +28,13 @@ class Guards(Part):
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {
-            "guard": Handler(self._check, _apply, CommandPosition.GUARD, level=2, first_result=_first_result)
+            "guard": Handler(
+                self._check,
+                _apply,
+                CommandPosition.GUARD,
+                feature=Feature.TRANSACTIONS,
+                first_result=_first_result,
+            )
         }
 
     def _check(self, guard: entry_pb2.Guard, context: Context) -> Refused | None:

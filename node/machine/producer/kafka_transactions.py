@@ -18,7 +18,6 @@ from functools import partial
 from itertools import chain
 from typing import Any, Final
 
-from quorumlog.node.machine.feature_level import TRANSACTIONS_LEVEL
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.offsets import GroupOffsets
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
@@ -40,6 +39,7 @@ from quorumlog.node.machine.result import Appended, ProducerOpened, Refused, Tra
 from quorumlog.node.machine.topics import Topics, unknown_id, unknown_partition
 from quorumlog.node.machine.transaction_index import MAX_RANGES, TransactionIndex
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.reason import Reason
 
@@ -66,7 +66,6 @@ class KafkaTransactions(Part):
         self._producers = parts[Producers]
         self._index = parts[TransactionIndex]
         self._offsets = parts[GroupOffsets]
-        self._producers.is_transactional_id = lambda name: name in self._by_name
         self._adopt(())
 
     def _check(self) -> None:
@@ -137,14 +136,17 @@ class KafkaTransactions(Part):
 
     # Operations -------------------------------------------------------------------------------
 
+    def reserves_producer_name(self, name: str) -> bool:
+        return name in self._by_name
+
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        level = TRANSACTIONS_LEVEL
+        feature = Feature.KAFKA_TRANSACTIONS
         return {
-            "init_transactions": Handler(self._check_init, self._init, level=level),
-            "add_to_transaction": Handler(self._check_addition, self._add_to, level=level),
-            "stage_offsets": Handler(self._check_staging, self._stage, level=level),
-            "end_transaction": Handler(self._check_end, self._end_by_request, level=level),
-            "abort_transaction": Handler(self._check_abort, self._abort, level=level),
+            "init_transactions": Handler(self._check_init, self._init, feature=feature),
+            "add_to_transaction": Handler(self._check_addition, self._add_to, feature=feature),
+            "stage_offsets": Handler(self._check_staging, self._stage, feature=feature),
+            "end_transaction": Handler(self._check_end, self._end_by_request, feature=feature),
+            "abort_transaction": Handler(self._check_abort, self._abort, feature=feature),
         }
 
     def _check_init(

@@ -19,6 +19,7 @@ from quorumlog.node.machine.producer.producer import Producer
 from quorumlog.node.machine.producer.producers import Producers
 from quorumlog.node.machine.result import LastTransaction, Refused, Transacted
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
 
@@ -32,7 +33,11 @@ class Transactions(Part):
         first_result = self._first_result
         return {
             "transaction": Handler(
-                self._check, self._apply, CommandPosition.TRANSACTION, level=2, first_result=first_result
+                self._check,
+                self._apply,
+                CommandPosition.TRANSACTION,
+                feature=Feature.TRANSACTIONS,
+                first_result=first_result,
             )
         }
 

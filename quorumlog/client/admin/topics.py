@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -26,10 +26,9 @@ from quorumlog.client.consumer.starts import (
 )
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.features import Feature
 
 log = logging.getLogger("quorumlog.client")
-
-_TIERING_LEVEL: Final = 4
 
 
 class AsyncTopicAdmin(Surface):
@@ -110,11 +109,8 @@ class AsyncTopicAdmin(Surface):
         """Raise Unsupported if the cluster may have nodes that would silently ignore a local retention."""
         if settings.local_retention_ms or settings.local_retention_bytes:
             status = await self._connection.call(service_pb2.StatusRequest(local=True), deadline=deadline)
-            if 0 < status.feature_level < _TIERING_LEVEL:
-                problem = f"local_retention needs feature level {_TIERING_LEVEL}"
-                raise errors.Unsupported(
-                    problem, hint="upgrade all nodes, then run: quorumlog cluster upgrade"
-                )
+            if advice := Feature.TIERING.why_missing(status.feature_level, "local_retention"):
+                raise errors.Unsupported(advice)
 
     async def _change_topic(self, name: str, request: Message, deadline: Deadline | None = None) -> Topic:
         answer = await self._connection.write(request, deadline)

@@ -16,6 +16,7 @@ from quorumlog.client.admin.describe import ClusterStatus, NodeStatus
 from quorumlog.command.terminal.advice import advice_on
 from quorumlog.command.terminal.node_notes import ASK_A_MEMBER, address_mismatch, is_from_outside
 from quorumlog.command.terminal.output import format_duration, format_size, pluralize
+from quorumlog.proto.features import Feature
 
 Outcome: TypeAlias = Literal["ok", "warning", "failed", "unknown"]
 
@@ -27,7 +28,6 @@ DISK_PART_MIN, DISK_BYTES_FAILED = 0.1, 256 * 1024 * 1024  # with less, the next
 CERTIFICATE_S_MIN, CERTIFICATE_S_FAILED = 14 * 86_400, 86_400
 FILES_PART_MAX = 0.8
 
-_KAFKA_LEVEL = 3
 _TOO_OLD = "the node's version is too old for this check"
 
 
@@ -226,7 +226,7 @@ def _kafka(evidence: Evidence, status: ClusterStatus) -> Iterator[Check]:
     nodes = [node for node in evidence.nodes if node.reachable]
     if not any(node.kafka_addresses for node in nodes):
         return
-    if 0 < status.feature_level < _KAFKA_LEVEL:
+    if Feature.KAFKA.why_missing(status.feature_level, "a Kafka client"):
         found = f"Kafka connections are refused: feature level {status.feature_level} is too low"
         yield Check("kafka", "", "failed", found, "run `quorumlog cluster upgrade`")
     for node in nodes:

@@ -7,8 +7,7 @@ from collections.abc import Iterable
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.local.addresses import Addresses, taken_ports, with_kafka
 from quorumlog.proto.extras import require
-
-_KAFKA_LEVEL = 3  # the feature level that the listener needs
+from quorumlog.proto.features import Feature
 
 
 class PortInUse(QuorumlogError):
@@ -33,7 +32,7 @@ def add_listeners(addresses: list[Addresses], first_port: int) -> list[Addresses
 
 def level_warning(feature_level: int) -> str:
     """Return a warning if the cluster's feature level is too low to serve Kafka clients, else ""."""
-    if not 0 < feature_level < _KAFKA_LEVEL:
+    if not Feature.KAFKA.why_missing(feature_level, "a Kafka client"):
         return ""
     return (
         f"warning: Kafka clients are refused at feature level {feature_level}; run quorumlog cluster upgrade"

@@ -18,7 +18,7 @@ from confluent_kafka import Producer
 from quorumlog.command.dev.cluster import DevNode, DevState, read_state
 from quorumlog.command.shell.kafka_listeners import level_warning
 from quorumlog.local.addresses import _GIVEN, Addresses, _is_free, _own_ports, free_ports
-from quorumlog.node.machine.feature_level import KAFKA_LEVEL
+from quorumlog.proto.features import Feature
 from tests.support.waiting import UNIT_S, eventually
 
 COMMAND = [sys.executable, "-m", "quorumlog.command.main"]
@@ -233,8 +233,8 @@ def test_kafka_without_its_extra_says_what_to_install(tmp_path: Path, command: t
 
 
 def test_only_data_of_an_older_release_needs_an_upgrade_for_kafka() -> None:
-    assert "quorumlog cluster upgrade" in level_warning(KAFKA_LEVEL - 1)
-    assert level_warning(0) == level_warning(KAFKA_LEVEL) == ""
+    assert "quorumlog cluster upgrade" in level_warning(Feature.KAFKA.level - 1)
+    assert level_warning(0) == level_warning(Feature.KAFKA.level) == ""
 
 
 def test_a_state_from_before_the_kafka_listener_is_read(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ from quorumlog.node.raft_group import object_store
 from quorumlog.node.service import bucket_setting
 from quorumlog.proto.deadline import Deadline
 from quorumlog.raft import consensus, engine
+from quorumlog.raft.loop_guard import blocking_allowed
 from quorumlog.storage.archive import remote_file, source
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
@@ -107,14 +108,14 @@ class World(asyncio.BaseEventLoop):
         segments = SegmentDirectory(archive.directory.files, archive.directory.path.parent / "log")
         self._condensing += 1
         try:
-            for step in rewrite_all(
-                orders, OpenFiles(segments, archive.directory), "model", self._file_bytes
-            ):
+            steps = rewrite_all(orders, OpenFiles(segments, archive.directory), "model", self._file_bytes)
+            for step in iter(blocking_allowed()(partial(next, steps, None)), None):
                 if isinstance(step, int):
                     await asyncio.sleep(BATCH_S)
                 else:
                     outcomes.append(step)
-            archive.adopt_all(orders, outcomes)
+            with blocking_allowed():
+                archive.adopt_all(orders, outcomes)
         finally:
             self._condensing -= 1
             archive.remove_unfinished("model")
@@ -134,7 +135,8 @@ class World(asyncio.BaseEventLoop):
 
     def run_in_executor(self, _executor, function, *arguments):
         async def call():
-            return function(*arguments)
+            with blocking_allowed():
+                return function(*arguments)
 
         return self.create_task(call())
 
@@ -157,7 +159,8 @@ class _Worker:
     def _work(self, work, done):
         error = None
         try:
-            work()
+            with blocking_allowed():
+                work()
         except Exception as caught:  # noqa: BLE001 - whatever it is, the loop must hear of it
             error = caught
         self._loop.call_soon(self._guard, partial(done, error))

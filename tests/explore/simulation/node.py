@@ -138,6 +138,8 @@ class Process:
             hard_state,
             fatal=node.exits,
         )
+        transport = self.consensus._transport  # tests change the members from outside the loop's events
+        transport.set_peers = loop.running()(transport.set_peers)
         self.consensus.on_role.append(node.on_role)
         if isinstance(self.machine, LogMachine):
             self._serve(node.cluster)

@@ -32,8 +32,7 @@ class CountedReplica(Replica):
 
     def _commit_now(self):
         before = self.raft_log.commit_index
-        is_taken = super()._commit_now()
+        super()._commit_now()
         if before < self._uncommitted <= self.raft_log.commit_index:
             self.counts["commit"] += 1
             self._uncommitted = 0
-        return is_taken

@@ -14,7 +14,7 @@ import math
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from quorumlog.node.machine.clock_changes import CLOCK_LEVEL
+from quorumlog.proto.features import Feature
 from quorumlog.raft.cluster_clock import TOLERANCE_MS
 from quorumlog.raft.maintenance.retention import CATCH_UP
 
@@ -61,7 +61,7 @@ class TrueTime:
     def _witness(self) -> tuple[int, int] | None:
         """Return the term and the processes' lives, if a leader hears all clocks and can record a step."""
         cluster, leader = self._cluster, self._cluster.leader
-        if leader is None or leader.machine.feature_level < CLOCK_LEVEL or cluster.blocked:
+        if leader is None or not leader.machine.has(Feature.CLOCK_CHANGES) or cluster.blocked:
             return None
         nodes = cluster.nodes.values()
         is_whole = all(node.running and node.consensus.leader_id == leader.name for node in nodes)

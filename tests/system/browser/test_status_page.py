@@ -15,6 +15,7 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.http.records import scan
+from quorumlog.node.machine.bucket import Bucket
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.raft.base.alarms import Alarm
@@ -161,7 +162,7 @@ async def test_only_a_tiered_topic_shows_where_its_records_are(
     await tab.shows("max_record_bytes")
     text = (await tab.ask("document.body.innerText")).lower()
     assert not any(word in text for word in ("remote", "backlog", "local_retention"))
-    leader.raft_group.machine.tiering.bucket = "s3://unused"  # no file is due, so there is no request
+    leader.raft_group.machine.parts[Bucket].url = "s3://unused"  # no file is due, so no request is made
     async with AsyncClient(leader.address) as client:
         await client.alter_topic("orders", local_retention_bytes="5MiB")
     await tab.shows("local_retention_bytes", "5 MiB", "Local", "Remote", "Upload backlog")

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quorumlog.node.machine.current_key import COUNTING_LEVEL, MAX_KEYS
+from quorumlog.node.machine.current_key import MAX_KEYS
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from tests.support.commands import MachineOnLog, Operations, append, create, delete, machine_on_log
 from tests.unit.machine.conftest import TOPIC
 from tests.unit.machine.test_archives import archive
@@ -25,7 +26,7 @@ def encrypted(key_id: int) -> Operations:
 
 def count_after(node: MachineOnLog, *commands: Operations) -> int:
     for command in commands:
-        node.entry(command, level=node.machine.feature_level or COUNTING_LEVEL)
+        node.entry(command, level=node.machine.feature_level or Feature.KEY_COUNTS.level)
     return node.machine.current_key.encryptions
 
 
@@ -48,11 +49,11 @@ def test_each_key_keeps_its_count_over_rotations_deletions_and_restarts(tmp_path
 def test_an_older_log_has_an_estimate_and_the_state_of_older_builds(node: MachineOnLog) -> None:
     assert count_after(node, use(7), encrypted(7)) == 15
     assert key_counts(node) == []
-    assert count_after(node, rise(COUNTING_LEVEL), use(8)) == 0
+    assert count_after(node, rise(Feature.KEY_COUNTS.level), use(8)) == 0
     assert count_after(node, use(7), encrypted(7)) == 16
 
 
 def test_the_key_that_was_chosen_longest_ago_is_forgotten(node: MachineOnLog) -> None:
-    count_after(node, rise(COUNTING_LEVEL))
-    node.entry(*map(use, [*range(1, MAX_KEYS + 1), 1, MAX_KEYS + 1]), level=COUNTING_LEVEL)
+    count_after(node, rise(Feature.KEY_COUNTS.level))
+    node.entry(*map(use, [*range(1, MAX_KEYS + 1), 1, MAX_KEYS + 1]), level=Feature.KEY_COUNTS.level)
     assert key_counts(node) == [*range(3, MAX_KEYS + 1), 1, MAX_KEYS + 1]

@@ -171,6 +171,14 @@ def test_a_rewrite_removes_only_the_ranges_that_were_aborted_before_it_began(clu
     assert a.aborted == [(2, 3)]
 
 
+@pytest.mark.parametrize(("order", "counts"), [("prp", [0, 1, 1]), ("rpr", [1, 1, 1]), ("ppr", [0, 0, 1])])
+def test_only_a_key_rotation_counts_as_records_under_an_older_key(cluster, order, counts):
+    purge, rotation = {"redact": {"topic_id": TOPIC, "rewrites": True}}, {"use_key": {"rewrite": True}}
+    for step, count in zip(order, counts, strict=True):
+        assert cluster.run(**(purge if step == "p" else rotation)) == OK
+        assert cluster.machine.redactions.rotating_count == count
+
+
 def test_offsets_are_limited_per_transaction_and_in_total(cluster, limit):
     limit(offsets, MAX_PENDING_PER_TRANSACTION=2, MAX_PENDING=3, MAX_ALL_METADATA=300)
     a, b, group = Instance(cluster, "a"), Instance(cluster, "b"), cluster.group("g")

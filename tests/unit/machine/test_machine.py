@@ -365,3 +365,8 @@ def test_limits_of_the_log_are_replicated(node: MachineOnLog) -> None:
     assert reason(limited(99, 1)) is Reason.BAD_REQUEST
     node.machine.restore(entry_pb2.StateSnapshot.FromString(state).raft_index + 1, state)
     assert node.machine.log_limits == {entry_pb2.LOG_RETENTION_BYTES: 0, entry_pb2.LOG_REPLAY_BYTES: 7}
+
+
+def test_no_part_stores_a_callback(node):
+    stored = [item for part in node.machine.parts for item in vars(part).items()]
+    assert [name for name, value in stored if callable(value)] == []

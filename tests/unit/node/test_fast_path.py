@@ -18,6 +18,7 @@ from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.wire.frames import Kind
 from quorumlog.raft.base.errors import Busy, NoSpace
+from quorumlog.raft.base.supervisor import Supervisor
 from tests.support.certificates import TestAuthority, dialling
 from tests.support.local_node import batch_of, error_info, header_of, until
 from tests.support.raw_wire import RawWire
@@ -255,6 +256,7 @@ def test_grants_are_known_although_a_follower_defers_applying_again():
 async def test_the_key_watch_applies_deferred_entries_before_it_looks():
     group = Mock(is_current=False)
     group.consensus.catch_up = lambda: setattr(group, "is_current", True)
+    group.consensus.supervisor = Supervisor(Mock())
     watch = KeyMonitor(group, Mock(), None)
     watch._check = AsyncMock()
     watch.start()

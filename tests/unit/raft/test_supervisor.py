@@ -51,8 +51,9 @@ async def test_the_owner_can_end_a_task_that_waits_for_its_restart(alarms):
         ("asyncio.create_task(work)", 1),
         ("self._loop.create_task(work); ensure_future(work)", 2),
         ("service_pb2.FetchRequest.FromString(raw)", 1),
+        ("facts.feature_level >= 3 or 0 < self._level.level < 4 or 0 < status.feature_level", 2),
         ("async def f():\n async with asyncio.TaskGroup() as group:\n  group.create_task(work)", 0),
     ],
 )
-def test_the_lint_rules_find_calls_that_bypass_an_owner(source, count):
+def test_the_lint_rules_find_code_that_bypasses_an_owner(source, count):
     assert len(list(problems("node/new.py", source))) == count

@@ -1,0 +1,62 @@
+"""The features that a log may use, and the feature level that introduced each.
+
+Levels 1 to 4 are released, and never change. Even a new field of an existing operation needs a new level.
+Level 1 has topics, appends, idempotent producers, and retention of the whole log.
+
+Code asks for a feature by name and never compares a level with a number. tools/lint.py checks.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import Final
+
+ADVICE: Final = "when every node runs this version, run `quorumlog cluster upgrade`"
+
+
+@enum.unique
+class Feature(enum.Enum):
+    """Something that older releases would not apply, or would apply differently."""
+
+    ACCESS_CONTROL = 2, "users, roles and grants"
+    ARCHIVES = 2, "archive files, compaction, redaction, and retention by topic"
+    ENCRYPTION = 2, "the choice of an encryption key"
+    GROUPS = 2, "consumer groups and queues"
+    SETTINGS = 2, "topic settings, more partitions, quotas, and the log's limits"
+    TRANSACTIONS = 2, "guards, native transactions and named producers"
+
+    ARCHIVED_UNDO = 3, "a compaction can still be undone after archiving"
+    CLOCK_CHANGES = 3, "clock jumps and rewinds"
+    KAFKA = 3, "Kafka batches, producers, groups and topic configs"
+    KEY_COUNTS = 3, "usage counts of encryption keys"
+    REDACTION_ROUNDS = 3, "new redactions do not delay pending ones, and may name trimmed records"
+    TOPIC_HISTORY = 3, "topics store their last compaction, and their end offsets at a restore"
+    USER_EXPIRY = 3, "users that expire"
+    WHOLE_BATCH_REDACTION = 3, "a batch whose offsets are all redacted is not decoded"
+
+    BIRTH_ID = 4, "the upgrade entry carries the cluster's id"
+    CAPACITY = 4, "higher group limits, group expiry, and no eviction of recently used producers"
+    DESCRIBE_ROLE = 4, "the role `describe` is built in; before, a custom role can take that name"
+    INCREMENTAL_CLEANING = 4, "compaction in steps; topics store their last write; indexes count as log size"
+    KAFKA_TRANSACTIONS = 4, "transactions of Kafka producers"
+    LEADER_EPOCHS = 4, "Kafka leader epochs"
+    MERGED_BATCHES = 4, "archive files and backups may hold merged batches"
+    TIERING = 4, "tiered storage"
+    TIMESTAMPS = 4, "LogAppendTime, and timestamps in offset indexes, which an older scrub rejects"
+
+    def __init__(self, level: int, _description: str) -> None:
+        self.level = level
+
+    def is_in(self, level: int) -> bool:
+        """Return whether a log of this feature level has the feature."""
+        return level >= self.level
+
+    def why_missing(self, level: int, what: str) -> str:
+        """Return the advice to upgrade, or "". Level 0 is a log without commands, which gets the newest."""
+        return upgrade_advice(what, self.level, level) if 0 < level < self.level else ""
+
+
+def upgrade_advice(what: str, needed: int, level: int) -> str:
+    """Return the error message for a request that needs a higher feature level."""
+    problem = f"{what} requires feature level {needed}, but the log is at level {level}"
+    return f"{problem}: {ADVICE}; for an embedded log, call log.upgrade()"
