@@ -5,12 +5,14 @@ Local failures surface here, before the node joins the cluster.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, ExitStack
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from quorumlog.node.config.data_directory import NodeDirectory, open_directory, why_copies_go_unnoticed
 from quorumlog.node.config.node_config import Config, ConfigError
@@ -24,8 +26,10 @@ from quorumlog.node.peers.member_relay import MemberRelay
 from quorumlog.node.peers.reachability import why_unreachable
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import StatusCollector
+from quorumlog.node.raft_group import object_store
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.services import Services
+from quorumlog.proto.tasks import spawn
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.files import locked_directory
@@ -43,7 +47,8 @@ _READ_THREADS = 2
 # A write waits for a leader for the duration of this many elections.
 _ELECTIONS = 2
 
-MakeConsensus = Callable[[Config, LogMachine, Log, NodeDirectory, Address], Consensus]
+MakeConsensus = Callable[[Config, LogMachine, Log, NodeDirectory, Address], Awaitable[Consensus]]
+_T = TypeVar("_T")
 
 
 async def assemble(
@@ -56,41 +61,61 @@ async def assemble(
     """
     keyring = await _load_keys(config)
     provider = provider or Network(config)
-    with locked_directory(config.data):  # `node-id` is read or written before the log takes its own lock
-        return _assemble(config, make, provider, keyring)
+    async with AsyncExitStack() as on_failure:
+        with ExitStack() as lock:  # `node-id` is read or written before the log takes its own lock
+
+            def open_files() -> tuple[NodeDirectory, Log]:
+                lock.enter_context(locked_directory(config.data))
+                directory = open_directory(config.data, config.node_id, config.cluster)
+                log = _open_log(config, directory)
+                on_failure.push_async_callback(off_loop, log.close)
+                return directory, log
+
+            node = await _assemble(config, make, provider, keyring, *await off_loop(open_files))
+        on_failure.pop_all()
+    return node
 
 
-def _assemble(
-    config: Config, make: MakeConsensus | None, provider: ListenerProvider, keyring: Keyring
+async def off_loop(work: Callable[[], _T]) -> _T:
+    """Do disk work in a thread, because other embedded logs may share the loop. Cancelling waits for it."""
+    running = spawn(object_store.in_own_thread(work))
+    try:
+        return await asyncio.shield(running)
+    except asyncio.CancelledError:
+        await asyncio.gather(running, return_exceptions=True)
+        raise
+
+
+async def _assemble(
+    config: Config,
+    make: MakeConsensus | None,
+    provider: ListenerProvider,
+    keyring: Keyring,
+    directory: NodeDirectory,
+    log: Log,
 ) -> Node:
     certificates, address = provider.certificates, provider.address
-    directory = open_directory(config.data, config.node_id, config.cluster)
-    log = _open_log(config, directory)
-    try:
-        # The log updates the offset indexes when segments are deleted or replaced.
-        machine = LogMachine(log.offset_indexes)
-        make = make or partial(make_consensus, certificates=certificates)
-        consensus = make(config, machine, log, directory, address)
-        executor = ThreadPoolExecutor(_READ_THREADS, thread_name_prefix="read")
-        leader_wait_s = _ELECTIONS * config.raft.election_timeout_s_max
-        raft_group = RaftGroup(consensus, machine, log, executor, leader_wait_s)
-        raft_group.encryption.keyring = keyring
-        raft_group.may_tier = isinstance(provider, Network)
-        raft_group.tracer = tracer_of(config.node_id)
-        channels = Channels(certificates.channel_credentials if certificates is not None else None)
-        router = Router(raft_group, channels, config.limits.produce_timeout_s)
-        describe_host = Host(config.data, certificates).describe
-        statuses = StatusCollector(raft_group, channels, config, str(address), describe_host)
-        members = MemberRelay(config.node_id, consensus, channels)
-        services = Services(config, raft_group, router, statuses, why_unreachable, members.routed)
-        listeners = provider.listeners(raft_group, services, statuses)
-    except BaseException:
-        log.close()
-        raise
+    # The log updates the offset indexes when segments are deleted or replaced.
+    machine = LogMachine(log.offset_indexes)
+    make = make or partial(make_consensus, certificates=certificates)
+    consensus = await make(config, machine, log, directory, address)
+    executor = ThreadPoolExecutor(_READ_THREADS, thread_name_prefix="read")
+    leader_wait_s = _ELECTIONS * config.raft.election_timeout_s_max
+    raft_group = RaftGroup(consensus, machine, log, executor, leader_wait_s)
+    raft_group.encryption.keyring = keyring
+    raft_group.may_tier = isinstance(provider, Network)
+    raft_group.tracer = tracer_of(config.node_id)
+    channels = Channels(certificates.channel_credentials if certificates is not None else None)
+    router = Router(raft_group, channels, config.limits.produce_timeout_s)
+    describe_host = Host(config.data, certificates).describe
+    statuses = StatusCollector(raft_group, channels, config, str(address), describe_host)
+    members = MemberRelay(config.node_id, consensus, channels)
+    services = Services(config, raft_group, router, statuses, why_unreachable, members.routed)
+    listeners = provider.listeners(raft_group, services, statuses)
     return Node(config, Parts(raft_group, services, router, channels, statuses, listeners, executor), address)
 
 
-def make_consensus(
+async def make_consensus(
     config: Config,
     machine: LogMachine,
     log: Log,
@@ -105,7 +130,7 @@ def make_consensus(
     An embedded node passes `fatal`, a callback for errors that would otherwise exit the process. Such a node
     has no peer port.
     """
-    hard_state = directory.open_hard_state(log, refuse_copies=fatal is None)
+    hard_state = await off_loop(partial(directory.open_hard_state, log, refuse_copies=fatal is None))
     if fatal is None and (unnoticed := why_copies_go_unnoticed(directory.path)):
         logger.warning(
             "this node would not notice if its data directory %s were replaced with an old copy: %s",

@@ -233,9 +233,9 @@ class _Term:
         began_s = self._loop.time()
         try:
             failures = await self._rewriter.rewrite(plan.rewrites, plan.keep_free_bytes)
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - the topics back off, whatever the cause
             if not isinstance(error, RaftError | StorageError | OSError):
-                logger.exception("cleaner: rewrite failed")
+                self._consensus.supervisor.report(NodeDuty.REWRITE, error)
             failures = dict.fromkeys(self._busy, str(error))
         now_s = self._loop.time()
         retry_at = now_s + max(REST_PAUSES * PAUSE_S, now_s - began_s)

@@ -36,7 +36,7 @@ async def in_own_thread(work: Callable[[], _T]) -> _T:
             except Exception as error:  # noqa: BLE001 - the caller gets it
                 outcome.set_exception(error)
 
-    Thread(target=run, name="object-store", daemon=True).start()
+    Thread(target=run, name="blocking-io", daemon=True).start()
     return await asyncio.wrap_future(outcome)
 
 

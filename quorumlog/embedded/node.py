@@ -17,12 +17,13 @@ from errno import (
     EPERM,
     EROFS,
 )
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from quorumlog.client.base import errors
 from quorumlog.embedded.listener import LocalListener
-from quorumlog.node.assembly import assemble, make_consensus
+from quorumlog.node.assembly import assemble, make_consensus, off_loop
 from quorumlog.node.config import node_config
 from quorumlog.node.config.data_directory import DirectoryRefused, NodeDirectory, identity_of
 from quorumlog.node.config.node_config import Config, ConfigError
@@ -78,11 +79,11 @@ async def start(
         config = _config(path, *_identity(path, node_id, cluster), settings)
         opened: list[tuple[NodeDirectory, Log]] = []
 
-        def make(
+        async def make(
             config: Config, machine: LogMachine, log: Log, directory: NodeDirectory, address: Address
         ) -> Consensus:
             opened.append((directory, log))
-            return make_consensus(
+            return await make_consensus(
                 config, machine, log, directory, address, certificates=None, fatal=listener.fail
             )
 
@@ -97,7 +98,7 @@ async def start(
         try:
             for directory, log in opened:
                 if directory.copied:  # a copied directory becomes a separate log
-                    directory.adopt(log)
+                    await off_loop(partial(directory.adopt, log))
             await node.start()
             await _until_leading(node, listener)
             await listener.dismiss_members()

@@ -69,7 +69,7 @@ class LocalNode:
         """Start a node that leads, or one that knows no leader yet; the stubs show `tls`."""
         engines: list[LocalConsensus] = []
 
-        def make(
+        async def make(
             config: Config, machine: LogMachine, log: Log, directory: NodeDirectory, address: Address
         ) -> Consensus:
             engines.append(LocalConsensus(log, machine, config.node_id, str(address)))

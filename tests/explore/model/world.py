@@ -64,7 +64,7 @@ class World(asyncio.BaseEventLoop):
             (source, "Bucket", partial(StoreClient, store, "download")),
             (object_store, "Bucket", partial(StoreClient, store, "read")),
             (bucket_setting, "Bucket", partial(StoreClient, store, "read")),
-            (object_store, "in_own_thread", partial(self.run_in_executor, None)),
+            (object_store, "in_own_thread", self._in_own_thread),
             (sweeper, "GRACE_S", 1.0),
             (remote_file, "BLOCK_BYTES", 24 << 10),  # a large record crosses blocks
             *(each for each in SMALLEST if each[1] in smallest),
@@ -102,9 +102,13 @@ class World(asyncio.BaseEventLoop):
             self.run(self.shutdown_asyncgens())
             super().close()
 
+    async def _in_own_thread(self, work):
+        return await self.run_in_executor(None, work)
+
     async def _condense(self, log, orders, _bytes_per_s):
         archive, outcomes = log.archive, []
-        archive.prepare()
+        with blocking_allowed():
+            archive.prepare()
         segments = SegmentDirectory(archive.directory.files, archive.directory.path.parent / "log")
         self._condensing += 1
         try:
@@ -114,11 +118,11 @@ class World(asyncio.BaseEventLoop):
                     await asyncio.sleep(BATCH_S)
                 else:
                     outcomes.append(step)
-            with blocking_allowed():
-                archive.adopt_all(orders, outcomes)
+            archive.adopt_all(orders, outcomes)
         finally:
             self._condensing -= 1
-            archive.remove_unfinished("model")
+            with blocking_allowed():
+                archive.remove_unfinished("model")
         return outcomes
 
     # What asyncio calls

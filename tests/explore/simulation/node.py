@@ -140,6 +140,7 @@ class Process:
         )
         transport = self.consensus._transport  # tests change the members from outside the loop's events
         transport.set_peers = loop.running()(transport.set_peers)
+        self.consensus.supervisor.report = lambda _duty, error: node.cluster.fail_with(node, error)
         self.consensus.on_role.append(node.on_role)
         if isinstance(self.machine, LogMachine):
             self._serve(node.cluster)

@@ -37,6 +37,7 @@ from quorumlog.storage import keyring
 from quorumlog.storage.archive.request import Outcome, RewriteRequest
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
+from quorumlog.storage.files import SYNC_CHECKS
 from quorumlog.storage.log import Log
 from quorumlog.storage.segment_directory import SegmentDirectory
 from tests.explore.simulation.events import Running, get_running
@@ -165,25 +166,24 @@ async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: 
     loop = get_running()
     assert isinstance(loop, NodeLoop)
     archive, cluster = log.archive, loop.node.cluster
-    with loop_guard.blocking_allowed():
-        archive.prepare()
+    in_process = loop_guard.blocking_allowed()
+    in_process(archive.prepare)()
     segments = SegmentDirectory(archive.directory.files, archive.directory.path.parent / "log")
     file_bytes = cluster.random.choice((500, 5_000, 1 << 20))
     outcomes: list[Outcome] = []
     steps = rewrite_all(orders, OpenFiles(segments, archive.directory), "process", file_bytes)
     try:
-        for number, step in enumerate(steps):
+        for number, step in enumerate(iter(in_process(partial(next, steps, None)), None)):
             if not isinstance(step, int):
                 outcomes.append(step)
             elif number % BATCHES_AT_ONCE == 0:
                 await asyncio.sleep(cluster.draw(cluster.conditions.disk_delay))
     except (Exception, asyncio.CancelledError):  # but not the death of the node
-        archive.remove_unfinished("process")
+        in_process(archive.remove_unfinished)("process")
         raise
     archive.adopt_all(orders, outcomes)
-    archive.remove_unfinished("process")
-    with loop_guard.blocking_allowed():
-        archive.directory.sync()
+    in_process(archive.remove_unfinished)("process")
+    in_process(archive.directory.sync)()
     return outcomes
 
 
@@ -207,6 +207,15 @@ def _worker(name: str, guard: Callable[[Callable[[], None]], None]) -> Any:
     return Worker(name, guard) if isinstance(get_running(), NodeLoop) else _RealWorker(name, guard)
 
 
+def _check_sync() -> None:
+    """Fail the run for an fsync on a node's loop, even if the node catches the assertion."""
+    if isinstance(loop := get_running(), NodeLoop):
+        try:
+            loop_guard.check()
+        except AssertionError as error:
+            loop.node.cluster.fail_with(loop.node, error)
+
+
 def install() -> None:
     """Put the stand-ins in place, and check invariants after every change."""
     clocks = SimpleNamespace(monotonic=monotonic, time_ns=time_ns)
@@ -228,6 +237,8 @@ def install() -> None:
     Deadline.__init__.__defaults__ = (monotonic,)
     enforce()
     loop_guard.enforce()
+    if _check_sync not in SYNC_CHECKS:
+        SYNC_CHECKS.insert(0, _check_sync)
 
 
 __all__ = ["Worker", "install", "stage"]

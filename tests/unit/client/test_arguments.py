@@ -237,7 +237,7 @@ async def test_a_bug_in_the_background_ends_everything_with_its_cause(
         with pytest.raises(errors.QuorumlogError) as failed:
             await producer.send("one", b"value")
         assert isinstance(failed.value.__cause__, Broken) or "a bug" in str(failed.value)
-        with pytest.raises(errors.QuorumlogError, match="the producer failed: Broken"):
+        with pytest.raises(errors.QuorumlogError, match="Broken"):
             await producer.submit("one", b"value")
         monkeypatch.undo()
         async with client.producer() as another:

@@ -295,7 +295,7 @@ async def test_a_stream_without_a_reader_is_closed_and_opened_again(
             assert (await consumer.getone()).value == b"0"
             reader = consumer._reading._readers._tasks["one", 0]
             await eventually_async(lambda: not any(node.streams for node in cluster.nodes.values()))
-            assert not reader.done()
+            assert not reader.task.done()
             rest = [(await consumer.getone()).value for _ in range(1999)]
             assert rest == [b"%d" % number for number in range(1, 2000)]
             assert len(opened) > 1
@@ -317,7 +317,7 @@ async def test_a_reader_that_ends_by_a_bug_raises(
         monkeypatch.setattr(Reader, "_follow", None)
         await consumer.seek("one", 0, 0)
         async with asyncio.timeout(30 * UNIT_S):
-            with pytest.raises(errors.QuorumlogError, match="fetching failed") as told:
+            with pytest.raises(errors.QuorumlogError, match="TypeError") as told:
                 await consumer.getone()
         assert isinstance(told.value.__cause__, TypeError)
         await consumer.close()

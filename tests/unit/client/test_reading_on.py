@@ -131,9 +131,7 @@ async def test_an_error_that_ends_a_reader_is_raised_and_it_reads_on(
         async with client.consumer("one", reverse=reverse) as consumer:
             async with asyncio.timeout(20 * UNIT_S):
                 for _ in range(2):
-                    with pytest.raises(
-                        errors.QuorumlogError, match=r"one/0: fetching failed: .*a bug"
-                    ) as told:
+                    with pytest.raises(errors.QuorumlogError, match=r"one/0: .*a bug") as told:
                         await consumer.getone()
                     assert isinstance(told.value.__cause__, ValueError)
                 broken = False

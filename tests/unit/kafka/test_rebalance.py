@@ -27,6 +27,7 @@ from quorumlog.node.service.group.classic.rebalance import (
 from quorumlog.node.service.group.classic.subscriptions import assigned_partitions, subscribed_topics
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.errors import OutcomeUnknown
+from quorumlog.raft.base.supervisor import Supervisor
 
 SESSION_S, REBALANCE_S = 10, 30
 
@@ -291,7 +292,7 @@ async def test_the_keeper_removes_members_that_a_timed_out_save_adds_after_they_
     monkeypatch.setattr(manager, "_RETRY_S", 0)
     groups = type("Groups", (list,), {"named": lambda _self, _name: group})()
     machine = SimpleNamespace(groups=groups, topics=Topics(Parts([])))
-    consensus = SimpleNamespace(is_leader=True, on_leader_ready=[])
+    consensus = SimpleNamespace(is_leader=True, on_leader_ready=[], supervisor=Supervisor(print))
     classic = manager.ClassicManager(SimpleNamespace(machine=machine, consensus=consensus))
     leading = asyncio.create_task(classic.lead())
     await asyncio.sleep(0)

@@ -32,6 +32,10 @@ RULES = {
             "confirmations: an_old_image_is_refused_and_stays_so_without_the_peers_that_know",
             "membership: a_node_that_was_wiped_before_it_was_bound_does_not_vote",
         ],
+        "The event loop never waits": [
+            "slow_disks: an_fsync_on_the_loop_of_a_serving_node_is_rejected",
+            "slow_disks: rolls_cause_no_election",
+        ],
         "No election replaces": [
             "leadership: one_sided_links_do_not_change_the_leader",
             "leadership: a_request_without_need_is_ignored_while_the_leader_is_heard",
@@ -76,6 +80,7 @@ RULES = {
             "fast_path: a_sync_acknowledges_only_the_entries_that_it_covers",
             "scenarios: a_vote_is_not_given_twice_over_a_restart",
         ],
+        "one ordered worker": ["slow_disks: commands_keep_their_order_across_a_roll"],
         "membership changes": [
             "membership: one_change_at_a_time",
             "membership: no_change_before_the_leaders_first_entry_is_committed",
