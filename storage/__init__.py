@@ -36,6 +36,7 @@ Structure
     files.py         the file system interface; tests/support/simulated_disk.py simulates it
     frame.py         an entry as bytes; other formats: segment_header, manifest, snapshot, offset_index
     opening.py       opening a directory; recovery.py: its last segment; scan.py: the end of that segment
+    procedure.py     a roll or truncation as steps, which the caller's disk worker runs
     installation.py  replaces the log with a snapshot
     check.py         verifies a sealed file against its neighbours; scrub.py: verifies all of them
     copy.py          replaces a corrupt sealed file with a peer's copy
