@@ -73,7 +73,10 @@ def others(cluster: Cluster, node: Node) -> list[Node]:
 
 
 def takes_part(node: Node) -> bool:
-    return node.replica is not None and not node.replica.lacks_snapshot and not node.replica.log.quarantined
+    replica = node.replica
+    if replica is None:
+        return False
+    return not (replica.lacks_snapshot or replica.snapshots.is_installing or replica.log.quarantined)
 
 
 class TestLostStates:

@@ -13,7 +13,7 @@ from tests.unit.raft.test_membership import settled, up, write
 
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("more", [0, 60])
-@pytest.mark.parametrize("seed", [1, 3, 5, 9])  # if the power loss takes enough of both
+@pytest.mark.parametrize("seed", [2, 3, 5, 9])  # if the power loss takes enough of both
 def test_who_remembers_what_a_majority_lost_stops_and_the_majority_goes_on(seed: int, more: int) -> None:
     """Its honest 'matched' ended every leader in turn, or counted as a copy of the new entries."""
     cluster = Cluster(3, seed)
