@@ -5,14 +5,13 @@ Local failures surface here, before the node joins the cluster.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import sys
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from quorumlog.node.config.data_directory import NodeDirectory, open_directory, why_copies_go_unnoticed
 from quorumlog.node.config.node_config import Config, ConfigError
@@ -26,10 +25,9 @@ from quorumlog.node.peers.member_relay import MemberRelay
 from quorumlog.node.peers.reachability import why_unreachable
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import StatusCollector
-from quorumlog.node.raft_group import object_store
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.services import Services
-from quorumlog.proto.tasks import spawn
+from quorumlog.node.threads import finish_in_thread
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.files import locked_directory
@@ -48,7 +46,6 @@ _READ_THREADS = 2
 _ELECTIONS = 2
 
 MakeConsensus = Callable[[Config, LogMachine, Log, NodeDirectory, Address], Awaitable[Consensus]]
-_T = TypeVar("_T")
 
 
 async def assemble(
@@ -68,22 +65,12 @@ async def assemble(
                 lock.enter_context(locked_directory(config.data))
                 directory = open_directory(config.data, config.node_id, config.cluster)
                 log = _open_log(config, directory)
-                on_failure.push_async_callback(off_loop, log.close)
+                on_failure.push_async_callback(finish_in_thread, log.close)
                 return directory, log
 
-            node = await _assemble(config, make, provider, keyring, *await off_loop(open_files))
+            node = await _assemble(config, make, provider, keyring, *await finish_in_thread(open_files))
         on_failure.pop_all()
     return node
-
-
-async def off_loop(work: Callable[[], _T]) -> _T:
-    """Do disk work in a thread, because other embedded logs may share the loop. Cancelling waits for it."""
-    running = spawn(object_store.in_own_thread(work))
-    try:
-        return await asyncio.shield(running)
-    except asyncio.CancelledError:
-        await asyncio.gather(running, return_exceptions=True)
-        raise
 
 
 async def _assemble(
@@ -130,7 +117,7 @@ async def make_consensus(
     An embedded node passes `fatal`, a callback for errors that would otherwise exit the process. Such a node
     has no peer port.
     """
-    hard_state = await off_loop(partial(directory.open_hard_state, log, refuse_copies=fatal is None))
+    hard_state = await finish_in_thread(partial(directory.open_hard_state, log, refuse_copies=fatal is None))
     if fatal is None and (unnoticed := why_copies_go_unnoticed(directory.path)):
         logger.warning(
             "this node would not notice if its data directory %s were replaced with an old copy: %s",

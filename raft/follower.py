@@ -116,9 +116,9 @@ class Follower:
             return False
         rest = checked.frames
         while rest:
-            run = _first_run(rest)
-            has_space = self._has_space(run)
-            if has_space and not self._log.make_way(starts_segment=run[0].starts_segment):
+            run, rolls = _first_run(rest), rest[0].starts_segment
+            has_space = self._has_space(run, rolls)
+            if has_space and not self._log.make_way(starts_segment=rolls):
                 return False
             if not (has_space and self._append(run)):
                 self._reply(peer_id, AppendReply.NO_SPACE, 0, round_number)
@@ -157,8 +157,8 @@ class Follower:
         if match is not None and self._is_current(match) and not self.reported_waiters:
             self._acknowledge(match, always=True)
 
-    def _has_space(self, frames: Sequence[Frame]) -> bool:
-        size, rolls = 0, frames[0].starts_segment
+    def _has_space(self, frames: Sequence[Frame], rolls: bool) -> bool:
+        size = 0
         for frame in frames:
             size += frame.size
         needs_space = rolls or self._alarms.raised or not self._log.fits(size)

@@ -212,7 +212,7 @@ class Log(LogWriter):
 
     def begin_drop(self, base: int) -> Drop:
         """Return a Drop, with which the caller deletes the segments before Raft index `base`."""
-        self._check_usable()
+        self._check_writable(may_be_changing=True)
         number = number_of(self._bases, base)
         assert number is not None, f"no segment starts at entry {base}"
         assert number > 0, f"there is no segment to delete before entry {base}"
@@ -250,7 +250,7 @@ class Log(LogWriter):
         No deletion or installation may run meanwhile. Raises OutOfLog if the log start has moved, NoSpace
         with nothing changed, or SyncFailed.
         """
-        self._check_usable()
+        self._check_writable(may_be_changing=True)
         assert backfill.is_whole, f"the log cannot start at segment {backfill.oldest.base} without a snapshot"
         if backfill.joins != self.first_index:
             raise OutOfLog(backfill.joins, self.first_index, self.last_index)
@@ -356,7 +356,7 @@ class Log(LogWriter):
         file = copy.file
         is_busy = self._is_installing or any(pending.segment.base == file.base for pending in self._syncs)
         if not is_busy:
-            self._check_usable()
+            self._check_writable(may_be_changing=True)
         if is_busy or not self._is_sealed(file) or (checked and self.neighbours_of(file.base) != checked):
             raise OutOfLog(file.base, self.first_index, self.last_index)
         try:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from quorumlog.node.raft_group import object_store
+from quorumlog.node import threads
 from quorumlog.node.raft_group.proposals import PROPOSAL_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.raft.base.errors import RaftError
@@ -55,7 +55,7 @@ class Claim:
             await self._check()
 
     async def _check(self) -> None:
-        bucket, request = self._bucket, object_store.in_own_thread
+        bucket, request = self._bucket, threads.in_own_thread
         try:
             listed = await request(lambda: [each for page in bucket.versions(self._prefix) for each in page])
         except StorageError:

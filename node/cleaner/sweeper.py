@@ -16,6 +16,7 @@ from collections.abc import Collection, Mapping, Set
 from functools import partial
 from typing import Final, NamedTuple
 
+from quorumlog.node import threads
 from quorumlog.node.cleaner.claim import Claim
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.raft_group import object_store
@@ -175,7 +176,7 @@ class Sweeper:
         obsolete: list[ObjectVersion] = []
         present: dict[int, int] = {}
         pages = bucket.versions(prefix)
-        while (page := await object_store.in_own_thread(lambda: next(pages, None))) is not None:
+        while (page := await threads.in_own_thread(lambda: next(pages, None))) is not None:
             for version in page:
                 if (name := ObjectName.parse(version.name)) is None:
                     continue
@@ -184,7 +185,7 @@ class Sweeper:
                 elif version.is_current:
                     present[name.stub] = version.size
         for version in obsolete:  # only now: the next page's marker may name one of them
-            await object_store.in_own_thread(partial(bucket.delete, version.name, version.version_id))
+            await threads.in_own_thread(partial(bucket.delete, version.name, version.version_id))
         if obsolete:
             logger.info("deleted %d obsolete object version(s) under %s", len(obsolete), bucket.where(prefix))
         return present

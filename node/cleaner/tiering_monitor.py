@@ -11,11 +11,11 @@ from functools import partial
 from itertools import pairwise
 from typing import Final
 
+from quorumlog.node import threads
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.local_window import local_window, object_bytes_for
 from quorumlog.node.config.node_config import LogConfig
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group import object_store
 from quorumlog.node.raft_group.object_store import Damage
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.yield_budget import yield_now
@@ -74,7 +74,7 @@ class TieringMonitor:
     async def _prepare(self) -> None:
         """Load the S3 client before the first reader, who would take the delay for a silent store."""
         with suppress(StorageError):  # the first request reports it
-            await object_store.in_own_thread(self._store.bucket.prepare)
+            await threads.in_own_thread(self._store.bucket.prepare)
 
     async def _measure_all(self) -> None:
         tiering, measured = self._machine.tiering, {}

@@ -6,10 +6,9 @@ import asyncio
 import secrets
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
-from threading import Thread
 from typing import Final, NamedTuple, TypeVar
 
+from quorumlog.node import threads
 from quorumlog.node.machine.archive.tiering import Tiering
 from quorumlog.proto.tasks import spawn
 from quorumlog.storage.archive.download import download
@@ -23,21 +22,6 @@ PROBLEM_S: Final = 60.0  # how long a failed download is reported, unless anothe
 DAMAGED_MAX: Final = 16  # objects with an alarm of their own; the others take their place later
 
 _T = TypeVar("_T")
-
-
-async def in_own_thread(work: Callable[[], _T]) -> _T:
-    """Run a request in a daemon thread, so that a silent store delays neither a thread pool nor the exit."""
-    outcome = Future[_T]()
-
-    def run() -> None:
-        if outcome.set_running_or_notify_cancel():
-            try:
-                outcome.set_result(work())
-            except Exception as error:  # noqa: BLE001 - the caller gets it
-                outcome.set_exception(error)
-
-    Thread(target=run, name="blocking-io", daemon=True).start()
-    return await asyncio.wrap_future(outcome)
 
 
 class Damage(NamedTuple):
@@ -118,7 +102,7 @@ class ObjectStore:
         stub, url = remote.name.stub, bucket.where(str(remote.name))
         try:
             async with self._turns:
-                result = await in_own_thread(lambda: consume(chunks()))
+                result = await threads.in_own_thread(lambda: consume(chunks()))
         except Corrupt as error:
             if len(self.damaged) < DAMAGED_MAX:
                 self.damaged.setdefault(stub, Damage(remote, piece, url, error.reason))

@@ -10,9 +10,9 @@ import secrets
 from functools import partial
 from typing import Final
 
+from quorumlog.node import threads
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.machine.bucket import BUCKET
-from quorumlog.node.raft_group import object_store
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal, require
 from quorumlog.proto import entry_pb2, service_pb2
@@ -71,8 +71,8 @@ class BucketSetting:
             return
         try:
             async with asyncio.timeout(timeout_s):
-                await object_store.in_own_thread((bucket := Bucket(url)).prepare)
-                await asyncio.wait_for(object_store.in_own_thread(partial(_probe, bucket)), PROBE_S)
+                await threads.in_own_thread((bucket := Bucket(url)).prepare)
+                await asyncio.wait_for(threads.in_own_thread(partial(_probe, bucket)), PROBE_S)
         except TimeoutError:
             raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: the leader gets no response from {url}") from None
         except StorageError as error:

@@ -23,7 +23,7 @@ from typing import Final
 
 from quorumlog.client.base import errors
 from quorumlog.embedded.listener import LocalListener
-from quorumlog.node.assembly import assemble, make_consensus, off_loop
+from quorumlog.node.assembly import assemble, make_consensus
 from quorumlog.node.config import node_config
 from quorumlog.node.config.data_directory import DirectoryRefused, NodeDirectory, identity_of
 from quorumlog.node.config.node_config import Config, ConfigError
@@ -31,6 +31,7 @@ from quorumlog.node.config.parse import Address
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.node import Node
+from quorumlog.node.threads import finish_in_thread
 from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_TOO_OLD, CorruptHardState
 from quorumlog.raft.consensus import Consensus
@@ -98,7 +99,7 @@ async def start(
         try:
             for directory, log in opened:
                 if directory.copied:  # a copied directory becomes a separate log
-                    await off_loop(partial(directory.adopt, log))
+                    await finish_in_thread(partial(directory.adopt, log))
             await node.start()
             await _until_leading(node, listener)
             await listener.dismiss_members()

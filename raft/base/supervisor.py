@@ -80,7 +80,7 @@ class Kept:
             self._timer.cancel()
 
     def _failed(self, error: BaseException) -> None:
-        # asyncio.run() cancels the tasks of an embedded log as it ends. Only a loop that goes on has failed.
+        # asyncio.run() cancels an embedded log's tasks at its end, so report that only if the loop continues.
         is_reported = not isinstance(error, asyncio.CancelledError)
         if is_reported:
             self._supervisor.report(self._duty, error)

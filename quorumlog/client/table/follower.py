@@ -52,11 +52,12 @@ class TableFollower:
         self._look_at_s = 0.0
         self._reload_at_s = 0.0  # from then on a redaction makes it load again
         self._task: Supervised | None = None
+        self._failure: BaseException | None = None
 
     async def loaded(self) -> None:
         """Start following if necessary, and wait until the store has reached the topic's current end."""
         if self._task is None:
-            self._task = supervise(ClientDuty.TABLE_FOLLOWER, self._run(), lambda _: None)  # see _check
+            self._task = supervise(ClientDuty.TABLE_FOLLOWER, self._run(), self._failed)
             self._task.task.add_done_callback(lambda _: self._moved.set())
         await self._check()
         if not self._loaded:
@@ -101,8 +102,13 @@ class TableFollower:
     def _has(self, partition: int, end: int) -> bool:
         return self.positions.get(partition, 0) >= max(end, self._whole_at.get(partition, 0))
 
+    def _failed(self, error: BaseException) -> None:
+        self._failure = error
+
     async def _check(self) -> None:
         """Raise the error that stopped the table's background consumer, if it has stopped."""
+        if isinstance(self._failure, asyncio.CancelledError):
+            raise errors.background_failure(f"table {self._topic}", self._failure)
         if self._task is None or self._task.task.cancelled():
             raise errors.ClientClosed("the table is closed")
         if self._task.task.done():

@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from functools import partial
 from unittest.mock import patch
 
+from quorumlog.node import threads
 from quorumlog.node.cleaner import compaction_steps, planner, rewrite_process, sweeper
 from quorumlog.node.raft_group import object_store
 from quorumlog.node.service import bucket_setting
@@ -64,7 +65,7 @@ class World(asyncio.BaseEventLoop):
             (source, "Bucket", partial(StoreClient, store, "download")),
             (object_store, "Bucket", partial(StoreClient, store, "read")),
             (bucket_setting, "Bucket", partial(StoreClient, store, "read")),
-            (object_store, "in_own_thread", self._in_own_thread),
+            (threads, "in_own_thread", self._in_own_thread),
             (sweeper, "GRACE_S", 1.0),
             (remote_file, "BLOCK_BYTES", 24 << 10),  # a large record crosses blocks
             *(each for each in SMALLEST if each[1] in smallest),
