@@ -117,14 +117,17 @@ class ReadReadiness:
             await self._probe_due.wait()
 
     async def _watch(self) -> None:
-        was_over_limit = False
+        was_over_limit, handovers = False, self._consensus.handover_count
         while True:
             await asyncio.sleep(INTERVAL_S)
             self._probe_due.set()
             is_over_limit = self.staleness_s > self._limit_s
             # Check twice in a row, so that a probe can complete after this process was suspended.
             is_lagging = is_over_limit and was_over_limit
-            if (is_lagging or self._consensus.awaits_disk) and not self.is_stale:
+            # After a handover, the node is known to be too slow to follow its successor.
+            is_sick = self._consensus.awaits_disk or handovers != self._consensus.handover_count
+            handovers = self._consensus.handover_count
+            if (is_lagging or is_sick) and not self.is_stale:
                 self._become_stale()
             was_over_limit = is_over_limit
 

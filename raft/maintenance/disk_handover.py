@@ -35,7 +35,7 @@ logger = logging.getLogger(__name__)
 SLOW_S: Final = 0.05  # a shorter delay is not worth a leader change
 # Equal disks can differ by a factor of two, because an entry may have to wait for the previous fsync.
 SLOW_FACTOR: Final = 4
-SUSTAINED_S: Final = 2.0  # the total delay of slow samples at which the disk counts as slow
+SUSTAINED_S: Final = 1.5  # the total delay of slow samples at which the disk counts as slow
 SAMPLE_S_MAX: Final = 1.0  # one long fsync is never enough
 
 
@@ -98,6 +98,7 @@ class DiskHandover:
         self._timeout_s = (
             2 * context.config.election_timeout_s_max
         )  # of a transfer, and of the evidence for it
+        self.count = 0  # of the transfers that have succeeded
         self._was_slow = False
         self._backoff_s = BACKOFF_S_MIN
         self._backoff_until = -math.inf
@@ -191,7 +192,9 @@ class DiskHandover:
         if self._context.engine.is_leader:
             logger.warning("leadership transfer failed: %s", outcome)
             self._retry_at = now + RETRY_S
-        elif backs_off:
+            return
+        self.count += 1
+        if backs_off:
             if now > self._backoff_until + BACKOFF_S_MAX:
                 self._backoff_s = BACKOFF_S_MIN
             self._backoff_until = now + self._backoff_s

@@ -17,7 +17,7 @@ from tests.system.sick_nodes.feed import Feed
 # A client has recovered after so many consecutive steps without a longer pause. One fsync of the slow disk
 # and the interval between steps take longer, so a client that merely crawls does not pass.
 _STEADY_STEPS = 3
-_STEADY_PAUSE_S = 1.9 * UNIT_S
+STEADY_PAUSE_S = 1.9 * UNIT_S
 
 
 @dataclass
@@ -49,6 +49,7 @@ class Probe:
         self.kafka_servers = kafka[0] if variant.addresses == "one" else ",".join(kafka)
         self.records = records
         self.names = names
+        self.steady_pause_s = STEADY_PAUSE_S
         self._variant = variant
         self._thread = ThreadPoolExecutor(1)
         self._seen: dict[Feed, int] = {}
@@ -82,7 +83,7 @@ class Probe:
         A reader's pause is the age of its newest record, so late deliveries count like missing ones.
         """
         pause_s = self.measure()
-        is_steady = pause_s < _STEADY_PAUSE_S or self._variant.api == "cli"  # which starts an interpreter
+        is_steady = pause_s < self.steady_pause_s or self._variant.api == "cli"  # which starts an interpreter
         self._steady_steps = self._steady_steps + 1 if is_steady else 0
         current_s = time.monotonic() if number is None else self.records.sent_s[number]
         if current_s < self._current_s:  # a backlog or a redelivery

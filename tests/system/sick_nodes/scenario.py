@@ -15,7 +15,7 @@ from quorumlog.local.process import end_of_log
 from quorumlog.testing.cluster import LocalCluster
 from quorumlog.testing.kafka import KafkaCluster
 from tests.support.waiting import UNIT_S
-from tests.system.sick_nodes.probe import Result
+from tests.system.sick_nodes.probe import STEADY_PAUSE_S, Result
 from tests.system.sick_nodes.workload import LOAD_BYTES_PER_S, Plan, serve
 
 
@@ -58,7 +58,9 @@ def run(scenario: str, directory: Path, seed: int, pause_s_max: float) -> list[R
         servers, kafka = list(map(cluster.address, nodes)), list(map(cluster.kafka_address, nodes))
         metrics_url = f"http://{cluster.http_address(sick)}/metrics"
         log = directory / f"clients-beside-{sick}.log"
-        plan = Plan(servers, kafka, metrics_url, fault == "frozen", seed, pause_s_max, log)
+        # With all disks slow, a commit takes two fsyncs, and a step of the Kafka client six commits.
+        steady_pause_s = STEADY_PAUSE_S * (3 if role == "all" else 1)
+        plan = Plan(servers, kafka, metrics_url, fault == "frozen", seed, pause_s_max, steady_pause_s, log)
         pipe, child_pipe = multiprocessing.Pipe()
         clients = multiprocessing.get_context("spawn").Process(target=serve, args=(plan, child_pipe))
         with child_pipe:

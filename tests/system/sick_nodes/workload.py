@@ -37,6 +37,7 @@ class Plan:
     is_frozen: bool
     seed: int
     pause_s_max: float
+    steady_pause_s: float
     log: Path
 
 
@@ -149,7 +150,9 @@ class Workload:
             self._feeding.append(asyncio.create_task(_reporting(self._feeder, feeding)))
 
     def _probe(self, kind: str, variant: Variant) -> Probe:
-        return Probe(kind, variant, self._plan.servers, self._plan.kafka, self._records, self._names)
+        probe = Probe(kind, variant, self._plan.servers, self._plan.kafka, self._records, self._names)
+        probe.steady_pause_s = self._plan.steady_pause_s
+        return probe
 
     def _probes(self, age: str) -> Iterator[Probe]:
         """Yield each pair of addresses, API and wire for each kind. The next seed has the other triples."""

@@ -32,7 +32,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 class Follower:
     node_id, leader_id = "n2", "n1"
-    awaits_disk = False
+    awaits_disk, handover_count = False, 0
     supervisor = Supervisor(lambda alarm, problem: None)
     round_trip_s, apply_s = 0.001, 0.0
 
@@ -100,9 +100,11 @@ def test_a_blocked_event_loop_does_not_make_a_node_stale():
     assert run(scenario) == 0
 
 
-def test_a_node_that_awaits_its_disk_is_stale_at_once():
+@pytest.mark.parametrize("sign", ["awaits_disk", "handover_count"])
+def test_a_node_that_awaits_its_disk_or_has_handed_over_is_stale_at_once(sign):
     async def scenario(node, readiness):
-        node.round_trip_s, node.awaits_disk = math.inf, True
+        node.round_trip_s = math.inf
+        setattr(node, sign, 1)
         await asyncio.sleep(0.3)
 
     assert run(scenario) == 1

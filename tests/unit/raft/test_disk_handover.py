@@ -106,7 +106,7 @@ class TestFullDisk:
 
 
 class TestSlowDisk:
-    @pytest.mark.parametrize(("sync_s", "within_s"), [(0.1, 4.5), (0.5, 3.0), (2.0, 3.5)])
+    @pytest.mark.parametrize(("sync_s", "within_s"), [(0.1, 4.5), (0.5, 2.5), (2.0, 3.0)])
     def test_the_leader_hands_over(self, cluster: Cluster, sync_s: float, within_s: float) -> None:
         old, before = cluster.await_leader(), term(cluster)
         old.disk_delay = (sync_s, sync_s)
@@ -124,6 +124,7 @@ class TestSlowDisk:
         assert up(old).context.hard_state.saved_term == before
         assert up(old).engine.leader_id == cluster.await_leader().name != old.name
         assert up(old).proposer.proposals.deadline() == float("inf")
+        assert up(old).disk_handover.count == 1  # so it redirects its readers at once
 
     @pytest.mark.sample(2)
     @pytest.mark.parametrize("sync_s", [(0.5, 0.5), (0.01, 1.0)])

@@ -28,7 +28,7 @@ def test_methods_take_the_same_arguments(name: str) -> None:
 
 async def test_both_have_the_same_state(tmp_path: Path) -> None:
     names = {name for name, member in vars(Consensus).items() if isinstance(member, property)}
-    names -= {"_is_settling", "awaits_disk"}  # LocalConsensus has neither elections nor slow disks
+    names -= {"_is_settling", "awaits_disk", "handover_count"}  # it has neither elections nor slow disks
     names |= {"log", "is_awaited", "on_applied", "on_leader_ready", "on_role", "on_voting", "on_alarms"}
     log = Log.open(tmp_path / "group-0", LogIdentity(b"sixteen bytes id"))
     hard_state = HardState(OsFiles(), tmp_path / "group-0" / "term", DIRECTORY_ID, is_new=True)

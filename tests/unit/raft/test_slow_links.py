@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.seeds import seed_for
 from tests.unit.raft.test_disk_handover import term
+from tests.unit.raft.test_repair import up
 from tests.unit.raft.test_slow_disks import slow_down, started
 
 
@@ -40,6 +41,7 @@ def test_a_leader_with_slow_links_hands_over(fault, count):
         write_for(cluster, 0.01)
     assert cluster.await_leader() is not old
     assert term(cluster) == before + 1
+    cluster.run_until(lambda: up(old).disk_handover.count == 1, 5.0)
 
 
 @pytest.mark.parametrize(
