@@ -60,10 +60,9 @@ def check_cluster_id(
     """Raise Refusal unless this node belongs to the cluster with this id.
 
     A node that does not know its id yet may be a restored or new one at the old address. With `must_know`,
-    it refuses with a retriable error.
+    it refuses with a retriable error, never a final one: the other nodes may well be the client's cluster.
     """
-    certain = consensus.machine.birth_id or consensus.machine.origin
-    if not isinstance(expected, bytes) or not expected.startswith(certain):
+    if not isinstance(expected, bytes) or consensus.machine.birth_id not in (b"", expected):
         other = f"this node belongs to a different cluster named {cluster!r}"
         other += " than the one the client first reached"
         raise Refusal(Reason.WRONG_CLUSTER, problem or other, **{"cluster": cluster} if cluster else {})

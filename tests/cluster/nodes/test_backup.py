@@ -220,8 +220,8 @@ def test_a_node_that_does_not_know_its_cluster_yet_matches_no_client(start_clust
         for request, metadata in calls:
             with pytest.raises(grpc.RpcError) as refused:
                 node.log.Fetch(request, metadata=metadata, timeout=10)
-            reason = from_rpc(refused.value, "").code
-            assert reason == ("WRONG_CLUSTER" if is_restored else "NOT_CAUGHT_UP")
+            # A final error would let one wrongly restored node fail the clients of a healthy majority.
+            assert from_rpc(refused.value, "").code == "NOT_CAUGHT_UP"
 
 
 @pytest.mark.sample(2)
