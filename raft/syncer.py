@@ -24,8 +24,8 @@ from quorumlog.storage.procedure import Procedure
 logger = logging.getLogger(__name__)
 
 INTERVAL_S: Final = 1.0  # of the policy `interval`
-# A segment's watermark lags one fsync behind. After this idle time one more fsync updates it, so that
-# recovery can tell corruption of the newest entries from a torn tail.
+# A segment's watermark lags one fsync behind. This long after an fsync's end, another updates it, so
+# that recovery can tell corruption of the newest entries from a torn tail.
 IDLE_S: Final = 0.5
 RETRY_S: Final = 1.0  # after the disk had no space for the term and vote
 
@@ -105,7 +105,7 @@ class Syncer:
         if self._log.change is not None or not self._hard_state.is_saved:
             return self.changes_deadline()
         if self._log.durable_index >= self._raft_log.last_index:
-            return self._began + IDLE_S if self._mark_is_behind else math.inf
+            return self._began + self.last_s + IDLE_S if self._mark_is_behind else math.inf
         policy = self._durability.policy
         if policy == entry_pb2.SYNC_OS and self._durability.wanted_index <= self._log.durable_index:
             return math.inf

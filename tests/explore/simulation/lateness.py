@@ -110,7 +110,7 @@ def _disk(replica: Replica, now: float) -> Iterator[str]:
     if is_free and policy == entry_pb2.SYNC_ALWAYS and log.durable_index < log.last_index:
         yield "sync"
     is_durable = policy != entry_pb2.SYNC_OS and log.durable_index >= log.last_index
-    if is_free and is_durable and syncer._mark_is_behind and syncer._began + 0.5 < now:
+    if is_free and is_durable and syncer._mark_is_behind and syncer._began + syncer.last_s + 0.5 < now:
         yield "sync"
     if sealer._queue and not sealer.busy and sealer._retry_at < now:
         yield "sealer"

@@ -66,6 +66,15 @@ def test_a_killed_leader_is_replaced(count, delay):
     cluster.check()
 
 
+def test_the_idle_fsync_does_not_delay_a_steady_writer():
+    cluster = started()
+    slow_down(cluster, (2.0, 2.0))
+    write(cluster, 100, 10.0)
+    for _ in range(3):
+        cluster.run(0.2)
+        write(cluster, 100, 2.5)
+
+
 def test_a_transfer_waits_for_the_votes_to_be_saved():
     cluster = started()
     slow_down(cluster, (2.0, 2.0))
