@@ -407,7 +407,9 @@ async def test_a_session_read_waits_for_its_entry(pair: tuple[LocalNode, LocalNo
     result = await leader.produce(batch_of("orders", [b"mine"]))
     session = {"consistency": service_pb2.CONSISTENCY_SESSION, "after": [result.token]}
     reading = asyncio.ensure_future(follower.fetch("orders", 0, **session))
-    assert values_in(await follower.fetch("orders", 0)) == [], "a committed read may lag"
+    for _ in range(5):  # time for the session read to return, if it did not wait
+        assert values_in(await follower.fetch("orders", 0)) == [], "a committed read may lag"
+    assert not reading.done()
     follower.engine.release()
     assert values_in(await reading) == [b"mine"]
 

@@ -87,6 +87,17 @@ def test_nothing_is_committed_before_the_leader_and_a_follower_have_synced(slow)
     assert isinstance(outcomes[0], Committed)
 
 
+def test_one_follower_of_four_commits_nothing():
+    cluster, leader, followers = calm(5)
+    for node in followers[1:]:
+        node.disk_delay = (0.05, 0.05)
+    outcomes = cluster.propose(leader)
+    cluster.run(0.045)
+    assert not outcomes
+    cluster.run(0.02)
+    assert isinstance(outcomes[0], Committed)
+
+
 def test_a_sync_acknowledges_only_the_entries_that_it_covers():
     cluster, leader, (quick, slow) = calm()
     slow.disk_delay = (0.03, 0.03)
