@@ -615,6 +615,7 @@ OURS: Final[Sequence[Mutant]] = (
         tests=_STORAGE,
         runs=Runs("lost-files"),
         unseen={"runs": "mostly a sync comes between two rolls, and says so"},
+        also=(Edit("storage/log_writer.py", "LogWriter._rolling", "yield old.announce", "pass"),),
     ),
     Mutant(
         name="a-recovered-tail-counts-as-durable",

@@ -98,6 +98,27 @@ def test_one_follower_of_four_commits_nothing():
     assert isinstance(outcomes[0], Committed)
 
 
+def test_a_sync_that_ends_in_a_newer_term_acknowledges_nothing():
+    cluster, leader, (follower, other) = calm()
+    follower.disk_delay = (0.03, 0.03)
+    cluster.propose(leader)
+    cluster.run(0.01)
+    sent = []
+
+    def lose_all(sender, receiver, message: PeerMessage):
+        sent.append((sender, message.WhichOneof("message")))
+        return True
+
+    cluster.intercept = lose_all
+    replica = up(follower)
+    assert replica.log.durable_index < replica.log.last_index
+    replica.engine.adopt_term(replica.engine.term + 1, other.name)
+    cluster.run(0.2)
+    assert replica.context.hard_state.is_saved
+    assert replica.log.durable_index == replica.log.last_index
+    assert (follower.name, "append_reply") not in sent
+
+
 def test_a_sync_acknowledges_only_the_entries_that_it_covers():
     cluster, leader, (quick, slow) = calm()
     slow.disk_delay = (0.03, 0.03)
