@@ -6,6 +6,7 @@ Local failures surface here, before the node joins the cluster.
 from __future__ import annotations
 
 import logging
+import secrets
 import sys
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -130,7 +131,7 @@ async def make_consensus(
         cluster_id=config.cluster_id,
         directory_id=directory.directory_id,
         listen=str(config.peer.listen) if fatal is None else "",
-        listeners={"client": str(client_address), **_listeners(config)},
+        listeners={"client": str(client_address), "run": secrets.token_hex(8), **_listeners(config)},
         election_timeout_s_min=config.raft.election_timeout_s_min,
         election_timeout_s_max=config.raft.election_timeout_s_max,
         heartbeat_s=config.raft.heartbeat_s,

@@ -45,6 +45,7 @@ class LogLimit(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     LOG_REPLAY_BYTES: _ClassVar[LogLimit]
     LOG_CLEAN_UNDO_MS: _ClassVar[LogLimit]
     LOG_GROUP_EXPIRY_MS: _ClassVar[LogLimit]
+    LOG_TIERING_GRACE_MS: _ClassVar[LogLimit]
 
 class TransactionOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -71,6 +72,7 @@ LOG_RECLAIM_WITHIN_MS: LogLimit
 LOG_REPLAY_BYTES: LogLimit
 LOG_CLEAN_UNDO_MS: LogLimit
 LOG_GROUP_EXPIRY_MS: LogLimit
+LOG_TIERING_GRACE_MS: LogLimit
 OUTCOME_NONE: TransactionOutcome
 OUTCOME_COMMITTED: TransactionOutcome
 OUTCOME_ABORTED: TransactionOutcome
@@ -234,7 +236,7 @@ class TopicSettings(_message.Message):
     def __init__(self, retention_ms: _Optional[int] = ..., retention_bytes: _Optional[int] = ..., retention_records: _Optional[int] = ..., cleanup: _Optional[_Union[Cleanup, str]] = ..., min_compaction_lag_ms: _Optional[int] = ..., max_compaction_lag_ms: _Optional[int] = ..., delete_retention_ms: _Optional[int] = ..., max_record_bytes: _Optional[int] = ..., key_guards: bool = ..., kafka_batch_bytes: _Optional[int] = ..., kafka_configs: _Optional[str] = ..., local_retention_ms: _Optional[int] = ..., local_retention_bytes: _Optional[int] = ...) -> None: ...
 
 class ArchiveTopic(_message.Message):
-    __slots__ = ("topic_id", "replaces", "next_base", "files", "sizes", "records", "tombstones", "newest_only", "tombstones_before", "deletes_gone", "redacted_through", "keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written", "progress", "uploaded", "bucket")
+    __slots__ = ("topic_id", "replaces", "next_base", "files", "sizes", "records", "tombstones", "newest_only", "tombstones_before", "deletes_gone", "redacted_through", "keeps_undo", "undo", "dirty_bytes", "dirty_since_ms", "young_from", "records_written", "progress", "uploaded", "bucket", "lost")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
     NEXT_BASE_FIELD_NUMBER: _ClassVar[int]
@@ -255,6 +257,7 @@ class ArchiveTopic(_message.Message):
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
     UPLOADED_FIELD_NUMBER: _ClassVar[int]
     BUCKET_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     replaces: int
     next_base: int
@@ -275,7 +278,20 @@ class ArchiveTopic(_message.Message):
     progress: CompactionProgress
     uploaded: _containers.RepeatedScalarFieldContainer[int]
     bucket: str
-    def __init__(self, topic_id: _Optional[int] = ..., replaces: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., newest_only: bool = ..., tombstones_before: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., redacted_through: _Optional[int] = ..., keeps_undo: bool = ..., undo: _Optional[_Union[UndoFiles, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., young_from: _Optional[int] = ..., records_written: _Optional[int] = ..., progress: _Optional[_Union[CompactionProgress, _Mapping]] = ..., uploaded: _Optional[_Iterable[int]] = ..., bucket: _Optional[str] = ...) -> None: ...
+    lost: _containers.RepeatedCompositeFieldContainer[LostRange]
+    def __init__(self, topic_id: _Optional[int] = ..., replaces: _Optional[int] = ..., next_base: _Optional[int] = ..., files: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., records: _Optional[int] = ..., tombstones: _Optional[int] = ..., newest_only: bool = ..., tombstones_before: _Optional[int] = ..., deletes_gone: _Optional[_Iterable[int]] = ..., redacted_through: _Optional[int] = ..., keeps_undo: bool = ..., undo: _Optional[_Union[UndoFiles, _Mapping]] = ..., dirty_bytes: _Optional[int] = ..., dirty_since_ms: _Optional[int] = ..., young_from: _Optional[int] = ..., records_written: _Optional[int] = ..., progress: _Optional[_Union[CompactionProgress, _Mapping]] = ..., uploaded: _Optional[_Iterable[int]] = ..., bucket: _Optional[str] = ..., lost: _Optional[_Iterable[_Union[LostRange, _Mapping]]] = ...) -> None: ...
+
+class LostRange(_message.Message):
+    __slots__ = ("topic_id", "partition", "first", "end")
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    FIRST_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    topic_id: int
+    partition: int
+    first: int
+    end: int
+    def __init__(self, topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., first: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class CompactionProgress(_message.Message):
     __slots__ = ("next_base", "group_size", "pending", "tombstones_before", "young_from", "young", "ends", "records", "tombstones")
@@ -921,7 +937,7 @@ class Member(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., peer_address: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., learner: bool = ..., number: _Optional[int] = ...) -> None: ...
 
 class StateSnapshot(_message.Message):
-    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "key_counts", "users", "previous_state_bytes", "rewinds", "clock_steps", "epoch_starts", "partition_transactions", "pending_offsets", "bucket", "restored_folder")
+    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "key_counts", "users", "previous_state_bytes", "rewinds", "clock_steps", "epoch_starts", "partition_transactions", "pending_offsets", "bucket", "restored_folder", "lost")
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
@@ -952,6 +968,7 @@ class StateSnapshot(_message.Message):
     PENDING_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     RESTORED_FOLDER_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
     raft_index: int
     time_ms: int
     feature_level: int
@@ -982,7 +999,8 @@ class StateSnapshot(_message.Message):
     pending_offsets: _containers.RepeatedCompositeFieldContainer[PendingOffset]
     bucket: str
     restored_folder: bytes
-    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., key_counts: _Optional[_Iterable[_Union[KeyCount, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ..., rewinds: _Optional[_Iterable[_Union[Rewind, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ..., epoch_starts: _Optional[_Iterable[_Union[EpochStart, _Mapping]]] = ..., partition_transactions: _Optional[_Iterable[_Union[PartitionTransactions, _Mapping]]] = ..., pending_offsets: _Optional[_Iterable[_Union[PendingOffset, _Mapping]]] = ..., bucket: _Optional[str] = ..., restored_folder: _Optional[bytes] = ...) -> None: ...
+    lost: _containers.RepeatedCompositeFieldContainer[LostRange]
+    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., key_counts: _Optional[_Iterable[_Union[KeyCount, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ..., rewinds: _Optional[_Iterable[_Union[Rewind, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ..., epoch_starts: _Optional[_Iterable[_Union[EpochStart, _Mapping]]] = ..., partition_transactions: _Optional[_Iterable[_Union[PartitionTransactions, _Mapping]]] = ..., pending_offsets: _Optional[_Iterable[_Union[PendingOffset, _Mapping]]] = ..., bucket: _Optional[str] = ..., restored_folder: _Optional[bytes] = ..., lost: _Optional[_Iterable[_Union[LostRange, _Mapping]]] = ...) -> None: ...
 
 class PartitionTransactions(_message.Message):
     __slots__ = ("topic_id", "partition", "open", "aborted")
@@ -1203,6 +1221,62 @@ class Stub(_message.Message):
     sizes: _containers.RepeatedScalarFieldContainer[int]
     largest_ms: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, folder: _Optional[bytes] = ..., size: _Optional[int] = ..., index_position: _Optional[int] = ..., block_bytes: _Optional[int] = ..., crcs: _Optional[_Iterable[int]] = ..., planned_after: _Optional[int] = ..., next_base: _Optional[int] = ..., first_append_time_ms: _Optional[int] = ..., last_append_time_ms: _Optional[int] = ..., ends: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., largest_ms: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class BucketManifest(_message.Message):
+    __slots__ = ("cluster", "state", "chain", "term", "serial", "written_ms", "ownership", "releases", "earlier", "foreign")
+    CLUSTER_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    CHAIN_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
+    WRITTEN_MS_FIELD_NUMBER: _ClassVar[int]
+    OWNERSHIP_FIELD_NUMBER: _ClassVar[int]
+    RELEASES_FIELD_NUMBER: _ClassVar[int]
+    EARLIER_FIELD_NUMBER: _ClassVar[int]
+    FOREIGN_FIELD_NUMBER: _ClassVar[int]
+    cluster: str
+    state: StateSnapshot
+    chain: int
+    term: int
+    serial: int
+    written_ms: int
+    ownership: Ownership
+    releases: Releases
+    earlier: _containers.RepeatedScalarFieldContainer[str]
+    foreign: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, cluster: _Optional[str] = ..., state: _Optional[_Union[StateSnapshot, _Mapping]] = ..., chain: _Optional[int] = ..., term: _Optional[int] = ..., serial: _Optional[int] = ..., written_ms: _Optional[int] = ..., ownership: _Optional[_Union[Ownership, _Mapping]] = ..., releases: _Optional[_Union[Releases, _Mapping]] = ..., earlier: _Optional[_Iterable[str]] = ..., foreign: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class Ownership(_message.Message):
+    __slots__ = ("epoch", "runs", "first_index", "is_owner", "is_disputed", "quiet_since_ms", "waiting_since_ms")
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    RUNS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    IS_OWNER_FIELD_NUMBER: _ClassVar[int]
+    IS_DISPUTED_FIELD_NUMBER: _ClassVar[int]
+    QUIET_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    epoch: bytes
+    runs: _containers.RepeatedScalarFieldContainer[str]
+    first_index: int
+    is_owner: bool
+    is_disputed: bool
+    quiet_since_ms: int
+    waiting_since_ms: int
+    def __init__(self, epoch: _Optional[bytes] = ..., runs: _Optional[_Iterable[str]] = ..., first_index: _Optional[int] = ..., is_owner: bool = ..., is_disputed: bool = ..., quiet_since_ms: _Optional[int] = ..., waiting_since_ms: _Optional[int] = ...) -> None: ...
+
+class Releases(_message.Message):
+    __slots__ = ("topic_ids", "stubs", "times_ms", "causes", "replaced")
+    TOPIC_IDS_FIELD_NUMBER: _ClassVar[int]
+    STUBS_FIELD_NUMBER: _ClassVar[int]
+    TIMES_MS_FIELD_NUMBER: _ClassVar[int]
+    CAUSES_FIELD_NUMBER: _ClassVar[int]
+    REPLACED_FIELD_NUMBER: _ClassVar[int]
+    topic_ids: _containers.RepeatedScalarFieldContainer[int]
+    stubs: _containers.RepeatedScalarFieldContainer[int]
+    times_ms: _containers.RepeatedScalarFieldContainer[int]
+    causes: _containers.RepeatedScalarFieldContainer[int]
+    replaced: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_ids: _Optional[_Iterable[int]] = ..., stubs: _Optional[_Iterable[int]] = ..., times_ms: _Optional[_Iterable[int]] = ..., causes: _Optional[_Iterable[int]] = ..., replaced: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SetBucket(_message.Message):
     __slots__ = ("url",)

@@ -44,6 +44,9 @@ class Feature(enum.Enum):
     TIERING = 4, "tiered storage"
     TIMESTAMPS = 4, "LogAppendTime, and timestamps in offset indexes, which an older scrub rejects"
 
+    GRACE_PERIOD = 5, "tiering.grace_period as a cluster-wide setting"
+    LOST_RECORDS = 5, "gaps in place of lost objects"
+
     def __init__(self, level: int, _description: str) -> None:
         self.level = level
 

@@ -103,6 +103,8 @@ class Method(StrEnum):
     USE_KEY = "Cluster/UseKey", 43, _UNARY, _CLUSTER, _ADMIN, _AUDITED
     CHECK_STOP = "Cluster/CheckStop", 29, _UNARY, _CLUSTER, _ADMIN, _READ_ONLY
     UPGRADE = "Cluster/Upgrade", 30, _UNARY, _CLUSTER, _ADMIN, _AUDITED
+    DESCRIBE_TIERING = "Cluster/DescribeTiering", 46, _UNARY, _CLUSTER, _ADMIN
+    CHANGE_TIERING = "Cluster/ChangeTiering", 47, _UNARY, _CLUSTER, _ADMIN, _AUDITED
     LIST_PRODUCERS = "Cluster/ListProducers", 31, _UNARY, _CLUSTER, _ADMIN, _READ_ONLY
     FORGET_PRODUCER = "Cluster/ForgetProducer", 32, _UNARY, _CLUSTER, _ADMIN, _AUDITED
     SUM_SEGMENTS = "Cluster/SumSegments", 33, _STREAM, _CLUSTER, _ADMIN, _READ_ONLY, _PER_NODE

@@ -10,6 +10,7 @@ the caller must change something first, DEADLINE_EXCEEDED if the outcome is unkn
 from __future__ import annotations
 
 from enum import IntEnum, StrEnum
+from typing import Final
 
 
 class Status(IntEnum):
@@ -97,3 +98,7 @@ class Reason(StrEnum):
     WRONG_CLUSTER = "WRONG_CLUSTER", Status.FAILED_PRECONDITION
     UNSUPPORTED = "UNSUPPORTED", Status.UNIMPLEMENTED
     INTERNAL = "INTERNAL", Status.INTERNAL
+
+
+# Metadata of DATA_DAMAGED for a lost object of tiered storage: the offset after its records; 0: unknown.
+LOST_UNTIL: Final = "lost_until"

@@ -1084,6 +1084,100 @@ class UpgradeResponse(_message.Message):
     before: int
     def __init__(self, feature_level: _Optional[int] = ..., before: _Optional[int] = ...) -> None: ...
 
+class DescribeTieringRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class DescribeTieringResponse(_message.Message):
+    __slots__ = ("bucket", "folder", "is_owner", "is_disputed", "adopts_at_ms", "listed", "released", "unlisted", "lost", "gaps")
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
+    FOLDER_FIELD_NUMBER: _ClassVar[int]
+    IS_OWNER_FIELD_NUMBER: _ClassVar[int]
+    IS_DISPUTED_FIELD_NUMBER: _ClassVar[int]
+    ADOPTS_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    LISTED_FIELD_NUMBER: _ClassVar[int]
+    RELEASED_FIELD_NUMBER: _ClassVar[int]
+    UNLISTED_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    bucket: str
+    folder: str
+    is_owner: bool
+    is_disputed: bool
+    adopts_at_ms: int
+    listed: ObjectCount
+    released: ObjectCount
+    unlisted: ObjectCount
+    lost: _containers.RepeatedCompositeFieldContainer[LostObject]
+    gaps: _containers.RepeatedCompositeFieldContainer[OffsetRange]
+    def __init__(self, bucket: _Optional[str] = ..., folder: _Optional[str] = ..., is_owner: bool = ..., is_disputed: bool = ..., adopts_at_ms: _Optional[int] = ..., listed: _Optional[_Union[ObjectCount, _Mapping]] = ..., released: _Optional[_Union[ObjectCount, _Mapping]] = ..., unlisted: _Optional[_Union[ObjectCount, _Mapping]] = ..., lost: _Optional[_Iterable[_Union[LostObject, _Mapping]]] = ..., gaps: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ...) -> None: ...
+
+class ObjectCount(_message.Message):
+    __slots__ = ("objects", "bytes")
+    OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    objects: int
+    bytes: int
+    def __init__(self, objects: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
+
+class LostObject(_message.Message):
+    __slots__ = ("name", "problem", "ranges", "redacted_at")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    RANGES_FIELD_NUMBER: _ClassVar[int]
+    REDACTED_AT_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    problem: str
+    ranges: _containers.RepeatedCompositeFieldContainer[OffsetRange]
+    redacted_at: int
+    def __init__(self, name: _Optional[str] = ..., problem: _Optional[str] = ..., ranges: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., redacted_at: _Optional[int] = ...) -> None: ...
+
+class OffsetRange(_message.Message):
+    __slots__ = ("topic", "partition", "first", "end")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    FIRST_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    partition: int
+    first: int
+    end: int
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., first: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
+
+class ChangeTieringRequest(_message.Message):
+    __slots__ = ("adopt", "purge", "repair")
+    ADOPT_FIELD_NUMBER: _ClassVar[int]
+    PURGE_FIELD_NUMBER: _ClassVar[int]
+    REPAIR_FIELD_NUMBER: _ClassVar[int]
+    adopt: AdoptObjects
+    purge: bool
+    repair: RepairObject
+    def __init__(self, adopt: _Optional[_Union[AdoptObjects, _Mapping]] = ..., purge: bool = ..., repair: _Optional[_Union[RepairObject, _Mapping]] = ...) -> None: ...
+
+class AdoptObjects(_message.Message):
+    __slots__ = ("emptied",)
+    EMPTIED_FIELD_NUMBER: _ClassVar[int]
+    emptied: bool
+    def __init__(self, emptied: bool = ...) -> None: ...
+
+class RepairObject(_message.Message):
+    __slots__ = ("name", "sources", "covered", "accepts_loss")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SOURCES_FIELD_NUMBER: _ClassVar[int]
+    COVERED_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_LOSS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    sources: _containers.RepeatedScalarFieldContainer[str]
+    covered: _containers.RepeatedCompositeFieldContainer[OffsetRange]
+    accepts_loss: bool
+    def __init__(self, name: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., covered: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., accepts_loss: bool = ...) -> None: ...
+
+class ChangeTieringResponse(_message.Message):
+    __slots__ = ("gaps",)
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    gaps: _containers.RepeatedCompositeFieldContainer[OffsetRange]
+    def __init__(self, gaps: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ...) -> None: ...
+
 class MemberMessage(_message.Message):
     __slots__ = ("join", "alive", "commit", "leave", "want", "settle", "extend", "give_back")
     JOIN_FIELD_NUMBER: _ClassVar[int]

@@ -1287,6 +1287,16 @@ class ClusterStub(object):
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.UpgradeRequest.SerializeToString,
                 response_deserializer=quorumlog_dot_proto_dot_service__pb2.UpgradeResponse.FromString,
                 _registered_method=True)
+        self.DescribeTiering = channel.unary_unary(
+                '/quorumlog.v1.Cluster/DescribeTiering',
+                request_serializer=quorumlog_dot_proto_dot_service__pb2.DescribeTieringRequest.SerializeToString,
+                response_deserializer=quorumlog_dot_proto_dot_service__pb2.DescribeTieringResponse.FromString,
+                _registered_method=True)
+        self.ChangeTiering = channel.unary_unary(
+                '/quorumlog.v1.Cluster/ChangeTiering',
+                request_serializer=quorumlog_dot_proto_dot_service__pb2.ChangeTieringRequest.SerializeToString,
+                response_deserializer=quorumlog_dot_proto_dot_service__pb2.ChangeTieringResponse.FromString,
+                _registered_method=True)
         self.ListProducers = channel.unary_unary(
                 '/quorumlog.v1.Cluster/ListProducers',
                 request_serializer=quorumlog_dot_proto_dot_service__pb2.ListProducersRequest.SerializeToString,
@@ -1421,6 +1431,20 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DescribeTiering(self, request, context):
+        """Reports who owns the objects of tiered storage, and which are released, unlisted or lost. It lists the bucket.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ChangeTiering(self, request, context):
+        """Adopts or purges the objects of tiered storage, or repairs a lost one.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListProducers(self, request, context):
         """Lists the named producers and their marks.
         """
@@ -1546,6 +1570,16 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.Upgrade,
                     request_deserializer=quorumlog_dot_proto_dot_service__pb2.UpgradeRequest.FromString,
                     response_serializer=quorumlog_dot_proto_dot_service__pb2.UpgradeResponse.SerializeToString,
+            ),
+            'DescribeTiering': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeTiering,
+                    request_deserializer=quorumlog_dot_proto_dot_service__pb2.DescribeTieringRequest.FromString,
+                    response_serializer=quorumlog_dot_proto_dot_service__pb2.DescribeTieringResponse.SerializeToString,
+            ),
+            'ChangeTiering': grpc.unary_unary_rpc_method_handler(
+                    servicer.ChangeTiering,
+                    request_deserializer=quorumlog_dot_proto_dot_service__pb2.ChangeTieringRequest.FromString,
+                    response_serializer=quorumlog_dot_proto_dot_service__pb2.ChangeTieringResponse.SerializeToString,
             ),
             'ListProducers': grpc.unary_unary_rpc_method_handler(
                     servicer.ListProducers,
@@ -1917,6 +1951,60 @@ class Cluster(object):
             '/quorumlog.v1.Cluster/Upgrade',
             quorumlog_dot_proto_dot_service__pb2.UpgradeRequest.SerializeToString,
             quorumlog_dot_proto_dot_service__pb2.UpgradeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeTiering(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/quorumlog.v1.Cluster/DescribeTiering',
+            quorumlog_dot_proto_dot_service__pb2.DescribeTieringRequest.SerializeToString,
+            quorumlog_dot_proto_dot_service__pb2.DescribeTieringResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ChangeTiering(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/quorumlog.v1.Cluster/ChangeTiering',
+            quorumlog_dot_proto_dot_service__pb2.ChangeTieringRequest.SerializeToString,
+            quorumlog_dot_proto_dot_service__pb2.ChangeTieringResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -28,6 +28,7 @@ class NodeDuty(enum.StrEnum):
     READ_WATCH = enum.auto()
     CATALOGUE = enum.auto()
     TIERING_MONITOR = enum.auto()
+    BUCKET_CHECK = enum.auto()
     KEY_MONITOR = enum.auto()
     KEY_RELOAD = enum.auto()
     AUDIT_WRITER = enum.auto()
@@ -43,7 +44,8 @@ class NodeDuty(enum.StrEnum):
     TRANSACTION_TIMER = enum.auto()
     CLEANER = enum.auto()
     REWRITE = enum.auto()
-    BUCKET_CLAIM = enum.auto()
+    BUCKET_MANIFEST = enum.auto()
+    BUCKET_AUDIT = enum.auto()
     BUCKET_SWEEP = enum.auto()
 
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 from quorumlog.raft.callers import Callers
 from quorumlog.raft.replica import Replica
@@ -14,6 +15,7 @@ class Files:
     def __init__(self, replica: Replica, callers: Callers) -> None:
         self._engine = replica.engine
         self._maintenance = replica.maintenance
+        self._handover = replica.disk_handover
         self._callers = callers
 
     async def replicate(self, files: Sequence[int], timeout_s: float) -> None:
@@ -23,6 +25,15 @@ class Files:
         """
         begin = self._maintenance.archive_replicator.begin
         await self._callers.begin(lambda resolve: begin(files, timeout_s, resolve))
+
+    @contextmanager
+    def freeing_space(self) -> Iterator[None]:
+        """Keep the leadership despite a full disk, while temporary files are written that will free space."""
+        self._handover.is_freeing_space = True
+        try:
+            yield
+        finally:
+            self._handover.is_freeing_space = False
 
     def take_unpublished(self) -> dict[int, int]:
         """Return, then forget, the topics with archive files that were written but never put into use.

@@ -61,6 +61,15 @@ class Corrupt(StorageError):
         self.reason = reason  # field, expected, actual
 
 
+class ObjectLost(Corrupt):
+    """An object of tiered storage is missing or corrupt. No node has a copy."""
+
+    def __init__(self, url: str, position: int, reason: str, stub: int = 0, end: int = 0) -> None:
+        super().__init__(url, position, None, reason)
+        self.stub = stub
+        self.end = end  # of its offsets in the partition that was read; 0: not known
+
+
 class SnapshotLost(Corrupt):
     """Entries before the start of the log were deleted, and no snapshot that covers them is readable."""
 

@@ -143,9 +143,15 @@ which are no longer read from the log. <sum> is the blake2b-8 of the whole file,
 
         <tiering.bucket>/<folder>/<topic id>/<sum of the stub>-<replaces of the stub>.data
 
-    The folder is the cluster's birth id in hex, or, after `restore --tiered`, a hash. It also holds the
-    leader's empty claim, used-by-<birth id>-<term>-<random>, and, if a second cluster was found there,
-    used-by-several-clusters.
+    The folder is the cluster's birth id in hex, or, after `restore --tiered`, a hash. `cluster reset` keeps
+    it. It also holds
+
+        manifest-<raft index>-<random>   the magic QLOGBKT, the message BucketManifest of entry.proto, and
+                                         that message's masked crc (u32)
+        used-by-manifests                shows a node that this is the cluster's bucket. Release 0.3.0 takes
+                                         it for another cluster's claim, and deletes nothing
+        used-by-*                        the empty claims of 0.3.0
+        <topic id>/refill-*              files of a backup, while `tiering repair` runs
 
     After the header come the message Stub of entry.proto and its masked crc (u32). The message has a crc
     for each 4 MiB block of the object's header and bodies, and one for its offset index and footer.
@@ -244,7 +250,8 @@ DIRECTORY_ID_BYTES = 16
 
 ARCHIVE_HEADER = struct.Struct("<8sHHIQQ")
 ARCHIVE_MAGIC = b"QLOGARC\0"
-STUB_MAGIC = b"QLOGSTB\0"  # the same header, then entry_pb2.Stub and its SUM; see archive/stub.py
+BUCKET_MANIFEST_MAGIC = b"QLOGBKT\0"  # then entry_pb2.BucketManifest and its SUM
+STUB_MAGIC = b"QLOGSTB\0"  # the same header, then entry_pb2.Stub and its SUM; see tiering/stub.py
 ARCHIVE_HEADER_BYTES = ARCHIVE_HEADER.size + 4
 ARCHIVE_FOOTER = struct.Struct("<Q")
 ARCHIVE_FOOTER_BYTES = ARCHIVE_FOOTER.size + 4

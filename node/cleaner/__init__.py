@@ -6,14 +6,10 @@
     planner.py           decides, without I/O: trim, drop, move or compact
     layout.py            chooses which archive files to retain and which to rewrite
     compaction_steps.py  chooses the partitions that a compaction rewrites next
-    tiering.py           chooses what tiered topics upload and download next
-    local_window.py      finds what is beyond a topic's local retention, for the survey and the monitor
     plan.py              the planner's output
     rewriter.py          writes archive files, copies them to a majority, and publishes them in the log
     rewrite_process.py   runs the child process that writes them
     cleaner.py           the loop: survey, plan, execute; and the alarm when it is blocked or falls behind
-    sweeper.py           deletes obsolete objects from the bucket
-    tiering_monitor.py   on every node: the figures and alarms of tiered storage
 
 Terms: to *trim* a partition is to advance its start offset. To *drop* a segment is to delete it. To *move*
 records is to copy them from the shared log to their topic's *archive files*. A *purge* erases the bytes of

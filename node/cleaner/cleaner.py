@@ -18,22 +18,24 @@ from quorumlog.node.cleaner.facts import Facts
 from quorumlog.node.cleaner.plan import Plan, Rewrite
 from quorumlog.node.cleaner.rewriter import Rewriter, run_each
 from quorumlog.node.cleaner.survey import Survey
-from quorumlog.node.cleaner.sweeper import Sweeper
-from quorumlog.node.config.node_config import LogConfig
+from quorumlog.node.config.node_config import Config
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.tiering import transfers
+from quorumlog.node.tiering.custody import Custody
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.tasks import NodeDuty, Supervised
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
-from quorumlog.storage.errors import StorageError
+from quorumlog.storage.errors import StorageError, StoreUnavailable
 
 logger = logging.getLogger(__name__)
 
 PAUSE_S: Final = 1.0  # between two passes
 REST_PAUSES: Final = 10  # the backoff after a topic's rewrite fails, at least as long as the attempt took
-OUTAGE_S: Final = 300.0  # more backoff while the store is down: a transfer starts a process and reads a file
+MANIFEST_S: Final = 2.0  # how long the deletion of segments waits for the manifest in the bucket
+UPLOAD_MANIFEST_S: Final = 60.0  # likewise an upload, which then fails
 BLOCKED_S: Final = 60.0  # before the alarm is raised; longer than a lagging follower may delay a drop
 _SHARE: Final = 20  # a slow survey is followed by a pause this many times as long
 _PARTITIONS_MAX: Final = 4_096  # in one entry
@@ -45,11 +47,16 @@ _GAP_S: Final = 20.0  # the most that counts between two samples: the process ma
 class Cleaner:
     """Runs retention, compaction and redaction on the leader, and raises an alarm if they are blocked."""
 
-    def __init__(self, raft_group: RaftGroup, config: LogConfig) -> None:
+    def __init__(self, raft_group: RaftGroup, config: Config) -> None:
         self.stats = CleanerStats()
         self._raft_group = raft_group
         self._config = config
         self._term: _Term | None = None
+
+    @property
+    def custody(self) -> Custody | None:
+        """The care for the objects of tiered storage, while this node leads a cluster that has a bucket."""
+        return None if self._term is None else self._term.current_custody()
 
     async def lead(self) -> None:
         """Run cleaning passes until cancelled."""
@@ -67,16 +74,16 @@ class Cleaner:
 class _Term:
     """The cleaner's state during one term of this node's leadership."""
 
-    def __init__(self, raft_group: RaftGroup, config: LogConfig, stats: CleanerStats) -> None:
+    def __init__(self, raft_group: RaftGroup, config: Config, stats: CleanerStats) -> None:
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._log = raft_group.log
-        self._config = config
+        self._node_config, self._config = config, config.log
         self._stats = stats
-        self._survey = Survey(raft_group, config.segment_bytes)
-        self._sweeper = Sweeper(raft_group, stats)
-        self._rewriter = Rewriter(raft_group, config.clean_bytes_per_s, stats)
+        self._survey = Survey(raft_group, config.log.segment_bytes)
+        self._custody: Custody | None = None
+        self._rewriter = Rewriter(raft_group, config.log.clean_bytes_per_s, stats)
         self._loop = asyncio.get_running_loop()
         self._woken = asyncio.Event()  # something has changed that allows the next step
         self._pause_s = 0.0
@@ -94,9 +101,24 @@ class _Term:
     def stop(self) -> None:
         if self._round is not None:
             self._round.cancel()
-        self._sweeper.stop()
+        if self._custody is not None:
+            self._custody.stop()
         self._stats.transfer_problem = ""
         self._report([])
+
+    def current_custody(self) -> Custody | None:
+        machine = self._machine
+        if self._custody is not None and self._custody.url != machine.tiering.bucket:
+            self._custody.stop()
+            self._custody = None
+        if (
+            self._custody is None
+            and machine.tiering.bucket
+            and machine.birth_id
+            and self._raft_group.may_tier
+        ):
+            self._custody = Custody(self._raft_group, self._node_config)
+        return self._custody
 
     async def repeat(self) -> None:
         while True:
@@ -119,7 +141,8 @@ class _Term:
 
     async def _pass(self) -> list[str]:
         """Run one cleaning pass, and return the problems that block the cleaner."""
-        self._sweeper.poll()
+        if custody := self.current_custody():
+            custody.poll()
         if self._config.clean_bytes_per_s and not self._busy:
             await self._rewriter.abandon_unpublished()
         rewinds = tuple(self._machine.clock_changes.rewinds)
@@ -131,8 +154,14 @@ class _Term:
         self._pause_s += _SHARE * (self._loop.time() - began_s)
         blockers = [*plan.blockers, *self._survey.problems, *(why for why, _ in self._failures.values())]
         blockers += self._rewriter.problems
-        if facts.purges and (problem := self._stats.transfer_problem or self._stats.delete_problem):
+        problem = self._stats.transfer_problem or (custody.problem if custody else "")
+        if facts.purges and problem:
             blockers.insert(0, f"redacted or deleted records remain: {problem}")
+        is_uploading = any(each.upload_bytes for each in plan.rewrites)  # first: repairs need disk space
+        if custody and not (facts.busy or facts.why_no_rewrites or is_uploading):
+            repair = custody.repairs.next_rewrite(facts)
+            if repair is not None and repair.topic.topic_id not in plan.releases:
+                plan.rewrites = [repair]
         if not (facts.busy or facts.is_store_resting or plan.rewrites):
             self._stats.transfer_problem = ""  # nothing is left to retry
         blockers += self._raft_group.backup_leases.problems
@@ -162,6 +191,8 @@ class _Term:
             logger.info("rewriting topic %d to erase the records of aborted transactions", topic_id)
             operations.append(entry_pb2.Operation(redact=entry_pb2.Redact(topic_id=topic_id, rewrites=True)))
         if plan.drop is not None:
+            if self._custody is not None:  # a restarted cluster recognizes its manifest by that one's entry
+                await self._custody.keeper.flush(plan.drop.base, MANIFEST_S)
             logger.info("advancing the log start index to %d", plan.drop.base)
             move = entry_pb2.MoveLogStart(
                 raft_index=plan.drop.base,
@@ -177,7 +208,7 @@ class _Term:
         refused = (each for each, refusal in zip(operations, refusals, strict=True) if refusal is not None)
         if plan.rewrites and not any(each.HasField("move_starts") for each in refused):
             self._busy = frozenset(each.topic.topic_id for each in plan.rewrites)
-            self._round = self._consensus.supervisor.once(NodeDuty.REWRITE, self._rewrite(plan))
+            self._round = self._consensus.supervisor.once(NodeDuty.REWRITE, self._rewrite(plan, facts))
             self._round.task.add_done_callback(self._round_ended)
         if plan.rolls:
             nothing = proposal_of(self._raft_group, [entry_pb2.Operation(move_starts=entry_pb2.MoveStarts())])
@@ -191,11 +222,15 @@ class _Term:
         facts.is_backing_up = self._raft_group.backup_leases.is_held
         facts.why_no_rewrites = self._why_no_rewrites()
         facts.rewrite_bytes_per_s = self._config.clean_bytes_per_s
-        facts.busy, facts.is_erasing = busy, self._sweeper.is_erasing
+        facts.busy = busy
+        facts.is_erasing = bool(
+            self._custody and (self._custody.sweeper.erasures() or any(self._finished_redactions()))
+        )
         facts.resting = {each for each, (_, retry_at) in self._failures.items() if retry_at > looked_s}
         facts.compacted_at, facts.moved_at = self._compacted_at, self._moved_at
-        retry_at = self._store_retry_at + (OUTAGE_S if self._sweeper.is_store_down else 0)
-        facts.is_store_resting, facts.was_uploading = retry_at > looked_s, self._was_uploading
+        is_down = bool(self._custody and self._custody.keeper.problem)
+        facts.is_store_resting = is_down or self._store_retry_at > looked_s
+        facts.was_uploading = self._was_uploading
         return facts
 
     def _why_no_rewrites(self) -> str:
@@ -222,32 +257,51 @@ class _Term:
                 if (
                     is_removed
                     and redactions.is_done(topic_id, index)
-                    and self._sweeper.is_erased(topic_id, index)
+                    and (self._custody is None or self._custody.sweeper.is_erased(topic_id, index))
                 ):
                     through = index if self._machine.has(Feature.REDACTION_ROUNDS) else 0
                     done = entry_pb2.Redact(topic_id=topic_id, done=True, through=through)
                     yield entry_pb2.Operation(redact=done)
                     break
 
-    async def _rewrite(self, plan: Plan) -> None:
+    async def _rewrite(self, plan: Plan, facts: Facts) -> None:
         began_s = self._loop.time()
         try:
-            failures = await self._rewriter.rewrite(plan.rewrites, plan.keep_free_bytes)
+            if any(each.upload_bytes for each in plan.rewrites):
+                failures = await self._upload(plan, facts)
+            else:
+                failures = await self._rewriter.rewrite(plan.rewrites, plan.keep_free_bytes)
         except Exception as error:  # noqa: BLE001 - the topics back off, whatever the cause
             if not isinstance(error, RaftError | StorageError | OSError):
                 self._consensus.supervisor.report(NodeDuty.REWRITE, error)
             failures = dict.fromkeys(self._busy, str(error))
         now_s = self._loop.time()
         retry_at = now_s + max(REST_PAUSES * PAUSE_S, now_s - began_s)
-        self._note_transfers([each for each in plan.rewrites if each.remote_bytes], failures, retry_at)
+        for piece in plan.rewrites[0].layout.pieces:
+            if piece.refill is not None and self._custody is not None:
+                problem = failures.pop(plan.rewrites[0].topic.topic_id, "")
+                self._custody.repairs.finish(piece.files[0].sum, problem)
+        self._note_transfers(
+            [x for x in plan.rewrites if x.remote_bytes or x.upload_bytes], failures, retry_at
+        )
         self._note(plan.rewrites, failures, retry_at)
-        self._was_uploading = any(piece.uploads for piece in plan.rewrites[0].layout.pieces)
+        self._was_uploading = any(x.uploads and not x.takes_log for x in plan.rewrites[0].layout.pieces)
         if plan.rewrites[0].compaction is not None or plan.rewrites[0].layout.progress is not None:
             self._compacted_at = self._machine.applied_index
         elif not self._was_uploading:
             self._moved_at = self._machine.applied_index
         self._busy, self._round = frozenset(), None
         self._woken.set()
+
+    async def _upload(self, plan: Plan, facts: Facts) -> dict[int, str]:
+        """Run a round with uploads. A manifest precedes them, which also proves the bucket right."""
+        if (custody := self.current_custody()) is None:
+            raise StoreUnavailable("tiering.bucket is not set")
+        if not await custody.keeper.flush(self._machine.applied_index, UPLOAD_MANIFEST_S):
+            raise StoreUnavailable(custody.keeper.problem or f"{custody.url}: no response")
+        is_limited = self._config.is_clean_rate_given or not transfers.is_catching_up(facts, plan.rewrites)
+        with self._consensus.files.freeing_space():
+            return await self._rewriter.rewrite(plan.rewrites, plan.keep_free_bytes, is_limited=is_limited)
 
     def _round_ended(self, task: asyncio.Task[None]) -> None:
         if self._round is not None and self._round.task is task:  # it has failed

@@ -17,5 +17,3 @@ class CleanerStats:
     waiting_bytes: int = 0  # bytes of compacted topics in sealed segments that await compaction
     # Tiered storage, while this node leads.
     transfer_problem: str = ""  # why the last upload, or rewrite of remote files, failed
-    delete_problem: str = ""  # why obsolete objects cannot be deleted
-    is_deleting: bool = False  # objects are known to be obsolete, and are not deleted yet

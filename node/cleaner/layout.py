@@ -9,7 +9,7 @@ from operator import ge, gt
 from typing import Final, NamedTuple
 
 from quorumlog.node.cleaner.facts import File, TopicFacts
-from quorumlog.node.cleaner.plan import Layout, Piece
+from quorumlog.node.cleaner.plan import Layout, Piece, Refill
 from quorumlog.node.machine.archive.archives import MAX_FILES
 from quorumlog.storage.archive.archived_topic import ArchivedTopic, CompactionProgress
 
@@ -129,6 +129,13 @@ def uploaded(topic: TopicFacts, files: Sequence[File]) -> Layout:
     archived = topic.archived
     pairs = zip(archived.files, archived.sizes, strict=True)
     return _unchanged(archived, [pieces.get(sum_, (sum_, size)) for sum_, size in pairs])
+
+
+def refilled(topic: TopicFacts, file: File, starts: Sequence[int], refill: Refill) -> Layout:
+    """Plan to replace the stub of a lost object with a local file."""
+    piece, archived = Piece((file,), starts, takes_log=False, refill=refill), topic.archived
+    pairs = zip(archived.files, archived.sizes, strict=True)
+    return _unchanged(archived, [piece if pair[0] == file.sum else pair for pair in pairs])
 
 
 def untrimmed(topic: TopicFacts, files: Mapping[int, File]) -> list[File]:

@@ -7,7 +7,15 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from quorumlog.node.cleaner.facts import File, TopicFacts
+from quorumlog.proto import entry_pb2
 from quorumlog.storage.archive.archived_topic import CompactionProgress
+
+
+class Refill(NamedTuple):
+    """Where the records of a lost object come from, and which of them stay lost."""
+
+    objects: tuple[str, ...]
+    gaps: tuple[entry_pb2.LostRange, ...]
 
 
 class Piece(NamedTuple):
@@ -17,7 +25,9 @@ class Piece(NamedTuple):
     starts: Sequence[int]  # by partition: the first offset to keep
     takes_log: bool  # whether it includes the topic's records in the log, up to Layout.log_end
     partitions: range | None = None  # None: all
-    uploads: bool = False  # its one file moves to the object store unchanged, and the new file is a stub
+    # The new files are stubs. With `takes_log`, the result is uploaded; otherwise its one file is, unchanged.
+    uploads: bool = False
+    refill: Refill | None = None  # its one file is a stub whose object is lost
 
 
 class Layout(NamedTuple):
@@ -55,12 +65,12 @@ class Rewrite(NamedTuple):
     layout: Layout
     undo: Layout | None = None  # for the files of the topic's undo
     compaction: Compaction | None = None
+    upload_bytes: int = 0
 
     @property
     def remote_bytes(self) -> int:
-        """The size of the files that it uploads or downloads."""
-        pieces = self.layout.pieces
-        return sum(file.size for piece in pieces for file in piece.files if piece.uploads or file.is_remote)
+        """The size of the files that it downloads."""
+        return sum(file.size for piece in self.layout.pieces for file in piece.files if file.is_remote)
 
 
 class Drop(NamedTuple):

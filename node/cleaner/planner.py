@@ -9,7 +9,7 @@
   that none is left. It starts when the state machine holds too many aborted ranges.
 - The files that a compaction replaced are kept for a while, so that it can be undone. The log's limits do not
   delete them, except that below feature level 3 they may delete replaced segments.
-- A remote file counts as an archive file for every limit. tiering.py has the rules for the object store.
+- A remote file counts as an archive file for every limit. See also tiering/transfers.py.
 """
 
 from __future__ import annotations
@@ -21,11 +21,12 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from quorumlog.node.cleaner import compaction_steps, layout, tiering
+from quorumlog.node.cleaner import compaction_steps, layout
 from quorumlog.node.cleaner.facts import Facts, Segment, TopicFacts
 from quorumlog.node.cleaner.layout import LoggedRecords, highest
 from quorumlog.node.cleaner.plan import Compaction, Drop, Plan, Rewrite
 from quorumlog.node.machine.transaction_index import MAX_RANGES
+from quorumlog.node.tiering import transfers
 from quorumlog.proto.features import ADVICE, Feature
 
 LEAST_PART: Final = 100  # trim only when at least 1% of a partition goes, or each pass would add an entry
@@ -69,7 +70,7 @@ def plan(facts: Facts) -> Plan:
         moves = _moves(_after(facts, result), result, is_limit_waiting=is_limit_waiting)
         _choose(facts, result, [] if is_held else compactions, moves)
         uploads = (
-            [] if facts.why_no_rewrites else tiering.uploads(facts, partial(_is_free, facts, result=result))
+            [] if facts.why_no_rewrites else transfers.uploads(facts, partial(_is_free, facts, result=result))
         )
         if uploads and not (result.rewrites and facts.was_uploading):  # they alternate with other rewrites
             result.rewrites, result.keep_free_bytes = uploads, 0
@@ -145,7 +146,19 @@ def _replay_bytes(facts: Facts) -> int:
 
 
 def _keep_free_bytes(facts: Facts) -> int:
+    if _is_uploading_on_small_disk(facts):
+        return _safe_bytes(facts) // 8  # the files take their space only briefly
     return min(KEEP_FREE_BYTES, facts.free_bytes // 2)
+
+
+def _is_uploading_on_small_disk(facts: Facts) -> bool:
+    is_small = facts.free_bytes - facts.reserve_bytes < STEP_BYTES
+    return is_small and not facts.is_store_resting and bool(transfers.due_base(facts))
+
+
+def _safe_bytes(facts: Facts) -> int:
+    """Return the free space that producers cannot take during a round."""
+    return min(facts.free_bytes, facts.reserve_bytes)
 
 
 def _is_expired(facts: Facts, last_ms: int, newer_bytes: int) -> bool:
@@ -406,7 +419,7 @@ def _moves(facts: Facts, result: Plan, *, is_limit_waiting: bool) -> list[Rewrit
     moves: list[Rewrite] = []
     rewritten_bytes = 0
     # A remote file takes space twice while it is rewritten.
-    download_bytes = min(tiering.STEP_BYTES, (facts.free_bytes - _keep_free_bytes(facts)) // 2)
+    download_bytes = min(transfers.STEP_BYTES, (facts.free_bytes - _keep_free_bytes(facts)) // 2)
     for topic in facts.topics.values():
         is_wanted = only is None or topic.topic_id in only
         own, undone = (each.get(topic.topic_id) if is_wanted else None for each in (logged, undo_logged))
@@ -437,17 +450,17 @@ def _move(
     is_returning = bool(archived.remote) and not topic.settings.is_tiered
     if logged is None and archived.redacted_through >= index and not (moves_undo or is_returning):
         return None
-    allowed_bytes = tiering.download_bytes(facts, topic, download_bytes)
+    allowed_bytes = transfers.download_bytes(facts, topic, download_bytes)
     own = layout.moved(topic, archived, facts.files, logged, STEP_BYTES, allowed_bytes)
     undone = layout.moved(topic, undo, facts.files, undo_logged, STEP_BYTES) if undo and moves_undo else None
     if own is None or (moves_undo and undone is None):
         result.blockers.append(_corrupt(topic))
         return None
     if archived.remote and own == layout.unchanged(archived) and archived.raft_index >= index and not undone:
-        if tiering.lacks_space(facts, topic):
+        if transfers.lacks_space(facts, topic):
             result.blockers.append(f"topic {topic.name}: not enough disk space to download a remote file")
         return None
-    return Rewrite(topic, own, undone)
+    return transfers.with_upload(facts, Rewrite(topic, own, undone), logged)
 
 
 def _to_empty(facts: Facts, result: Plan) -> Sequence[Segment]:
@@ -487,11 +500,11 @@ def _worthwhile_base(facts: Facts) -> int:
 
 def _tiered_base(facts: Facts) -> int:
     """Return the Raft index up to which the next round archives segments for tiered topics, or 0."""
-    due_base, found, size = tiering.due_base(facts), 0, 0
+    due_base, found, size = transfers.due_base(facts), 0, 0
     for group in _groups(facts.oldest_segments) if due_base else ():
         size += sum(segment.size for segment in group)
         is_kept = facts.log_bytes - size < _replay_bytes(facts)
-        if is_kept or group[-1].next_base > due_base or (found and size > tiering.STEP_BYTES):
+        if is_kept or group[-1].next_base > due_base or (found and size > transfers.STEP_BYTES):
             break
         found = group[-1].next_base
     return found
@@ -500,10 +513,11 @@ def _tiered_base(facts: Facts) -> int:
 def _fitting(facts: Facts, segments: Sequence[Segment], result: Plan) -> Sequence[Segment]:
     """Return as many of these segments, from the first on, as can be archived in the free disk space."""
     room = facts.free_bytes - _keep_free_bytes(facts)
+    at_risk = facts.free_bytes - _safe_bytes(facts) if _is_uploading_on_small_disk(facts) else 0
     count = 0
     for group in _groups(segments):
         size = sum(each.size for found in _logged(facts, group) for each in found.values())
-        if size > room:
+        if size > room - (at_risk if count else 0):
             if not count:
                 result.blockers.append(
                     f"not enough disk space to archive {size:,} live bytes and delete the oldest segment"

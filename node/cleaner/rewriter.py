@@ -41,6 +41,7 @@ SPREAD_S: Final = 120.0  # the timeout for copying files to a majority without p
 # Then the files are abandoned: the other nodes may lack space for them, which a smaller rewrite can free.
 SPREAD_ATTEMPTS: Final = 5
 _RETRY_S: Final = 1.0
+_UNLIMITED: Final = 10**12  # bytes per second
 _AT_ONCE: Final = 200  # commands per batch; applying them blocks the event loop for a few milliseconds
 
 _Written: TypeAlias = tuple[Rewrite, list[RewriteResult]]
@@ -101,7 +102,9 @@ class Rewriter:
         """
         return self._machine.has(Feature.ARCHIVED_UNDO)
 
-    async def rewrite(self, rewrites: Sequence[Rewrite], keep_free_bytes: int = 0) -> dict[int, str]:
+    async def rewrite(
+        self, rewrites: Sequence[Rewrite], keep_free_bytes: int = 0, *, is_limited: bool = True
+    ) -> dict[int, str]:
         """Write, replicate and commit the planned archive files. Return error messages by topic id.
 
         Raises StorageError, OSError, raft.errors.
@@ -112,9 +115,8 @@ class Rewriter:
             orders.append([order async for order in self._orders(rewrite, keep_free_bytes)])
             await yield_now()
         flat = [order for each in orders for order in each]
-        outcomes = iter(
-            await rewrite_process.run_rewrites(self._log, flat, self._bytes_per_s) if flat else ()
-        )
+        bytes_per_s = self._bytes_per_s if is_limited else _UNLIMITED
+        outcomes = iter(await rewrite_process.run_rewrites(self._log, flat, bytes_per_s) if flat else ())
         failures: dict[int, str] = {}
         written: list[_Written] = []
         for rewrite, own in zip(rewrites, orders, strict=True):
@@ -138,7 +140,7 @@ class Rewriter:
             for piece in layout.pieces if layout else ():
                 assert layout is not None
                 assert archived is not None
-                if piece.uploads:
+                if piece.uploads and not piece.takes_log:
                     yield self._upload(topic, piece.files[0])
                     continue
                 ends = await self._raft_group.reader.look_up(partial(self._ends, rewrite, layout, piece))
@@ -148,7 +150,7 @@ class Rewriter:
                 yield RewriteRequest(
                     topic.topic_id,
                     topic.archived.raft_index,
-                    tuple(file.sum for file in piece.files),
+                    () if piece.refill else tuple(file.sum for file in piece.files),
                     self._segments(archived, layout) if piece.takes_log else (),
                     layout.log_end if piece.takes_log else max(file.next_base for file in piece.files),
                     extents,
@@ -170,8 +172,11 @@ class Rewriter:
                     with_timestamps=self._machine.has(Feature.TIMESTAMPS),
                     aborted=aborted,
                     bucket=self._machine.tiering.bucket
-                    if any(file.is_remote for file in piece.files)
+                    if piece.uploads or any(file.is_remote for file in piece.files)
                     else "",
+                    uploads_to=self._machine.object_folder.hex() if piece.uploads else "",
+                    object_bytes=topic.window.object_bytes,
+                    objects=piece.refill.objects if piece.refill else (),
                 )
                 if aborted:
                     await yield_now()
@@ -258,10 +263,8 @@ class Rewriter:
         refusals = await run_each(self._raft_group, operations)
         for (rewrite, rewritten), change, refusal in zip(written, changes, refusals, strict=True):
             if refusal is None and change.uploaded:
-                size = rewrite.remote_bytes
-                logger.info(
-                    "topic %s: uploaded %d file(s), %d bytes", rewrite.topic.name, len(rewritten), size
-                )
+                count, size = len(change.uploaded), rewrite.upload_bytes
+                logger.info("topic %s: uploaded %d file(s), %d bytes", rewrite.topic.name, count, size)
             elif refusal is None and rewritten:
                 done = "compacted" if rewrite.compaction else "archived"
                 size = sum(sum(each.sizes) for each in rewritten)
@@ -282,9 +285,9 @@ class Rewriter:
         topic, results = rewrite.topic, iter(rewritten)
         change = entry_pb2.ArchiveTopic(topic_id=topic.topic_id, replaces=topic.archived.raft_index)
         _fill(change, rewrite.layout, results)
-        if any(piece.uploads for piece in rewrite.layout.pieces):  # then all are uploads
-            change.uploaded.extend(file for each in rewritten for file in each.files)
-            change.bucket = bucket
+        change.uploaded.extend(file for each in rewritten for file in each.uploaded)
+        change.bucket = bucket if change.uploaded else ""
+        change.lost.extend(gap for each in rewrite.layout.pieces if each.refill for gap in each.refill.gaps)
         if rewrite.undo is not None:
             _fill(change.undo, rewrite.undo, results)
         if rewrite.compaction is not None:

@@ -46,6 +46,7 @@ _SECTIONS = {
     "kafka": "Kafka clients",
     "log": "the log",
     "encryption": "the log",
+    "tiering": "the log",
     "raft": "elections",
     "limits": "limits",
     "tls": "TLS and permissions",
@@ -110,6 +111,7 @@ class LogConfig:
     scrub_bytes_per_s: int | None  # 0: never; None: derived from the size and the period
     scrub_period_s: float
     clean_bytes_per_s: int  # 0: this node compacts nothing
+    is_clean_rate_given: bool = False  # the default does not limit uploads that have fallen behind
 
 
 @dataclass(frozen=True, slots=True)
@@ -492,10 +494,12 @@ class _Builder:
                 self._required("log.replay_bytes", int),
                 self._required("log.reclaim_within", float),
                 self._required("log.clean_undo", float),
+                self._required("tiering.grace_period", float),
             ),
             scrub_bytes_per_s=None if scrub_mb_per_s is None else 10**6 * scrub_mb_per_s,
             scrub_period_s=scrub_period_s,
             clean_bytes_per_s=10**6 * self._required("log.clean_mb_per_s", int),
+            is_clean_rate_given="log.clean_mb_per_s" in self._given,
         )
 
     def _limits(self) -> Limits:

@@ -20,6 +20,7 @@ class RetentionLimits:
     reclaim_within_s: float = DAY_S  # the delay before erasing a deleted topic's bytes begins
     # How long a compaction can be undone; the removed records stay on disk until then.
     clean_undo_s: float = 3_600.0
+    grace_period_s: float = 7 * DAY_S  # of tiered storage: before a deletion, and before an adoption
 
     @property
     def any(self) -> bool:
@@ -37,4 +38,5 @@ class RetentionLimits:
             limits.get(entry_pb2.LOG_REPLAY_BYTES, self.replay_bytes),
             seconds.get(entry_pb2.LOG_RECLAIM_WITHIN_MS, self.reclaim_within_s),
             seconds.get(entry_pb2.LOG_CLEAN_UNDO_MS, self.clean_undo_s),
+            seconds.get(entry_pb2.LOG_TIERING_GRACE_MS, self.grace_period_s),
         )

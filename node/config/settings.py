@@ -153,6 +153,12 @@ _TABLE = (
         "log.clean_mb_per_s", parse_count, "32", "maximum compaction rate in MB/s; 0 disables compaction"
     ),
     Setting("log.scrub_period", parse_duration, "24h", "minimum time between checksum scans of the log"),
+    Setting(
+        "tiering.grace_period",
+        parse_duration,
+        "7d",
+        "how long released objects stay in the bucket, and how long a restarted cluster waits to adopt them",
+    ),
     Setting("encryption.key_file", parse_text, None, "file with the keys that encrypt records on disk"),
     Setting("encryption.key_command", parse_text, None, "shell command that prints the encryption keys"),
     Setting("limits.record_bytes", parse_size, "1MiB", "maximum size of a record"),

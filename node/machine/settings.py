@@ -16,6 +16,10 @@ from quorumlog.proto.reason import Reason
 
 MAX_QUOTAS: Final = 1_000
 MAX_CLIENTS_BYTES: Final = 249
+LIMIT_FEATURES: Final[Mapping[int, Feature]] = {
+    entry_pb2.LOG_GROUP_EXPIRY_MS: Feature.CAPACITY,
+    entry_pb2.LOG_TIERING_GRACE_MS: Feature.GRACE_PERIOD,
+}
 
 
 class Quota(NamedTuple):
@@ -79,7 +83,7 @@ class Settings(Part):
         return QuotaSet(quota.clients)
 
     def _check_limit(self, setting: entry_pb2.SetLogLimit, _context: Context) -> Refused | None:
-        is_too_new = setting.limit == entry_pb2.LOG_GROUP_EXPIRY_MS and not self._level.has(Feature.CAPACITY)
+        is_too_new = setting.limit in LIMIT_FEATURES and not self._level.has(LIMIT_FEATURES[setting.limit])
         if is_too_new or setting.limit not in entry_pb2.LogLimit.values():
             return Refused(Reason.BAD_REQUEST, f"unknown cluster-wide retention setting: {setting.limit}")
         return None

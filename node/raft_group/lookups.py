@@ -12,8 +12,8 @@ from typing import Final
 
 from quorumlog.node.raft_group.conversion import AppendTimes
 from quorumlog.node.raft_group.reader import Reader, TopicPartition
-from quorumlog.node.raft_group.remote_cache import RemoteBatchFile
 from quorumlog.node.raft_group.yield_budget import yield_now
+from quorumlog.node.tiering.remote_cache import RemoteBatchFile
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.storage.archive.archived_topic import ArchivedTopic

@@ -13,7 +13,7 @@ from typing import Final
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import batch, service_pb2
-from quorumlog.proto.reason import Reason
+from quorumlog.proto.reason import LOST_UNTIL, Reason
 from quorumlog.raft.base import errors as raft_errors
 from quorumlog.storage import errors as storage_errors
 from quorumlog.storage.quarantine import SealedFile
@@ -100,6 +100,8 @@ def failure_for(refused: Refused) -> service_pb2.Failure:
 
 def _damaged(error: storage_errors.Corrupt) -> Refused:
     where: dict[str, object] = {"file": error.file, "position": error.position, "entry": error.entry}
+    if isinstance(error, storage_errors.ObjectLost):
+        where[LOST_UNTIL] = error.end
     file = SealedFile.named(error.file)
     if file is not None:
         where["segment"] = file.base

@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import Any, Protocol
 
 from quorumlog.node.cleaner.cleaner import Cleaner
-from quorumlog.node.cleaner.tiering_monitor import TieringMonitor
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.access import AccessService
@@ -15,7 +14,6 @@ from quorumlog.node.service.appending.produce_stream import ProduceStreams
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import TransactService
 from quorumlog.node.service.appending.transaction_timer import TransactionTimer
-from quorumlog.node.service.bucket_setting import BucketSetting
 from quorumlog.node.service.call import Handler, WriteRouter, handlers_of
 from quorumlog.node.service.capacity_monitor import CapacityMonitor
 from quorumlog.node.service.clock_monitor import ClockMonitor
@@ -32,8 +30,11 @@ from quorumlog.node.service.per_node import DiagnosisService, SegmentChecksums, 
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.node.service.settings import QuotaService, SettingsService
 from quorumlog.node.service.throttle import Throttle
+from quorumlog.node.service.tiering import TieringService
 from quorumlog.node.service.topics import TopicService
 from quorumlog.node.service.upgrade import UpgradeService
+from quorumlog.node.tiering.bucket_setting import BucketSetting
+from quorumlog.node.tiering.monitor import TieringMonitor
 from quorumlog.proto.methods import Method
 from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.status import Role
@@ -106,12 +107,14 @@ class Services:
         self.queues = QueueInspection(raft_group, group_manager.queues, router)
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
         self.fetch = FetchService(raft_group, throttle)
-        self.topics = TopicService(raft_group, router, is_auditing=config.audit_topic_bytes is not None)
+        self.cleaner = Cleaner(raft_group, config)
+        self.topics = TopicService(
+            raft_group, router, self.cleaner, is_auditing=config.audit_topic_bytes is not None
+        )
         self.groups = GroupService(raft_group, router)
         self.group_streams = GroupStreams(raft_group, group_manager, router)
         keys = KeyService(raft_group, router, statuses)
-        self.cleaner = Cleaner(raft_group, config.log)
-        self.tiering_monitor = TieringMonitor(raft_group, config.log, self.cleaner.stats)
+        self.tiering_monitor = TieringMonitor(raft_group, config.log, self.cleaner)
         self.classic = ClassicManager(raft_group)
         self._capacity = CapacityMonitor(raft_group)
         self.leader_tasks = LeaderTasks(
@@ -139,7 +142,8 @@ class Services:
             DelayService(raft_group, router),
             DiagnosisService(config.data),
             AccessService(raft_group, router),
-            SettingsService(raft_group, router, config, BucketSetting(raft_group, self.cleaner.stats)),
+            SettingsService(raft_group, router, config, BucketSetting(raft_group, self.cleaner)),
+            TieringService(raft_group, router, self.cleaner),
             QuotaService(raft_group, router),
         )
         assert handlers.keys() == set(Method), f"no handler for {set(Method) - handlers.keys()}"

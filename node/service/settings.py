@@ -12,16 +12,17 @@ from quorumlog.node.config.node_config import Config, ShownSetting
 from quorumlog.node.config.parse import BadValue, duration_text, size_text
 from quorumlog.node.config.settings import SETTINGS
 from quorumlog.node.machine.bucket import BUCKET
+from quorumlog.node.machine.settings import LIMIT_FEATURES
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal, require
 from quorumlog.node.raft_group.session_tokens import raft_index_after, token_at
 from quorumlog.node.service.authorization import audit_request
-from quorumlog.node.service.bucket_setting import BucketSetting
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.clock_monitor import rewind
 from quorumlog.node.service.group.expiry import UNUSED_MS
+from quorumlog.node.tiering.bucket_setting import BucketSetting
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
@@ -36,6 +37,7 @@ LIMITS: Final[Mapping[str, entry_pb2.LogLimit]] = {
     "log.reclaim_within": entry_pb2.LOG_RECLAIM_WITHIN_MS,
     "log.replay_bytes": entry_pb2.LOG_REPLAY_BYTES,
     "log.clean_undo": entry_pb2.LOG_CLEAN_UNDO_MS,
+    "tiering.grace_period": entry_pb2.LOG_TIERING_GRACE_MS,
 }
 DEFAULT: Final = "default"  # the nodes' configurations apply again
 NONE: Final = "none"  # no limit
@@ -163,6 +165,8 @@ class SettingsService:
             if key == BUCKET:
                 return self._bucket.operation(value)
             if key in LIMITS:
+                if feature := LIMIT_FEATURES.get(LIMITS[key]):
+                    require(self._machine, feature, key)
                 limit = entry_pb2.SetLogLimit(limit=LIMITS[key], value=self._limit(key, value))
                 return entry_pb2.Operation(set_log_limit=limit)
         except BadValue as error:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.result import TopicCreated, TopicDeleted
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, check_name, unknown_partition
@@ -28,6 +29,7 @@ from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 
 _T = TypeVar("_T")
+_MANIFEST_S = 3.0  # how long a redaction waits until the bucket of tiered storage has it
 _AUDITED_OFFSETS = 1_000  # a key may have a million values
 _DESCRIBE_US = 15  # for a topic, without its partitions
 
@@ -35,7 +37,9 @@ _DESCRIBE_US = 15  # for a topic, without its partitions
 class TopicService:
     """Serves topic requests. The leader makes changes; any node serves reads from its own state."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter, *, is_auditing: bool) -> None:
+    def __init__(
+        self, raft_group: RaftGroup, router: WriteRouter, cleaner: Cleaner, *, is_auditing: bool
+    ) -> None:
         """Create the service. If `is_auditing` is set, it refuses to delete the audit topic."""
         self._is_auditing = is_auditing
         self._raft_group = raft_group
@@ -45,6 +49,7 @@ class TopicService:
         self._lookups = raft_group.lookups
         self._freshness = raft_group.freshness
         self._router = router
+        self._cleaner = cleaner
 
     @handles(Method.CREATE_TOPIC)
     async def create(self, raw: bytes, call: Call) -> bytes:
@@ -146,6 +151,8 @@ class TopicService:
                 )
                 committed, _ = await propose_one(self._raft_group, entry_pb2.Operation(redact=redact), left_s)
                 index = committed.index
+            if (custody := self._cleaner.custody) is not None:
+                warnings += await custody.announce_redaction(topic, index, min(_MANIFEST_S, left_s / 2))
             return self._answer(self._describe(topic), index, warnings)
 
         return await self._router.submit(Method.REDACT, raw, call, apply)

@@ -5,6 +5,7 @@
     files/<sum>.state       the snapshot: topics, groups and their offsets, producers, quotas
     unfinished/<cluster id>.json   the files that an interrupted backup has finished
     rotation/<cluster id>   which reused file the next backup verifies first
+    suspect/<sum>.data      empty: `backup verify` found that file corrupt, so the next backup checks it
     locks/                  the backups and the prune that are running
 
     target.py            the storage: a directory, or a bucket of an S3-compatible store
@@ -18,6 +19,8 @@
     checker.py           verifies a backup
     restorer.py          creates the data directory of a node, or a temporary one to inspect a backup
     tiered_restorer.py   for such a restore, puts the records of tiered topics into the bucket
+    bucket_source.py     for such a restore, presents the bucket of tiered storage as a backup
+    object_repairer.py   refills lost objects of tiered storage
     topic_restorer.py    writes one topic into a running cluster
     __main__.py          the process behind `quorumlog backup` and `quorumlog restore`, so that the CLI
                          does not import the server

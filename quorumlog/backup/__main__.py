@@ -12,26 +12,31 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
-from quorumlog.backup.catalogue import all_backups, find_backup
+from quorumlog.backup.bucket_source import BucketSource
+from quorumlog.backup.catalogue import all_backups, backup_ids, find_backup
 from quorumlog.backup.checker import check
 from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.directory_reader import read_directory
-from quorumlog.backup.index import Backup, BackupError
+from quorumlog.backup.index import ID, Backup, BackupError
 from quorumlog.backup.maker import BackupMaker, Source
+from quorumlog.backup.object_repairer import repair_from
 from quorumlog.backup.pruner import prune
 from quorumlog.backup.restorer import check_empty, restore
 from quorumlog.backup.target import Target, open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
+from quorumlog.client.admin.tiering import OffsetRange
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.tls import Tls
 from quorumlog.node.config.data_directory import DirectoryRefused, identity_of
 from quorumlog.node.machine.feature_level import UnknownEntry
+from quorumlog.proto.entry_pb2 import LostRange
+from quorumlog.storage.bucket import S3
 from quorumlog.storage.errors import KeyMissing, StorageError
 from quorumlog.storage.keyring import BadKeys, Keyring
 
@@ -70,20 +75,53 @@ def _outcome_of(job: Mapping[str, Any]) -> dict[str, object]:
 
 
 def _make(job: Mapping[str, Any], target: Target) -> object:
-    async def make(source: Source) -> Backup:
-        return await BackupMaker(
+    async def make(source: Source) -> object:
+        backup = await BackupMaker(
             source, target, job["bytes_per_s"], Progress(), is_full=job.get("full", False), warn=_warn
         ).make()
+        return {**_described(backup), "missing": _ranges(backup, source.unread)}
 
-    async def make_of_cluster() -> Backup:
+    async def make_of_cluster() -> object:
         async with _client(job) as client:
             return await make(ClusterReader(client, _warn))
 
     if job["directory"]:
         with read_directory(Path(job["directory"]).absolute(), _keyring(job)) as stopped:
-            return _described(asyncio.run(make(stopped)))
+            return asyncio.run(make(stopped))
 
-    return _described(asyncio.run(make_of_cluster()))
+    return asyncio.run(make_of_cluster())
+
+
+def _reset(job: Mapping[str, Any], target: Target) -> object:
+    """Restore a stopped node's log as a new cluster, through a backup of its local records in `target`."""
+    path = Path(job["directory"]).absolute()
+
+    async def make(source: Source) -> Backup:
+        return await BackupMaker(source, target, 0, Progress(), warn=_warn).make()
+
+    with read_directory(path, _keyring(job)) as stopped:
+        inherited = stopped.leave_remote()
+        backup = asyncio.run(make(stopped))
+        restore(
+            backup,
+            target,
+            Path(job["to"]),
+            identity_of(path).node,
+            backup.cluster,
+            Progress(),
+            inherited=inherited,
+        )
+    return _described(backup)
+
+
+def _repair(job: Mapping[str, Any], target: Target) -> object:
+    backup = find_backup(target, job["id"])
+
+    async def repair() -> object:
+        async with _client(job) as client:
+            return asdict(await repair_from(client, backup, target, accepts_loss=job["accept_loss"]))
+
+    return asyncio.run(repair())
 
 
 def _list(_job: Mapping[str, Any], target: Target) -> object:
@@ -118,19 +156,32 @@ def _verify(job: Mapping[str, Any], target: Target) -> object:
 
 
 def _restore(job: Mapping[str, Any], target: Target) -> object:
-    backup = find_backup(target, job["id"])
+    directory, lacks = Path(job["directory"]).absolute(), {}
+    check_empty(directory)
+    source = BucketSource(job["target"], Progress(), _warn) if job["target"].startswith(S3) else None
+    may_be_bucket = not ID.fullmatch(job["id"]) and (job["id"] or not backup_ids(target))
+    if source is not None and may_be_bucket and (manifests := source.manifests()):
+        backup, target = source.backup(manifests, job["id"]), source
+        lacks = {
+            "missing": _ranges(backup, source.missing),
+            "not_uploaded": _ranges(backup, source.not_uploaded),
+        }
+    else:
+        backup = find_backup(target, job["id"])
     cluster = job["cluster"] or backup.cluster
     restore(
         backup,
         target,
-        Path(job["directory"]).absolute(),
+        directory,
         job["node_id"],
         cluster,
         Progress(),
         keeps_all=job["keep_all"],
         is_tiered=job.get("tiered", False),
+        bucket=job.get("bucket"),
+        is_unredacted=target is source,
     )
-    return {**_described(backup), "restored_as": cluster}
+    return {**_described(backup), "restored_as": cluster, **lacks}
 
 
 def _restore_topic(job: Mapping[str, Any], target: Target) -> object:
@@ -158,6 +209,8 @@ def _client(job: Mapping[str, Any]) -> AsyncClient:
 _JOBS: Final = {
     "make": _make,
     "inspect": _inspect,
+    "reset": _reset,
+    "repair": _repair,
     "list": _list,
     "prune": _prune,
     "verify": _verify,
@@ -173,6 +226,14 @@ def _described(backup: Backup) -> dict[str, Any]:
     ]
     shown = {name: getattr(backup, name) for name in ("id", "cluster", "raft_index", "time_ms")}
     return {**shown, "bytes": backup.size, "topics": topics}
+
+
+def _ranges(backup: Backup, ranges: Iterable[LostRange]) -> list[dict[str, object]]:
+    names = {topic.topic_id: topic.name for topic in backup.topics}
+    found = (
+        OffsetRange(names[x.topic_id], x.partition, x.first, x.end) for x in ranges if x.topic_id in names
+    )
+    return list(map(asdict, found))
 
 
 class Progress:

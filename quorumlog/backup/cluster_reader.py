@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
+from quorumlog.backup.index import BackupTopic
 from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base import errors
 from quorumlog.client.connection.discovery import NodeRoute
@@ -21,6 +22,7 @@ from quorumlog.node.raft_group.backup_leases import LEASE_S
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.proto.features import Feature
+from quorumlog.proto.reason import LOST_UNTIL
 from quorumlog.proto.tasks import spawn
 from quorumlog.proto.token import NO_TOKEN, Token
 
@@ -28,6 +30,7 @@ FETCH_BYTES: Final = 8 << 20
 FIRST_FETCH_BYTES: Final = 256 << 10  # two seconds at 1 Mbit/s
 FETCH_S: Final = 2.0  # fetches grow while they take less, and shrink while they take more
 RENEW_S: Final = LEASE_S / 4  # a renewal may fail without ending the lease
+LOST_MS: Final = 500
 RETRY_S: Final = 0.2  # between attempts to read the state during an election
 
 
@@ -46,6 +49,8 @@ class ClusterReader:
         self._fetch_bytes = FIRST_FETCH_BYTES
         self._leader = NodeRoute("")
         self.overtaken: set[int] = set()
+        self.unread: list[entry_pb2.LostRange] = []
+        self._lost_objects: set[str] = set()
         self._encodings: tuple[int, ...] = ()
         self.is_leased = False
 
@@ -138,6 +143,22 @@ class ClusterReader:
             stream.cancel()
         return b"".join(pieces)
 
+    async def has_same_records(self, topic: BackupTopic, time_ms: int) -> bool:
+        """Return whether all offsets of an earlier backup's topic were appended until that backup's time."""
+        queries = [
+            service_pb2.OffsetQuery(partition=x, append_time_ms=time_ms + 1) for x in range(len(topic.ends))
+        ]
+        request = service_pb2.ListOffsetsRequest(
+            topic=topic.name, topic_id=topic.topic_id, queries=queries, after=[self._token]
+        )
+        try:
+            answers = (await self._connection.call(request, suggesting=False)).answers
+        except (errors.UnknownTopic, errors.UnknownPartition):
+            return False
+        except errors.DataDamaged:  # an object is lost, and those files may be its only copy
+            return True
+        return all(answer.offset >= end for answer, end in zip(answers, topic.ends, strict=True))
+
     async def batches(
         self, topic: entry_pb2.TopicState, partition: int, offset: int, end: int
     ) -> AsyncIterator[service_pb2.FetchedBatch]:
@@ -162,6 +183,16 @@ class ClusterReader:
                 self.overtaken.add(topic.topic_id)
                 offset = max(error.earliest, offset + 1)
                 continue
+            except errors.DataDamaged as error:
+                if (until := min(end, int(error.metadata.get(LOST_UNTIL, 0)))) <= offset:
+                    raise
+                lost = entry_pb2.LostRange(
+                    topic_id=topic.topic_id, partition=partition, first=offset, end=until
+                )
+                self.unread.append(lost)
+                self._lost_objects.add(error.metadata["file"])
+                offset = until
+                continue
             except errors.UnknownTopic:  # deleted in the meantime: keep what was read
                 return
             if response.high_watermark <= offset and not has_warned:
@@ -182,7 +213,15 @@ class ClusterReader:
     async def _fetch(self, request: service_pb2.FetchRequest) -> service_pb2.FetchResponse:
         """Fetch batches, and adapt the size of the next request to the speed of the network."""
         began_s = time.monotonic()
-        response: service_pb2.FetchResponse = await self._connection.call(request)
+        response: service_pb2.FetchResponse | None = None
+        if self._lost_objects:  # each of an object's partitions would take a whole timeout to fail
+            try:
+                response = await self._connection.call(request, deadline=self._connection.deadline(LOST_MS))
+            except errors.QuorumlogError as error:
+                if error.metadata.get("file") in self._lost_objects:
+                    raise
+        if response is None:
+            response = await self._connection.call(request)
         self._has_progressed = True
         if time.monotonic() - began_s > FETCH_S:
             self._fetch_bytes = max(FIRST_FETCH_BYTES, self._fetch_bytes // 2)

@@ -14,10 +14,12 @@ from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, nullcontext, suppress
 from hashlib import blake2b
+from itertools import zip_longest
 from pathlib import Path
 from typing import Final
 
-from quorumlog.backup.index import BackupError
+from quorumlog.backup.index import BackupError, BackupTopic
+from quorumlog.backup.restorer import Inherited, InheritedTopic
 from quorumlog.node.config.data_directory import ADOPTED, Identity, identity_of
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.machine import LogMachine
@@ -25,6 +27,8 @@ from quorumlog.node.raft_group.encryption import Encryption
 from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Reader, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
+from quorumlog.storage.errors import ObjectLost
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.keyring import NO_KEYS, Keyring
 from quorumlog.storage.log import Log
@@ -44,6 +48,8 @@ class DirectoryReader:
 
     def __init__(self, cluster: str, log: Log, executor: ThreadPoolExecutor, keyring: Keyring) -> None:
         """Replay the log. Raises StorageError, UnknownEntry."""
+        self.unread: list[entry_pb2.LostRange] = []
+        self._inherited: Inherited | None = None
         self._cluster = cluster
         self._log = log
         self._machine = LogMachine(log.offset_indexes)
@@ -62,7 +68,35 @@ class DirectoryReader:
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
         """Return the cluster's name, and a snapshot as of the log's last entry."""
-        return self._cluster, entry_pb2.StateSnapshot.FromString(self._machine.snapshot())
+        state = entry_pb2.StateSnapshot.FromString(self._machine.snapshot())
+        for topic in state.topics:
+            if self._inherited is not None and (kept := self._inherited.topics.get(topic.topic_id)):
+                for partition, end in zip(topic.partitions, kept.ends, strict=False):
+                    partition.start_offset = max(partition.start_offset, end)
+        return self._cluster, state
+
+    def leave_remote(self) -> Inherited | None:
+        """Leave each topic's files up to its last remote one out of the backup. Raises BackupError."""
+        machine, archive, topics = self._machine, self._log.archive, {}
+        for topic in machine.tiering.topics():
+            if not (archived := archive.topics.get(topic.topic_id, NOT_ARCHIVED)).remote:
+                continue
+            count = 1 + max(number for number, each in enumerate(archived.files) if each in archived.remote)
+            files, summaries = archived.files[:count], archive.files_of(topic.topic_id).summaries
+            if not summaries.keys() >= set(files):
+                raise BackupError(f"the data directory is incomplete: {topic.name} lacks an archive file")
+            ends = list(map(max, zip_longest(*(summaries[each].ends for each in files), fillvalue=0)))
+            starts = [each.start_offset for each in topic.partitions]
+            topics[topic.topic_id] = InheritedTopic(
+                files, archived.sizes[:count], archived.remote, starts, ends
+            )
+        if machine.tiering.bucket:
+            self._inherited = Inherited(machine.object_folder, archive.directory, topics)
+        return self._inherited
+
+    async def has_same_records(self, topic: BackupTopic, time_ms: int) -> bool:
+        """Return False: this backup builds on no earlier one."""
+        return False
 
     async def batches(
         self, topic: entry_pb2.TopicState, partition: int, offset: int, end: int
@@ -75,6 +109,15 @@ class DirectoryReader:
             try:
                 selected = await self._reader.select(place, offset, MAX_BYTES, Isolation.UNCOMMITTED)
                 message = await self._reader.message(selected, as_stored=True)
+            except ObjectLost as error:
+                if (until := min(end, error.end)) <= offset:
+                    raise
+                lost = entry_pb2.LostRange(
+                    topic_id=topic.topic_id, partition=partition, first=offset, end=until
+                )
+                self.unread.append(lost)
+                offset = until
+                continue
             except Refusal as refusal:  # files of the archive that this node still lacked
                 raise BackupError(f"the data directory is incomplete: {refusal}") from refusal
             for batch in service_pb2.FetchResponse.FromString(message).batches:

@@ -63,8 +63,8 @@ class Backup:
     time_ms: int  # of that entry
     state: BackupFile
     topics: tuple[BackupTopic, ...] = ()
-    # False for the backup of a stopped node, whose log may end with uncommitted entries. Later backups do not
-    # reuse its files.
+    # False for the backup of a stopped node, whose log may end with uncommitted entries, and for one that
+    # lacks the records of a lost object. Later backups do not reuse its files.
     is_agreed: bool = True
     format: int = FORMAT
 

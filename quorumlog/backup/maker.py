@@ -7,13 +7,14 @@ import random
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Sequence, Set
 from contextlib import AbstractAsyncContextManager, aclosing, suppress
+from copy import deepcopy
 from dataclasses import replace
 from itertools import zip_longest
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeAlias
 
 from quorumlog.backup.catalogue import UNFINISHED, backup_ids, index_name, read_index
-from quorumlog.backup.checker import is_intact
+from quorumlog.backup.checker import SUSPECT, is_intact, suspicion_of
 from quorumlog.backup.index import FILES, FORMAT, MERGED_FORMAT, Backup, BackupError, BackupFile, BackupTopic
 from quorumlog.backup.lock import Lock
 from quorumlog.backup.target import FILES_AT_ONCE, MemoryFiles, Target
@@ -34,6 +35,8 @@ SMALL_BYTES: Final = 16 << 20  # a smaller last file is rewritten together with 
 ATTEMPTS: Final = 10  # if topics are compacted or trimmed while they are read
 CHECKPOINT_S: Final = 30.0  # between checkpoints, each of which lists all topics so far
 WAIT_S: Final = 1.0  # the longest pause between checks of a prune's lock
+
+_Known: TypeAlias = dict[int, tuple[BackupTopic, int]]  # by topic id, with the time of its backup
 
 
 class Rotation:
@@ -82,6 +85,10 @@ class Source(Protocol):
         """The ids of the topics whose records retention deleted before they could be read."""
 
     @property
+    def unread(self) -> Sequence[entry_pb2.LostRange]:
+        """The offsets that were skipped, because their object of tiered storage is lost."""
+
+    @property
     def is_leased(self) -> bool:
         """Whether retention and compaction have been postponed ever since the snapshot was read."""
 
@@ -90,6 +97,9 @@ class Source(Protocol):
 
     async def state(self) -> tuple[str, entry_pb2.StateSnapshot]:
         """Return the cluster's name, and a snapshot that includes every acknowledged write."""
+
+    async def has_same_records(self, topic: BackupTopic, time_ms: int) -> bool:
+        """Return whether all offsets of an earlier backup's topic were appended until that backup's time."""
 
     def batches(
         self, topic: entry_pb2.TopicState, partition: int, offset: int, end: int
@@ -130,6 +140,7 @@ class BackupMaker:
         self._sizes: dict[str, int] = {}  # of the files in the target, as listed
         self._rotation: Rotation | None = None
         self._to_reread: set[str] = set()
+        self._suspicions: set[str] = set()  # what `backup verify` has left
 
     async def make(self) -> Backup:
         """Create the backup, resuming from the files that an interrupted one has finished.
@@ -163,6 +174,9 @@ class BackupMaker:
             self._target.delete(index_name(backup.id))
             raise
         self._target.delete(_unfinished(backup))
+        for file in backup.files:
+            if file.name in self._intact and suspicion_of(file) in self._suspicions:
+                self._target.delete(suspicion_of(file))
         if self._rotation is not None:  # only now: a failed backup has not replaced the corrupt files
             self._rotation.save()
 
@@ -201,7 +215,7 @@ class BackupMaker:
             is_agreed=self._source.is_agreed,
             format=MERGED_FORMAT if Feature.MERGED_BATCHES.is_in(state.feature_level) else FORMAT,
         )
-        known = self._copied or await asyncio.to_thread(self._prepare_reuse, backup)
+        known = self._copied or await self._reusable_topics(backup, state)
         copied: dict[int, BackupTopic] = {}
         resumable = dict(known)
         now_s = asyncio.get_running_loop().time
@@ -211,7 +225,8 @@ class BackupMaker:
                 async with aclosing(self._topic(topic, state, known.get(topic.topic_id))) as steps:
                     async for so_far in steps:
                         copied[topic.topic_id] = so_far
-                        if topic.topic_id not in self._source.overtaken:  # else it has a gap
+                        unread = {each.topic_id for each in self._source.unread}
+                        if topic.topic_id not in unread | self._source.overtaken:  # else it has a gap
                             resumable[topic.topic_id] = so_far
                         if now_s() - checkpoint_s >= CHECKPOINT_S:
                             self._checkpoint(backup, resumable)
@@ -224,6 +239,10 @@ class BackupMaker:
                 self._checkpoint(backup, resumable)
             raise
         self._copied = copied
+        if unread_ranges := [each for each in self._source.unread if each.topic_id in copied]:
+            state = deepcopy(state)
+            state.lost.extend(unread_ranges)
+            backup = replace(backup, state=await self._put_state(state), is_agreed=False)
         return replace(backup, topics=tuple(copied[each.topic_id] for each in state.topics))
 
     def _checkpoint(self, backup: Backup, topics: dict[int, BackupTopic]) -> None:
@@ -240,23 +259,40 @@ class BackupMaker:
         await asyncio.to_thread(self._target.write, file.name, content)
         return file
 
-    def _prepare_reuse(self, backup: Backup) -> dict[int, BackupTopic]:
-        """Return the topics of an earlier backup to build on, and choose which of its files to verify."""
-        known = self._known_topics(backup)
+    async def _reusable_topics(
+        self, backup: Backup, state: entry_pb2.StateSnapshot
+    ) -> dict[int, BackupTopic]:
+        """Return the topics to build on. After a rollback, their offsets may have other records."""
+        found, known = await asyncio.to_thread(self._prepare_reuse, backup), {}
+        for topic in state.topics:
+            earlier, time_ms = found.get(topic.topic_id, (None, 0))
+            if (
+                earlier is not None
+                and earlier.files
+                and await self._source.has_same_records(earlier, time_ms)
+            ):
+                known[topic.topic_id] = earlier
+        return known
+
+    def _prepare_reuse(self, backup: Backup) -> _Known:
+        """Return the topics of an earlier backup, and choose which of its files to verify."""
+        known, self._suspicions = self._known_topics(backup), set(self._target.names(SUSPECT))
         if known:
             self._sizes = self._target.sizes(FILES)
             self._rotation = Rotation(self._target, backup.birth_id)
-            self._to_reread = self._rotation.advance(file for each in known.values() for file in each.files)
+            self._to_reread = self._rotation.advance(
+                file for each, _ in known.values() for file in each.files
+            )
         return known
 
-    def _known_topics(self, backup: Backup) -> dict[int, BackupTopic]:
+    def _known_topics(self, backup: Backup) -> _Known:
         """Return the topics already saved by this cluster's newest backup, or by an interrupted backup."""
         if self._is_full or not (backup.is_agreed and backup.birth_id):  # a log without an id could be any
             return {}
         newest_first = [index_name(each) for each in reversed(backup_ids(self._target))]
         return self._first_usable(newest_first, backup) | self._first_usable([_unfinished(backup)], backup)
 
-    def _first_usable(self, names: Sequence[str], backup: Backup) -> dict[int, BackupTopic]:
+    def _first_usable(self, names: Sequence[str], backup: Backup) -> _Known:
         """Return the topics of the first earlier backup in `names` whose files `backup` can reuse."""
         for name in names:
             with suppress(BackupError):  # missing or corrupt: its records are copied again
@@ -268,7 +304,7 @@ class BackupMaker:
                     and earlier.birth_id == backup.birth_id
                     and earlier.raft_index <= backup.raft_index
                 ):
-                    return {topic.topic_id: topic for topic in earlier.topics}
+                    return {topic.topic_id: (topic, earlier.time_ms) for topic in earlier.topics}
         return {}
 
     async def _topic(
@@ -302,7 +338,7 @@ class BackupMaker:
     async def _is_reusable(self, file: BackupFile) -> bool:
         """Return whether an earlier backup's file has the right size and, if a check is due, checksum."""
         is_good = file.name in self._intact or self._sizes.get(file.name) == file.size
-        if is_good and file.name in self._to_reread:
+        if is_good and (file.name in self._to_reread or suspicion_of(file) in self._suspicions):
             is_good = await asyncio.to_thread(self._is_stored, file)
         if not is_good:
             self._warn(f"{file.name} is missing or corrupt: copying its records again")

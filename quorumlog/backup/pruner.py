@@ -8,17 +8,22 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from google.protobuf.message import DecodeError
+
 from quorumlog.backup.catalogue import BACKUPS, UNFINISHED, backup_ids, index_name, read_index
+from quorumlog.backup.checker import SUSPECT, suspicion_of
 from quorumlog.backup.index import FILES, ID, Backup, BackupError, time_of
 from quorumlog.backup.lock import STALE_S, Lock
 from quorumlog.backup.maker import ROTATION
 from quorumlog.backup.target import Target
+from quorumlog.proto.entry_pb2 import StateSnapshot
 
 _TEMPORARY: Final = r"(\.[0-9a-f]+)?\.tmp"
 # The files that backups write, besides finished indexes. Other files are never deleted.
 _OURS: Final = re.compile(
     rf"({FILES}/\d{{20}}\.(data|state)|{UNFINISHED}/[0-9a-f]*\.json)({_TEMPORARY})?"
     rf"|{BACKUPS}/{ID.pattern}\.json{_TEMPORARY}"
+    rf"|{SUSPECT}/\d{{20}}\.(data|state)({_TEMPORARY})?"
     rf"|{ROTATION}/[0-9a-f]+({_TEMPORARY})?"
 )
 
@@ -59,7 +64,9 @@ def prune(
 
 
 def _plan(target: Target, keep_last: int, keep_within: dt.timedelta | None) -> Pruned:
-    there = {name for folder in (BACKUPS, UNFINISHED, FILES, ROTATION) for name in target.names(folder)}
+    there = {
+        name for folder in (BACKUPS, UNFINISHED, FILES, ROTATION, SUSPECT) for name in target.names(folder)
+    }
     kept: list[str] = []
     removed: list[str] = []
     used: set[str] = set()
@@ -72,10 +79,12 @@ def _plan(target: Target, keep_last: int, keep_within: dt.timedelta | None) -> P
             _check_complete(backup, there)
         if _is_kept(ids, keep_last, keep_within):
             kept.append(backup_id)
-            used.update(file.name for file in backup.files)
+            used.update(name for file in backup.files for name in (file.name, suspicion_of(file)))
             used.add(f"{ROTATION}/{backup.birth_id}")
         else:
             removed.append(backup_id)
+        if _has_gaps(target, backup):  # it must not displace an older backup that has those records
+            ids.pop()
     return Pruned(
         tuple(kept[::-1]), tuple(removed[::-1]), tuple(sorted(filter(_OURS.fullmatch, there - used)))
     )
@@ -85,6 +94,13 @@ def _is_kept(ids: Sequence[str], keep_last: int, keep_within: dt.timedelta | Non
     """Return whether to keep backup `ids[-1]`. `ids` lists the backups from the newest down to that one."""
     is_recent = keep_within is not None and time_of(ids[0]) - time_of(ids[-1]) <= keep_within
     return is_recent or len(ids) <= keep_last
+
+
+def _has_gaps(target: Target, backup: Backup) -> bool:
+    try:
+        return not backup.is_agreed and bool(StateSnapshot.FromString(target.read(backup.state.name)).lost)
+    except (BackupError, DecodeError):
+        return True
 
 
 def _read(target: Target, backup_id: str) -> Backup:

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from hashlib import blake2b
 from itertools import accumulate
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorumlog.backup.catalogue import find_backup
 from quorumlog.backup.checker import check_file, check_topics, is_intact
@@ -28,9 +29,11 @@ from quorumlog.node.machine.producer.transactional import EXHAUSTED_EPOCH
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.birth_id import origin_of
 from quorumlog.proto.features import Feature
+from quorumlog.storage.bucket import URL_FORM, is_valid_url
 from quorumlog.storage.files import OsFiles, locked_directory
 from quorumlog.storage.format import first_chain
 from quorumlog.storage.log import Log
+from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
 
 # Added to the epochs, to skip every value that the old cluster has issued since the backup.
@@ -40,6 +43,24 @@ _UINT32_MAX: Final = 2**32 - 1
 _DRAFT: Final = ".restoring"  # the directory without its records; it also marks a restore as unfinished
 _GROUP: Final = "group-0"
 _IDENTITY: Final = "node-id"
+
+
+class InheritedTopic(NamedTuple):
+    """A topic's archive files up to its last remote one. The backup has the records from `ends` on."""
+
+    files: Sequence[int]
+    sizes: Sequence[int]
+    remote: Set[int]
+    starts: Sequence[int]
+    ends: Sequence[int]
+
+
+class Inherited(NamedTuple):
+    """What the new cluster of a reset takes over as it is: the folder in the bucket, and the stubs."""
+
+    folder: bytes
+    directory: SegmentDirectory  # has the files
+    topics: Mapping[int, InheritedTopic]
 
 
 def restore(
@@ -52,11 +73,16 @@ def restore(
     *,
     keeps_all: bool = False,
     is_tiered: bool = False,
+    bucket: str | None = None,
+    is_unredacted: bool = False,
+    inherited: Inherited | None = None,
 ) -> None:
     """Restore a backup as a node's data directory. `report` is called with the bytes restored so far.
 
     `keeps_all` removes the topics' retention by age, which would delete the records of an old backup.
     `is_tiered` puts the records of tiered topics into the cluster's bucket instead of the directory.
+    `bucket` replaces that bucket; "none" turns tiering off. `is_unredacted`: the files still have the records
+    of pending redactions.
 
     Raises BackupError, OSError, DirectoryRefused, storage's errors.
     """
@@ -68,16 +94,31 @@ def restore(
         files.make_directory(archive)
         content = target.read(backup.state.name)
         check_file(backup.state, [content])
-        state = restored_state(backup, content, keeps_all=keeps_all)
+        convert = partial(
+            restored_state,
+            backup,
+            content,
+            keeps_all=keeps_all,
+            bucket=bucket,
+            is_unredacted=is_unredacted,
+            inherited=inherited,
+        )
+        state = convert()
         tiered = TieredRestorer(backup, state, cluster) if is_tiered else None
         local = [
             file for topic in backup.topics for file in topic.files if not (tiered and file in tiered.files)
         ]
         _download(local, target, archive, report)
+        for sum_ in (
+            (each for topic in inherited.topics.values() for each in topic.files) if inherited else ()
+        ):
+            assert inherited is not None
+            source = inherited.directory.file(sum_, "data")
+            write_durably(archive / source.name, pieces_of(source))
         if tiered is not None:
             local_bytes = sum(file.size for file in local)
             tiered.upload(target, archive, lambda done: report(local_bytes + done, ""))
-            state = restored_state(backup, content, keeps_all=keeps_all, tiered=tiered)
+            state = convert(tiered=tiered)
         for left in (*draft.iterdir(), *(each for each in archive.parent.iterdir() if each != archive)):
             shutil.rmtree(left) if left.is_dir() else left.unlink()
         _make_directory(draft, node_id, cluster, state)
@@ -124,7 +165,14 @@ def _download(
 
 
 def restored_state(
-    backup: Backup, content: bytes, *, keeps_all: bool = False, tiered: TieredRestorer | None = None
+    backup: Backup,
+    content: bytes,
+    *,
+    keeps_all: bool = False,
+    tiered: TieredRestorer | None = None,
+    bucket: str | None = None,
+    is_unredacted: bool = False,
+    inherited: Inherited | None = None,
 ) -> entry_pb2.StateSnapshot:
     """Convert a backup's snapshot into the restored cluster's first snapshot, identically on every node."""
     state = entry_pb2.StateSnapshot.FromString(content)
@@ -134,6 +182,12 @@ def restored_state(
     state.log_start = next_base
     state.membership = state.birth_id = b""
     state.restored_folder, stubs = (tiered.folder, tiered.stubs) if tiered else (b"", {})
+    if inherited is not None:
+        state.restored_folder = inherited.folder
+    if bucket is not None:
+        _set_bucket(state, bucket)
+    if state.lost:
+        state.feature_level = max(state.feature_level, Feature.LOST_RECORDS.level)
     state.previous_state_bytes = 0
     state.next_producer_id = (state.next_producer_id // RESTORE_IDS + 1) * RESTORE_IDS
     abort_open_transactions(state)
@@ -145,12 +199,8 @@ def restored_state(
         # Kafka consumers do not check the cluster's identity: this makes them rejoin at the restored offsets.
         if group.HasField("classic"):
             group.classic.number += EPOCHS_LATER
-    # Pending redactions are complete, because the backup's files omit the redacted records.
-    # A key rotation must resume, because the files may still use the old key.
-    rewrites = [(each.topic_id, each.raft_index) for each in state.redactions if each.changes_key]
-    del state.archived[:], state.redactions[:]
-    for topic_id, raft_index in rewrites:
-        state.redactions.add(topic_id=topic_id, raft_index=raft_index, changes_key=True)
+    _resume_redactions(state, is_unredacted=is_unredacted or inherited is not None)
+    del state.archived[:]
     state.deleted_before = state.deleted_ms = 0
     for topic in state.topics:
         topic.restores.add(raft_index=next_base, ends=[each.next_offset for each in topic.partitions])
@@ -158,21 +208,54 @@ def restored_state(
         state.feature_level = max(state.feature_level, Feature.TOPIC_HISTORY.level)
     topics = {topic.topic_id: topic for topic in state.topics}
     for backed in backup.topics:
-        if not backed.files:
+        kept = (inherited.topics if inherited else {}).get(
+            backed.topic_id, InheritedTopic((), (), set(), (), ())
+        )
+        if not (backed.files or kept.files):
             continue
         state.archived.add(
             topic_id=backed.topic_id,
             raft_index=state.raft_index,
             next_base=next_base,
-            files=[stubs.get(file.sum, file.sum) for file in backed.files],
-            remote=sorted(stubs[file.sum] for file in backed.files if file.sum in stubs),
-            sizes=[file.size for file in backed.files],
+            files=[*kept.files, *(stubs.get(file.sum, file.sum) for file in backed.files)],
+            remote=sorted([*kept.remote, *(stubs[file.sum] for file in backed.files if file.sum in stubs)]),
+            sizes=[*kept.sizes, *(file.size for file in backed.files)],
             archived_ms=state.time_ms,
         )
+        for partition, start in zip(topics[backed.topic_id].partitions, kept.starts, strict=False):
+            partition.start_offset = start
         if keeps_all:
             topics[backed.topic_id].settings.ClearField("retention_ms")
     state.birth_id = origin_of(state.SerializeToString(deterministic=True))
     return state
+
+
+def _set_bucket(state: entry_pb2.StateSnapshot, url: str) -> None:
+    state.bucket = "" if url == "none" else url.rstrip("/")
+    if url == "none":
+        for topic in (each for each in state.topics if each.HasField("settings")):
+            topic.settings.ClearField("local_retention_ms")
+            topic.settings.ClearField("local_retention_bytes")
+    elif not is_valid_url(state.bucket):
+        raise BackupError(f"--bucket: expected {URL_FORM}, or none")
+    elif advice := Feature.TIERING.why_missing(state.feature_level, "--bucket"):
+        raise BackupError(advice)
+
+
+def _resume_redactions(state: entry_pb2.StateSnapshot, *, is_unredacted: bool) -> None:
+    """Keep the pending redactions only if the files have their records. A key rotation always resumes."""
+    pending = list(state.redactions)
+    state.ClearField("redactions")
+    for each in pending:
+        if is_unredacted:
+            state.redactions.add(
+                topic_id=each.topic_id,
+                raft_index=state.raft_index,
+                partitions=each.partitions,
+                changes_key=each.changes_key or each.earlier.changes_key,
+            )
+        elif each.changes_key:
+            state.redactions.add(topic_id=each.topic_id, raft_index=each.raft_index, changes_key=True)
 
 
 def abort_open_transactions(state: entry_pb2.StateSnapshot) -> None:

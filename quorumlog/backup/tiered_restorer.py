@@ -14,14 +14,14 @@ from quorumlog.backup.checker import check_file
 from quorumlog.backup.index import Backup, BackupError, BackupFile
 from quorumlog.backup.target import Target, pieces_of, write_durably
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.archive.remote_file import claims_of, prefix_of
 from quorumlog.storage.archive.request import RewriteRequest
 from quorumlog.storage.archive.source import OpenFiles
-from quorumlog.storage.archive.upload import Uploader
 from quorumlog.storage.archive.writer import name_files
 from quorumlog.storage.bucket import Bucket
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.tiering.remote_file import claims_of, prefix_of
+from quorumlog.storage.tiering.upload import Uploader
 
 
 class TieredRestorer:
@@ -30,7 +30,7 @@ class TieredRestorer:
     def __init__(self, backup: Backup, state: entry_pb2.StateSnapshot, cluster: str) -> None:
         """Choose the files to upload: all but the last of each tiered topic, which may be small."""
         if not state.bucket:
-            raise BackupError("--tiered: the backup's cluster had no tiering.bucket")
+            raise BackupError("--tiered: the new cluster has no tiering.bucket: name one with --bucket")
         settings = {topic.topic_id: topic.settings for topic in state.topics}
         self.files: Mapping[BackupFile, int] = {
             file: topic.topic_id
@@ -66,7 +66,7 @@ class TieredRestorer:
         (self.stubs[file.sum],) = uploader.rewritten.files
 
     def _check_unused(self) -> None:
-        if any(self._bucket.objects(claims_of(self.folder))):
+        if self._bucket.listing(claims_of(self.folder)):
             raise BackupError(
                 f"a cluster of this name was already started from this backup, and owns "
                 f"{self._bucket.where(prefix_of(self.folder))}: add this node to it with `quorumlog cluster "

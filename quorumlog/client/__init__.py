@@ -54,6 +54,7 @@ if TYPE_CHECKING:
         GroupSummary,
         QueueSettings,
     )
+    from quorumlog.client.admin.tiering import LostObject, OffsetRange, TieringStatus
     from quorumlog.client.aio import AsyncClient
     from quorumlog.client.base.access import AccessCheck, Grant, Rights, User
     from quorumlog.client.base.errors import (
@@ -182,6 +183,7 @@ _HOMES = {
         "StopCheck",
         "Topic",
     ),
+    "admin.tiering": ("LostObject", "OffsetRange", "TieringStatus"),
     "producer.producer": ("AsyncProducer",),
     "admin.describe_groups": (
         "Group",
@@ -269,6 +271,7 @@ __all__ = [
     "JsonSerializer",
     "KeyMissing",
     "LogFailed",
+    "LostObject",
     "Member",
     "MembershipRefused",
     "MissingExtra",
@@ -282,6 +285,7 @@ __all__ = [
     "NotConfirmed",
     "NotLeader",
     "OffsetOutOfRange",
+    "OffsetRange",
     "OutOfSequence",
     "Outbox",
     "OutcomeUnknown",
@@ -318,6 +322,7 @@ __all__ = [
     "StringSerializer",
     "Table",
     "TableEntry",
+    "TieringStatus",
     "Timeout",
     "Tls",
     "Token",

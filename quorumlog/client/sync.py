@@ -41,6 +41,7 @@ from quorumlog.client.admin.describe_groups import (
     Group,
     GroupSummary,
 )
+from quorumlog.client.admin.tiering import OffsetRange, TieringStatus
 from quorumlog.client.admin.topic_limits import Cleanup
 from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base import arguments
@@ -1964,6 +1965,36 @@ class Client(Surface):
         This is irreversible. Raises Unsupported, naming the nodes that are too old or do not respond.
         """
         return self._thread.run(self._client.upgrade(level))
+
+    def describe_tiering(self, *, timeout_ms: int = 120_000) -> TieringStatus:
+        """Return the state of the cluster's objects. The leader lists the bucket. Raises InvalidRequest."""
+        return self._thread.run(self._client.describe_tiering(timeout_ms=timeout_ms))
+
+    def adopt_objects(self, *, emptied: bool = False) -> None:
+        """Let this cluster delete its objects, without waiting for the grace period.
+
+        Call it only if no copy of the cluster needs them. `emptied` accepts a bucket that has lost objects.
+        """
+        self._thread.run(self._client.adopt_objects(emptied=emptied))
+
+    def purge_objects(self, *, timeout_ms: int = 3_600_000) -> None:
+        """Erase all versions of the released and unlisted objects. It takes at least 30 s.
+
+        Raises InvalidRequest if the cluster has not adopted its objects, or if one is lost.
+        """
+        self._thread.run(self._client.purge_objects(timeout_ms=timeout_ms))
+
+    def repair_object(
+        self, name: str, *, accept_loss: bool = False, timeout_ms: int = 600_000
+    ) -> tuple[OffsetRange, ...]:
+        """Replace a lost object with what the bucket still has of its records, and return the new gaps.
+
+        Without `accept_loss`, it raises InvalidRequest if that would leave a gap. To use a backup, run
+        `quorumlog tiering repair --from`.
+        """
+        return self._thread.run(
+            self._client.repair_object(name, accept_loss=accept_loss, timeout_ms=timeout_ms)
+        )
 
     def members(self) -> tuple[Member, ...]:
         """Return the cluster's members according to the leader, sorted by node id."""

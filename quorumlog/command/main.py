@@ -83,6 +83,7 @@ _COMMANDS = {
         "redact": Entry("redact:redact", "permanently erase a record"),
         "backup": Entry("backup.command:backup", "create, list, verify and prune backups"),
         "restore": Entry("backup.command:restore", "restore a cluster or a topic from a backup"),
+        "tiering": Entry("tiering:tiering", "inspect, adopt, purge and repair the objects of tiered storage"),
         "copy": Entry("copy:copy", "copy a topic from another cluster"),
         "verify": Entry("verify:verify", "compare the replicas, or check the data of a stopped node"),
         "accept-directory": Entry(

@@ -191,12 +191,23 @@ class Copier:
                 raise CopyRefused(problem, hint=OTHER_NAME)
             look_s = time.monotonic() + LOOK_S
             while not consumer.finished:
-                await self._write(await consumer.getmany(max_records=_RECORDS_AT_ONCE), ledger)
+                try:
+                    await self._write(await consumer.getmany(max_records=_RECORDS_AT_ONCE), ledger)
+                except OffsetOutOfRange as error:
+                    await self._skip_gap(consumer, topic, error)
                 if self._plan.follow and time.monotonic() >= look_s:
                     if _shape(await self._describe()) != _shape(topic):
                         return False
                     look_s = time.monotonic() + LOOK_S
         return True
+
+    async def _skip_gap(self, consumer: AsyncConsumer, topic: Topic, error: OffsetOutOfRange) -> None:
+        if not error.is_lost:
+            raise error
+        if not self._plan.skip_missing:
+            raise CopyRefused(error.message, hint="to skip the lost records, use --skip-missing")
+        self._warn(error.message)
+        await consumer.seek(topic.name, int(error.metadata["partition"]), error.earliest)
 
     async def _resume(self, consumer: AsyncConsumer, topic: Topic) -> None:
         for number, (offset, _) in self.positions.items():

@@ -49,6 +49,7 @@ class PeerState:
     kafka_addresses: str = ""  # from its last Hello, with commas; empty: it has no Kafka listener
     kafka_rack: str = ""
     external_address: str = ""  # from its last Hello; empty: it has none
+    run_id: str = ""  # from its last Hello: random, and only in that process's memory; empty before 0.4.0
 
 
 @dataclass(frozen=True, slots=True)

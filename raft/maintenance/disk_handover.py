@@ -99,6 +99,7 @@ class DiskHandover:
             2 * context.config.election_timeout_s_max
         )  # of a transfer, and of the evidence for it
         self.count = 0  # of the transfers that have succeeded
+        self.is_freeing_space = False  # the cleaner fills the disk briefly, and a transfer would abort it
         self._was_slow = False
         self._backoff_s = BACKOFF_S_MIN
         self._backoff_until = -math.inf
@@ -110,7 +111,7 @@ class DiskHandover:
         self.links.reset()
         self._full_count = self._context.alarms.full_count
         self._has_space_until: dict[str, float] = {}
-        self._full_until = self._retry_at = -math.inf
+        self._full_until = self._retry_at = self._freed_until = -math.inf
         self._last_target = ""
 
     @property
@@ -126,7 +127,9 @@ class DiskHandover:
         if alarms.full_count != self._full_count or Alarm.DISK_FULL in alarms.raised:
             self._full_count, self._full_until = alarms.full_count, now + self._timeout_s
         faster, nearer = self._comparison.sample(now), self.links.sample(now)
-        if now < self._full_until:
+        if self.is_freeing_space:
+            self._freed_until = now + self._timeout_s
+        if self._freed_until <= now < self._full_until:
             self._leave_full_disk(now)
         elif faster and now >= self._backoff_until and self._begin(faster, "disk is slow", backs_off=True):
             self._was_slow = True

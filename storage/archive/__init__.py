@@ -15,11 +15,6 @@ archive files. Reads then use those files, and the segments can be deleted once 
     archive.py        Archive: finds a batch by offset in the local files
     batch_file.py     a file of batches with its offset index
 
-    upload.py         tiered storage: uploads an archive file, in the same process as a rewrite
-    stub.py           the small local file that replaces an uploaded one
-    remote_file.py    an uploaded file's name and pieces
-    download.py       downloads and verifies a piece
-
 An archive file is named after the hash of its content, so a file with that name is either correct or corrupt,
 whichever node wrote it. Nodes copy archive files from each other as they do to repair a segment.
 """

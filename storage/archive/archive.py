@@ -11,9 +11,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.batch_file import BatchFile
-from quorumlog.storage.archive.remote_file import RemoteFile
 from quorumlog.storage.archive.request import Outcome, RewriteRequest, RewriteResult
-from quorumlog.storage.archive.stub import Stub, open_archive_file
 from quorumlog.storage.archive.writer import name_files
 from quorumlog.storage.catalogue.archived import ArchiveCatalogue, FileSummary, TopicFiles, summary_of
 from quorumlog.storage.check import PIECE_BYTES, FileCheck, Source, Steps
@@ -26,6 +24,8 @@ from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.procedure import DiskSteps
 from quorumlog.storage.quarantine import Quarantine, SealedFile
 from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.tiering.remote_file import RemoteFile
+from quorumlog.storage.tiering.stub import Stub, open_archive_file
 
 OPEN_FILES: Final = 64  # maps and descriptors that are kept
 SUFFIX: Final = "data"

@@ -39,7 +39,10 @@ class RewriteRequest:
     # Partition, producer id, first and end offset; ascending.
     aborted: tuple[tuple[int, int, int, int], ...] = ()
     bucket: str = ""  # the URL of the object store, for an upload or for stubs among `files`
-    uploads_to: str = ""  # a folder in hex: the one file in `files` is uploaded instead of rewritten
+    # A folder in hex, to which the result is uploaded. Without `extents`, the file in `files` is, unchanged.
+    uploads_to: str = ""
+    object_bytes: int = 0  # the last file of a result is not uploaded if it is smaller
+    objects: tuple[str, ...] = ()  # archive files in the bucket, read in place of a lost object
 
     def compacts(self, row: BatchRow) -> bool:
         """Return whether compaction applies to a batch: it was requested, and the batch is old enough."""
@@ -92,6 +95,7 @@ class RewriteResult:
     young_bytes: int = 0
     young_since_ms: int = 0
     young_from: int = 0
+    uploaded: tuple[int, ...] = ()  # the stubs among `files`
     # By partition.
     ends: tuple[int, ...] = ()
     partition_records: tuple[int, ...] = ()

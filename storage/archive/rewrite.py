@@ -23,13 +23,13 @@ from quorumlog.storage.archive.filtering import decode_unless_malformed, filter_
 from quorumlog.storage.archive.merging import Merger, must_split, oldest, split
 from quorumlog.storage.archive.newest import NewestRecords
 from quorumlog.storage.archive.request import Outcome, RewriteFailed, RewriteRequest, RewriteResult
-from quorumlog.storage.archive.source import OpenFiles, TopicSource
-from quorumlog.storage.archive.upload import Uploader
+from quorumlog.storage.archive.source import OpenFiles, RefillSource, TopicSource
 from quorumlog.storage.archive.writer import FILE_BYTES, ArchiveWriter
 from quorumlog.storage.errors import Corrupt, NoSpace, StorageError, StoreUnavailable
 from quorumlog.storage.keyring import Keyring
 from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.rewinds import rewound
+from quorumlog.storage.tiering.upload import Uploader
 
 _LOOK_BYTES = 1 << 20  # between two checks of the free space
 
@@ -46,13 +46,9 @@ def rewrite_all(
             continue
         try:
             opened.begin(request)
-            rewriter: Uploader | TopicRewriter
-            if request.uploads_to:
-                rewriter = Uploader(request, opened, f"{number}-{mark}")
-            else:
-                rewriter = TopicRewriter(request, opened, f"{number}-{mark}", file_bytes)
+            results: list[RewriteResult] = []
             done = looked = 0
-            for size in rewriter.steps():
+            for size in _steps(request, opened, f"{number}-{mark}", file_bytes, results):
                 if done >= looked:
                     looked = done + _LOOK_BYTES
                     if archive.files.free_bytes(archive.path) < request.keep_free_bytes:
@@ -67,8 +63,23 @@ def rewrite_all(
             outage = error if isinstance(error, StoreUnavailable) else outage
             yield RewriteFailed(str(error))
         else:
-            assert rewriter.rewritten is not None
-            yield replace(rewriter.rewritten, read_bytes=done)
+            yield replace(results[-1], read_bytes=done)
+
+
+def _steps(
+    request: RewriteRequest, opened: OpenFiles, mark: str, file_bytes: int, results: list[RewriteResult]
+) -> Iterator[int]:
+    """Rewrite, upload, or both. The result of each is added to `results`."""
+    if request.extents or not request.uploads_to:
+        rewriter = TopicRewriter(request, opened, mark, file_bytes)
+        yield from rewriter.steps()
+        assert rewriter.rewritten is not None
+        results.append(rewriter.rewritten)
+    if request.uploads_to:
+        uploader = Uploader(request, opened, mark)
+        yield from uploader.steps_for(results[0]) if results else uploader.steps()
+        assert uploader.rewritten is not None
+        results.append(uploader.rewritten)
 
 
 class TopicRewriter:
@@ -86,6 +97,8 @@ class TopicRewriter:
         self._source = TopicSource(
             opened, request.files, request.segments, self._keyring, request.aborted_ranges()
         )
+        if request.objects:
+            self._source = RefillSource(opened, request, self._keyring)
         self._writer = ArchiveWriter(opened.archive, request, mark, file_bytes)
         self._newest = NewestRecords(opened.archive.path)
         self._records = [0] * len(request.extents)

@@ -10,18 +10,19 @@ from typing import Final, TypeAlias
 
 from quorumlog.storage.aborted import AbortedRanges, is_skipped
 from quorumlog.storage.archive.batch_file import Batch, BatchFile, check_body, runs
-from quorumlog.storage.archive.download import download, spool
-from quorumlog.storage.archive.remote_file import RemoteFile
-from quorumlog.storage.archive.request import RewriteRequest
-from quorumlog.storage.archive.stub import open_archive_file
+from quorumlog.storage.archive.request import RewriteFailed, RewriteRequest
 from quorumlog.storage.bucket import Bucket
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.keyring import NO_KEYS, Keyring
 from quorumlog.storage.offset_index import BatchRow
 from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.tiering.download import download, spool
+from quorumlog.storage.tiering.remote_file import RemoteFile
+from quorumlog.storage.tiering.stub import open_archive_file
 
 Place: TypeAlias = tuple[int, str]  # a file: its base or content hash, and its suffix
 
+_OBJECT: Final = "object"  # the suffix of a place in RewriteRequest.objects
 _READ_BYTES: Final = 1 << 20  # of bodies, at once
 _READ_BATCHES: Final = 4_096
 # Files stay open for the next partition, but only a few with large offset indexes: with small records, each
@@ -68,6 +69,24 @@ class TopicSource:
             offset = max(offset, end)
 
 
+class RefillSource(TopicSource):
+    """Reads the offsets of a lost object from other objects, which may hold more."""
+
+    def __init__(self, opened: OpenFiles, request: RewriteRequest, keyring: Keyring) -> None:
+        super().__init__(opened, (), (), keyring, request.aborted_ranges())
+        self._places = [(number, _OBJECT) for number in range(len(request.objects))]
+        self._extents = request.extents
+
+    def batches(self, topic_id: int, partition: int, offset: int) -> Iterator[Batch]:
+        _, end = self._extents[partition]
+        for row, body in super().batches(topic_id, partition, offset):
+            if row.base_offset >= end:
+                return
+            if row.next_offset > end:
+                raise RewriteFailed(f"partition {partition}: a batch of the source crosses offset {end}")
+            yield row, body
+
+
 class OpenFiles:
     """A cache of open segments and archive files, shared by the rewrites of several topics."""
 
@@ -81,6 +100,7 @@ class OpenFiles:
         self._mapped = 0  # bytes of their offset indexes
         self._bucket = bucket
         self._downloaded: list[Place] = []
+        self._objects: Sequence[str] = ()
 
     @property
     def bucket(self) -> Bucket:
@@ -93,6 +113,7 @@ class OpenFiles:
         while self._downloaded:
             if file := self._files.pop(self._downloaded.pop(), None):
                 self._mapped -= file.offset_index.size_bytes
+        self._objects = request.objects
         if request.bucket and self._bucket is None:  # all requests of a process have the same
             self._bucket = Bucket(request.bucket)
 
@@ -112,11 +133,18 @@ class OpenFiles:
             self._mapped -= oldest.offset_index.size_bytes
         return file
 
+    def path_of(self, sum_: int) -> Path:
+        """Return the path of an archive file, which may still have its temporary name."""
+        return self.archive.path / self.names[sum_] if sum_ in self.names else self.archive.file(sum_, "data")
+
     def _opened(self, base: int, suffix: str) -> BatchFile:
+        if suffix == _OBJECT:
+            self._downloaded.append((base, suffix))
+            name = self._objects[base]
+            return BatchFile.of_file(spool(self.archive, self.bucket.pieces(name)), self.bucket.where(name))
         if suffix == "data":
-            name = self.names.get(base)
-            path = self.archive.file(base, suffix) if name is None else self.archive.path / name
-            if name is not None:
+            path = self.path_of(base)
+            if base in self.names:
                 return BatchFile.of_archive(self.archive.files, path)
             file = open_archive_file(self.archive.files.open(path, writable=False), base)
             return file if isinstance(file, BatchFile) else self._download(file.remote)

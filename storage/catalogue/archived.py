@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.batch_file import BatchFile
-from quorumlog.storage.archive.remote_file import RemoteFile
 from quorumlog.storage.catalogue.extents import STEP_EXTENTS, STEP_FILES, Extents
 from quorumlog.storage.errors import Corrupt, NotReplicated, Unreadable
 from quorumlog.storage.loader import Loader
 from quorumlog.storage.offset_index import NO_TIMESTAMP
+from quorumlog.storage.tiering.remote_file import RemoteFile
 
 
 class FileSummary(NamedTuple):

@@ -12,7 +12,7 @@ from quorumlog.node.machine.group.offsets import METADATA_IS_FULL
 from quorumlog.node.machine.producer.kafka_transactions import INVALID_STATE
 from quorumlog.node.service.group.classic.rebalance import GroupError
 from quorumlog.node.service.refusal_table import MESSAGE_LENGTH_MAX, drop_frames, refused_for
-from quorumlog.proto.reason import Reason
+from quorumlog.proto.reason import LOST_UNTIL, Reason
 
 Area: TypeAlias = Mapping[Reason, ErrorCode]
 
@@ -100,6 +100,10 @@ def failure(error: Exception, area: Area) -> Fields:
         is_about_groups = area.get(Reason.BAD_NAME) is ErrorCode.invalid_group_id  # GROUPS, or a variant
         if INVALID_STATE in refused.metadata:
             code = ErrorCode.invalid_txn_state
+        elif LOST_UNTIL in dict(
+            refused.metadata
+        ):  # clients retry a storage error silently, and no node helps
+            code = ErrorCode.corrupt_message
         elif METADATA_IS_FULL in refused.metadata:
             code = ErrorCode.offset_metadata_too_large
         elif refused.full_table in _TRANSACTION_TABLES:

@@ -23,10 +23,10 @@ from quorumlog.node.raft_group.freshness import why_no_reads
 from quorumlog.node.raft_group.leadership import depends_on_state
 from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Selection, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
-from quorumlog.node.raft_group.remote_cache import Download, StillDownloading
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.fetch import MAX_WAIT_S
 from quorumlog.node.service.throttle import READING
+from quorumlog.node.tiering.remote_cache import Download, StillDownloading
 from quorumlog.proto.batch import BatchError
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.raft.base.status import Role

@@ -7,6 +7,7 @@ from functools import partial
 from itertools import zip_longest
 from typing import Any, Final
 
+from quorumlog.node.machine.archive.lost_records import MAX_RANGES, LostRecords
 from quorumlog.node.machine.bucket import Bucket
 from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
@@ -25,6 +26,7 @@ _FIELD_FEATURES: Final = {
     "records_written": Feature.KEY_COUNTS,
     "progress": Feature.INCREMENTAL_CLEANING,
     "uploaded": Feature.TIERING,
+    "lost": Feature.LOST_RECORDS,
 }
 
 
@@ -42,6 +44,7 @@ class Archives(Part):
         self._file_count = 0  # across all topics, excluding undo files
         self._parts = parts
         self._bucket = parts[Bucket]
+        self._lost = parts[LostRecords]
 
     @property
     def file_count(self) -> int:
@@ -136,6 +139,10 @@ class Archives(Part):
             return Refused(Reason.BAD_REQUEST, f"{topic.name}: tiering.bucket changed during an upload")
         if change.newest_only and present is not None and present.remote:
             return Refused(Reason.BAD_REQUEST, f"cannot compact {topic.name}: it still has remote files")
+        if change.lost and not self._lost.has_space(len(change.lost)):
+            return Refused(
+                Reason.BAD_REQUEST, f"a cluster has at most {MAX_RANGES} gaps: trim past older ones"
+            )
         others = self._file_count - len((present or NOT_ARCHIVED).files)
         if others + len(change.files) > MAX_FILES:
             return table_full(
@@ -185,6 +192,7 @@ class Archives(Part):
         if stubs := (present or NOT_ARCHIVED).remote.union(change.uploaded):
             archived = archived._replace(remote=stubs.intersection(archived.files))
         self._put(change.topic_id, archived)
+        self._lost.add(change.lost)
         for part in self._parts:
             part.count_archived(change.records_written)
         return TopicArchived(change.topic_id)

@@ -85,9 +85,11 @@ class Redactions(Part):
     @property
     def rotating_count(self) -> int:
         """The number of topics that may still have records under an older key."""
-        return sum(
-            each.changes_key and topic_id not in self._purged for topic_id, each in self.topics.items()
-        )
+        return sum(map(self.is_rotating, self.topics))
+
+    def is_rotating(self, topic_id: int) -> bool:
+        """Return whether a topic is rewritten to retire a key, and not only to erase aborted batches."""
+        return self.topics.get(topic_id, _NOTHING).changes_key and topic_id not in self._purged
 
     def hidden(self, topic_id: int, partition: int) -> Sequence[int]:
         """Return a partition's redacted offsets, ascending."""

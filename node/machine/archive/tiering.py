@@ -40,6 +40,10 @@ class Tiering(Part):
             self._archives.topics.get(topic.topic_id, NOT_ARCHIVED).remote
         )
 
+    def topics(self) -> list[Topic]:
+        """Return the topics that use the bucket."""
+        return list(filter(self.uses_bucket, self._topics)) if self.bucket else []
+
     def why_fixed(self, url: str) -> Refused | None:
         """Return why the bucket cannot be changed to `url`, or None."""
         if url == self.bucket or (topic := next(filter(self.uses_bucket, self._topics), None)) is None:

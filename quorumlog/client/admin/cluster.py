@@ -24,6 +24,7 @@ from quorumlog.client.admin.describe import (
     members_of,
 )
 from quorumlog.client.admin.replicas import compare_nodes, sum_segments
+from quorumlog.client.admin.tiering import OffsetRange, TieringStatus, ranges_of, tiering_status
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User, grants_of, roles_of, wire_rights
 from quorumlog.client.base.arguments import duration_ms
@@ -300,6 +301,47 @@ class AsyncClusterAdmin(Surface):
         request = arguments.request(service_pb2.UpgradeRequest, level=level)
         answer = await self._connection.call(request, write=True)
         return int(answer.feature_level)
+
+    # Tiered storage.
+
+    async def describe_tiering(self, *, timeout_ms: int = 120_000) -> TieringStatus:
+        """Return the state of the cluster's objects. The leader lists the bucket. Raises InvalidRequest."""
+        request, deadline = service_pb2.DescribeTieringRequest(), self._connection.deadline(timeout_ms)
+        return tiering_status(await self._connection.call(request, to_leader=True, deadline=deadline))
+
+    async def adopt_objects(self, *, emptied: bool = False) -> None:
+        """Let this cluster delete its objects, without waiting for the grace period.
+
+        Call it only if no copy of the cluster needs them. `emptied` accepts a bucket that has lost objects.
+        """
+        adopt = service_pb2.AdoptObjects(emptied=bool(emptied))
+        await self._connection.call(service_pb2.ChangeTieringRequest(adopt=adopt), write=True)
+
+    async def purge_objects(self, *, timeout_ms: int = 3_600_000) -> None:
+        """Erase all versions of the released and unlisted objects. It takes at least 30 s.
+
+        Raises InvalidRequest if the cluster has not adopted its objects, or if one is lost.
+        """
+        request, deadline = (
+            service_pb2.ChangeTieringRequest(purge=True),
+            self._connection.deadline(timeout_ms),
+        )
+        await self._connection.call(request, write=True, deadline=deadline)
+
+    async def repair_object(
+        self, name: str, *, accept_loss: bool = False, timeout_ms: int = 600_000
+    ) -> tuple[OffsetRange, ...]:
+        """Replace a lost object with what the bucket still has of its records, and return the new gaps.
+
+        Without `accept_loss`, it raises InvalidRequest if that would leave a gap. To use a backup, run
+        `quorumlog tiering repair --from`.
+        """
+        repair = arguments.request(service_pb2.RepairObject, name=name, accepts_loss=bool(accept_loss))
+        request, deadline = (
+            service_pb2.ChangeTieringRequest(repair=repair),
+            self._connection.deadline(timeout_ms),
+        )
+        return ranges_of((await self._connection.call(request, write=True, deadline=deadline)).gaps)
 
     # Members.
 

@@ -478,6 +478,11 @@ class OffsetOutOfRange(QuorumlogError):
         return int(self.metadata.get("latest", -1))
 
     @property
+    def is_lost(self) -> bool:
+        """Whether the offset is in a gap of tiered storage. Then `earliest` is the end of that gap."""
+        return "lost_from" in self.metadata
+
+    @property
     def token(self) -> Token:
         """The responding replica's session token. Pass it as `after=` when you retry from `earliest`."""
         from quorumlog.proto.token import Token

@@ -130,6 +130,8 @@ class TableFollower:
             try:
                 await self._follow()
             except (errors.OffsetOutOfRange, errors.DeletesMissed, errors.UnknownTopic) as error:
+                if isinstance(error, errors.OffsetOutOfRange) and error.is_lost:
+                    raise  # it would meet the gap again
                 logger.info("table %s is reloading from the start: %s", self._topic, error)
                 self._begin_again()
                 if not isinstance(error, errors.TopicReplaced):

@@ -27,7 +27,7 @@ from quorumlog.command.terminal.output import (
 from quorumlog.proto.text import BadText, read_path, text_of
 
 _TARGET = click.argument("target", metavar="TARGET")
-_ID = click.option(
+BACKUP_ID = click.option(
     "--id", "backup_id", default="", metavar="ID", help="id of the backup (default: the newest)"
 )
 KEY_FILE = click.option(
@@ -83,13 +83,17 @@ def create(options: Options) -> int:
     """
     if options.data:
         warn_ignored("with --data", "servers")
-    job = {"bytes_per_s": options.rate * 10**6, "directory": options.data, **_cluster_of(options)}
+    job = {"bytes_per_s": options.rate * 10**6, "directory": options.data, **cluster_of(options)}
     made = _done(options, do="make", full=options.full, keys=keys_of(options), **job)
     if made is None:
         return 1
     if not print_structured(made, options.output):
         print_result(f"backup {made['id']}: {_summary(made)}")
-    return 0
+    for each in made["missing"]:
+        print_stderr(
+            f"error: the backup lacks {_offsets(each)}, whose object is lost: see `quorumlog tiering status`"
+        )
+    return int(bool(made["missing"]))
 
 
 @command(
@@ -120,7 +124,7 @@ def list_backups(options: Options) -> int:
 
 @command("verify", "verify the checksums of a backup", OUTPUT, example="quorumlog backup verify /mnt/backups")
 @_TARGET
-@_ID
+@BACKUP_ID
 def verify(options: Options) -> int:
     """Read a whole backup, and verify the checksum of every file."""
     found = _done(options, do="verify", id=options.backup_id)
@@ -215,18 +219,26 @@ backup = _BackupGroup(
     is_flag=True,
     help="put the records of tiered topics into the cluster's tiering.bucket, so that DIR need not hold them",
 )
+@click.option(
+    "--bucket",
+    metavar="URL",
+    help="the new cluster's tiering.bucket; `none` turns tiering off (default: that of the original)",
+)
 @click.option("--topic", default="", metavar="NAME", help="restore this topic into the running cluster")
 @click.option(
     "--as", "name", default="", metavar="NAME", help="name of the restored topic (default: the original name)"
 )
 @click.option("--resume", is_flag=True, help="resume an interrupted restore of a topic")
-@_ID
+@BACKUP_ID
 @KEY_FILE
 def restore(options: Options) -> int:
     """Restore a whole backup to a data directory (--to), or one topic to a running cluster (--topic).
 
     --to creates a new cluster with the original topics, offsets and groups. Run it once for each initial
     node, or restore one node and add the others later.
+
+    SOURCE can also be the tiering.bucket of a lost cluster. Then --to restores the uploaded records of its
+    tiered topics, and lists the offsets that are missing.
 
     --topic restores a topic's partitions, records and settings, but its offsets restart at 0.
     """
@@ -245,12 +257,19 @@ def _restore_directory(options: Options) -> int:
         "cluster": options.cluster,
         "keep_all": options.keep_all,
         "tiered": options.tiered,
+        "bucket": options.bucket,
     }
     found = _done(options, do="restore", id=options.backup_id, **job)
     if found is None:
         return 1
     if not print_structured(found, options.output):
         print_result(f"{options.directory}: {_summary(found)}, as of {_time(found)}")
+        for each in found.get("missing", ()):
+            print_result(f"missing: {_offsets(each)}, a gap")
+        for each in found.get("not_uploaded", ()):
+            print_result(f"missing: {_offsets(each)} and any later ones, which were not uploaded")
+        if "not_uploaded" in found:
+            print_info("the bucket has no groups, users, grants or untiered topics: create them again")
         identity = f"--node-id {options.node_id} --cluster {found['restored_as']}"
         print_info(f"start it: quorumlog serve --data {options.directory} {identity} ...")
     return 0
@@ -261,8 +280,8 @@ def _restore_topic(options: Options) -> int:
         raise click.UsageError(
             "--keep-all needs --to; for a single restored topic, change the retention with `topic alter`"
         )
-    warn_ignored("with --topic", "node_id", "cluster", "tiered")
-    job = {"topic": options.topic, "name": options.name, "resume": options.resume, **_cluster_of(options)}
+    warn_ignored("with --topic", "node_id", "cluster", "tiered", "bucket")
+    job = {"topic": options.topic, "name": options.name, "resume": options.resume, **cluster_of(options)}
     found = _done(options, do="restore_topic", keys=keys_of(options), id=options.backup_id, **job)
     if found is None:
         return 1
@@ -273,7 +292,7 @@ def _restore_topic(options: Options) -> int:
     return 1 if skipped else 0
 
 
-def _cluster_of(options: Options) -> dict[str, Any]:
+def cluster_of(options: Options) -> dict[str, Any]:
     """Return the connection settings for the backup process."""
     tls = tls_of(options)
     files = None if tls is None else {name: str(value) for name, value in asdict(tls).items()}
@@ -291,6 +310,10 @@ def keys_of(options: Options) -> str:
 def _summary(found: Mapping[str, Any]) -> str:
     topics = pluralize(len(found["topics"]), "topic")
     return f"{topics}, {format_size(found['bytes'])}"
+
+
+def _offsets(found: Mapping[str, Any]) -> str:
+    return f"offsets {found['first']} to {found['end'] - 1} of {found['topic']}/{found['partition']}"
 
 
 def _time(found: Mapping[str, Any]) -> str:

@@ -297,7 +297,8 @@ def reset(options: Options) -> int:
     """Start a new cluster from the data of one node, after a majority is permanently lost.
 
     Stop all surviving nodes first. The command shows what may be lost, and asks for confirmation. It does not
-    change PATH. DIR needs free space for twice the size of the records.
+    change PATH. DIR needs free space for twice the size of the local records. Remote ones stay in the
+    bucket.
     """
     try:
         return _reset(options, Path(options.to).absolute())
@@ -319,10 +320,7 @@ def _reset(options: Options, new: Path) -> int:
         code = declined(options, f"resetting {cluster}", f"reset cluster {cluster} to the data of {node}")
         if code is not None:
             return code
-        run_job(do="make", target=backup, directory=options.directory, bytes_per_s=0, keys=keys_of(options))
-        run_job(
-            do="restore", target=backup, id="", directory=str(new), node_id=node, cluster="", keep_all=False
-        )
+        run_job(do="reset", target=backup, directory=options.directory, to=str(new), keys=keys_of(options))
     if not print_structured({**found, "directory": str(new)}, options.output):
         print_result(
             f"{options.to}: {pluralize(len(found['ends']), 'topic')}, as of entry {found['raft_index']}"

@@ -326,7 +326,7 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
     ),
     "OBJECT_DAMAGED": (
         "failed",
-        "restore the object from an earlier version or a replica of the bucket, or trim the topic past it",
+        "restore an earlier version of the object, or run: quorumlog tiering repair --from BACKUPS",
     ),
     "KEY_MISSING": ("failed", "install the cluster's encryption key on this node: see quorumlog key ls"),
     "KEY_NOT_SHARED": ("failed", "encryption starts once every member has the key: quorumlog key ls"),

@@ -2,18 +2,20 @@
 
 import asyncio
 import random
-from contextlib import suppress
+import shutil
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
 import quorumlog
-from quorumlog.node.cleaner import claim, cleaner, sweeper, tiering_monitor
-from quorumlog.node.raft_group import object_store, remote_cache
+from quorumlog.node.cleaner import cleaner
+from quorumlog.node.tiering import keeper, monitor, object_store, remote_cache, sweeper
 from quorumlog.raft.maintenance import archive_keeper, retention
 from tests.support.object_store import FaultyRelay
 from tests.support.waiting import UNIT_S
 
 SETTINGS = {"log.segment_bytes": "64KiB", "log.replay_bytes": "1B"}
+NO_GRACE = {"tiering.grace_period": "0s", "log.reclaim_within": "1ms"}
 
 
 def value_of(number, size=4000):
@@ -35,10 +37,13 @@ class Tiered:
     def __init__(self, path, seaweed, bucket, relay):
         self.path, self.seaweed, self.bucket, self.relay = path, seaweed, bucket, relay
         self.url = f"s3://{bucket}/tiered"
-        self.count = 0
+        self.count, self.partitions = 0, 2
+        self.settings = {}
 
     async def open(self, cluster=None, *, may_tier=True, **settings):
-        self.log = quorumlog.open_async(self.path, cluster=cluster, settings=SETTINGS | settings)
+        self.log = quorumlog.open_async(
+            self.path, cluster=cluster, settings=SETTINGS | self.settings | settings
+        )
         await self.log.connect()
         self.group = self.log._node._parts.raft_group
         self.group.may_tier = may_tier
@@ -83,18 +88,61 @@ class Tiered:
     def alarms(self):
         return " | ".join(sorted(self.group.consensus.alarms))
 
+    @property
+    def custody(self):
+        return self.log._node.services.cleaner.custody
+
     def versions(self):
-        """The key and version id of everything in the bucket but the claims."""
-        return [each for each in self.seaweed.versions(self.bucket) if "used-by-" not in each[0]]
+        """The key and version id of every object with records."""
+        return [each for each in self.seaweed.versions(self.bucket) if each[0].endswith(".data")]
 
-    def claims(self):
+    def keys(self, part=".data"):
+        """The current objects with this in their name."""
         listed = self.seaweed.client.list_objects_v2(Bucket=self.bucket).get("Contents", ())
-        return [each["Key"] for each in listed if "used-by-" in each["Key"]]
+        return {each["Key"] for each in listed if part in each["Key"]}
 
-    def delete_claims(self):
-        """The record of a dispute is listed last, so the leader does not write it again meanwhile."""
-        for key in self.claims():
-            self.seaweed.client.delete_object(Bucket=self.bucket, Key=key)
+    def key_of(self, number):
+        """The object of the topic's file at this position."""
+        (key,) = self.keys(f"{self.archived.files[number]:020}")
+        return key
+
+    def lose(self, key):
+        self.seaweed.client.delete_object(Bucket=self.bucket, Key=key)
+
+    def other(self, path):
+        """Another log, not opened yet, that is expected to have the same records."""
+        made = Tiered(path, self.seaweed, self.bucket, self.relay)
+        made.partitions, made.count = self.partitions, self.count
+        return made
+
+    async def copy(self, path):
+        """Stop the log, and copy its directory."""
+        await self.log.close()
+        shutil.copytree(self.path, path)
+        return self.other(path)
+
+    async def restart(self, **settings):
+        await self.log.close()
+        await self.open(**settings)
+
+    @asynccontextmanager
+    async def running(self, cluster=None, **settings):
+        await self.open(cluster, **settings)
+        try:
+            yield self
+        finally:
+            await self.log.close()
+
+    async def sweeps(self):
+        """Wait for longer than a deletion that is due would take."""
+        await until(lambda: self.custody and self.custody.keeper.ownership)
+        for _ in range(2):
+            await self.custody.keeper.sync()
+            await self.custody.sweeper.sweep()
+
+    async def without_grace(self):
+        for key, value in NO_GRACE.items():
+            await self.log.set_setting(key, value)
 
     def is_stored(self, secret):
         """Whether any version of an object, or any local file, has these bytes."""
@@ -119,10 +167,11 @@ def eager(monkeypatch):
         (cleaner, "PAUSE_S", 0.02),
         (retention, "CHECK_S", 0.02),
         (archive_keeper, "POLL_S", 0.02),
-        (tiering_monitor, "PAUSE_S", 0.02),
-        (tiering_monitor, "RECHECK_S", 0.2),
-        (sweeper, "GRACE_S", 0.2),
-        (claim, "CHECK_S", 0.1),
+        (monitor, "PAUSE_S", 0.02),
+        (monitor, "RECHECK_S", 0.2),
+        (sweeper, "DELAY_S", 0.2),
+        (keeper, "CHECK_S", 0.1),
+        (monitor, "CHECK_S", 0.5),
         (remote_cache, "RETRY_S", 0.1),
         (object_store, "STALL_S", 2 * UNIT_S),
     ):

@@ -195,3 +195,32 @@ def test_kafka_configs_take_effect_only_when_set_with_a_bucket(nodes, client, se
         )
         assert alter(wire, "AlterConfigs", "events", {}) == 0
         assert client.describe_topic("events", consistency="linearizable").local_retention_bytes == 0
+
+
+@pytest.mark.sample(4)
+def test_only_a_restart_of_all_nodes_loses_the_ownership(nodes, client, seaweed):
+    fill(client, seaweed)
+    for node in list(nodes):
+        node.kill()
+        assert client.describe_tiering().is_owner
+        nodes.start(node.node_id)
+        eventually(lambda: not any(x.stale or not x.reachable for x in client.status().nodes), "all nodes")
+        assert client.describe_tiering().is_owner
+    nodes.kill_all()
+    nodes.start()
+    status = client.describe_tiering()
+    assert (status.is_owner, status.is_disputed, status.unlisted_objects) == (False, False, 0)
+
+
+@pytest.mark.sample(4)
+def test_a_kafka_reader_gets_an_error_for_a_lost_object_and_skips_its_gap(nodes, client, seaweed):
+    bucket = fill(client, seaweed)
+    for key, _ in seaweed.versions(bucket):
+        if key.endswith(".data"):
+            seaweed.client.delete_object(Bucket=bucket, Key=key)
+    with Wire(nodes[nodes.wait_for_leader()].addresses.kafka) as wire:
+        assert wire.fetch("events", max_wait=60_000, min_bytes=1).error_code == ErrorCode.corrupt_message
+        for lost in client.describe_tiering().lost:
+            client.repair_object(lost.name, accept_loss=True)
+        (gap,) = client.describe_tiering().gaps
+        assert value_of(gap.end) in wire.fetch("events", max_wait=60_000, min_bytes=1).records

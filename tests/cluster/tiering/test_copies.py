@@ -1,67 +1,134 @@
-"""A second cluster that was started from a copy of the data directories deletes no object."""
-
-import shutil
+"""Copies, rollbacks and restarts: who may delete an object, and when."""
 
 import pytest
 
-from quorumlog.node.cleaner import sweeper
-from tests.cluster.tiering.conftest import Tiered, until
+from quorumlog.client import InvalidRequest
+from quorumlog.node.tiering import sweeper
+from tests.cluster.tiering.conftest import until
 from tests.support.waiting import UNIT_S
 
 DISPUTE = "a second cluster uses the same objects"
+WAITING = "a redaction waits until this cluster has adopted its objects"
+RECLAIMS = {"log.reclaim_within": "1ms"}
 
 
-async def restart(tiered, times=1):
-    for _ in range(times):
-        await tiered.log.close()
-        await tiered.open()
-
-
-@pytest.mark.sample(24)
-@pytest.mark.parametrize("tiered", ["plain", "versioned"], indirect=True)
-@pytest.mark.parametrize("lead", [-1, 0, 1], ids=["earlier-term", "same-term", "later-term"])
-async def test_a_copy_that_deletes_a_topic_leaves_the_objects_to_the_original(
-    tiered, tmp_path, monkeypatch, lead
-):
+@pytest.mark.sample(3)
+async def test_a_copy_erases_nothing_while_the_original_is_down(tiered, tmp_path, caplog):
     await tiered.begin()
-    await tiered.log.close()
-    monkeypatch.setattr(sweeper, "GRACE_S", 2 * UNIT_S)
-    copy = Tiered(tmp_path / "copy", tiered.seaweed, tiered.bucket, tiered.relay)
-    shutil.copytree(tiered.path, copy.path)
-    for _ in range(lead):
-        await copy.open(may_tier=False)
-        await copy.log.close()
-    await tiered.open()
-    await restart(tiered, -lead)
-    term, objects = tiered.group.consensus.term, tiered.versions()
-    await until(lambda: any(f"-{term}-" in key for key in tiered.claims()))
-    await copy.open()
-    try:
-        assert copy.group.consensus.term == term + lead
+    copy, objects = await tiered.copy(tmp_path / "copy"), tiered.keys()
+    async with copy.running(**RECLAIMS):
+        await copy.log.redact("events", 1, 3)
+        assert "waits until this cluster has adopted" in caplog.text
+        await until(lambda: WAITING in copy.alarms)
         await copy.log.delete_topic("events")
-        await until(lambda: DISPUTE in copy.alarms or not set(objects) <= set(tiered.versions()))
-        assert await tiered.read() == tiered.expected()
-        await until(lambda: DISPUTE in tiered.alarms)
-        await tiered.log.close()  # the copy stays blocked without the original, even in later terms
-        await restart(copy, 3)
-        await until(lambda: DISPUTE in copy.alarms)
-    finally:
-        await copy.log.close()
+        await copy.sweeps()
+        with pytest.raises(InvalidRequest, match="tiering adopt"):
+            await copy.log.purge_objects()
     await tiered.open()
+    assert objects <= tiered.keys()
     assert await tiered.read() == tiered.expected()
-    tiered.delete_claims()
-    await tiered.log.delete_topic("events")
-    await until(lambda: not (tiered.versions() or tiered.alarms))
 
 
 @pytest.mark.sample(8)
-@pytest.mark.parametrize("tiered", ["versioned"], indirect=True)
-async def test_successive_leaders_leave_one_claim_and_raise_no_alarm(tiered):
+@pytest.mark.parametrize("tiered", ["plain", "versioned"], indirect=True)
+async def test_two_running_clusters_delete_nothing_even_after_an_adoption(tiered, tmp_path, monkeypatch):
     await tiered.begin()
-    for _ in range(3):
-        await restart(tiered)
-        own = f"-{tiered.group.consensus.term}-"
-        await until(lambda: [own in key for key in tiered.claims()] == [True])  # noqa: B023 - awaited here
+    copy, objects = await tiered.copy(tmp_path / "copy"), tiered.keys()
+    monkeypatch.setattr(sweeper, "DELAY_S", UNIT_S)
+    await tiered.open(**RECLAIMS)
+    await tiered.log.adopt_objects()
+    async with copy.running(**RECLAIMS):
+        await until(lambda: DISPUTE in copy.alarms and DISPUTE in tiered.alarms)
+        await copy.log.delete_topic("events")
+        await copy.log.adopt_objects()
+        await copy.sweeps()
+        assert (await copy.log.describe_tiering()).is_disputed
+    assert tiered.keys() == objects
+    await tiered.restart(**RECLAIMS)
+    await tiered.log.adopt_objects()
     await tiered.log.delete_topic("events")
-    await until(lambda: [key for key, _ in tiered.seaweed.versions(tiered.bucket) if own not in key] == [])
-    assert not tiered.alarms
+    await until(lambda: not (tiered.keys() or tiered.alarms))
+
+
+@pytest.mark.sample(3)
+async def test_a_restarted_cluster_remembers_its_releases_and_adopts_by_itself(tiered):
+    await tiered.begin()
+    objects = tiered.keys()
+    tiered.relay.fault = "down"  # the manifest does not learn of the deletion
+    await tiered.log.delete_topic("events")
+    await tiered.log.close()
+    tiered.relay.fault = None
+    for _ in range(2):
+        async with tiered.running(**RECLAIMS):
+            await tiered.sweeps()
+            status = await tiered.log.describe_tiering()
+            assert (status.is_owner, status.released_objects, tiered.alarms) == (False, len(objects), "")
+    assert tiered.keys() == objects
+    await tiered.open(**RECLAIMS, **{"tiering.grace_period": "1s"})
+    await until(lambda: not tiered.keys() and len(tiered.keys("manifest-")) == 1)
+
+
+@pytest.mark.sample(3)
+async def test_a_rolled_back_cluster_finds_successors_and_keeps_newer_objects(tiered, tmp_path):
+    await tiered.begin()
+    snapshot, objects = await tiered.copy(tmp_path / "snapshot"), tiered.keys()
+    async with tiered.running():
+        await tiered.log.adopt_objects()
+        await tiered.log.redact("events", 1, 3)
+        tiered.slack = snapshot.slack = 8000
+        await tiered.send(60)
+        await tiered.uploaded()
+        await until(lambda: not tiered.group.machine.redactions.topics)
+    newer = tiered.keys() - objects
+    assert objects - tiered.keys()
+    async with snapshot.running():
+        await until(lambda: snapshot.custody and snapshot.custody.keeper.ownership)
+        await until(lambda: all(snapshot.keys(f"{each:020}") for each in snapshot.archived.remote))
+        assert await snapshot.read() == snapshot.expected(without={7})
+        await snapshot.without_grace()
+        await snapshot.send(150)
+        await snapshot.uploaded()
+        await snapshot.restart()
+        await snapshot.sweeps()
+        status = await snapshot.log.describe_tiering()
+        assert (status.is_owner, status.lost, snapshot.alarms) == (True, (), "")
+        assert newer <= tiered.keys()
+        assert status.unlisted_objects >= len(newer)
+        await snapshot.log.purge_objects()
+        assert (len(tiered.keys()), len(tiered.keys("manifest-"))) == (len(snapshot.archived.remote), 1)
+        assert await snapshot.read() == snapshot.expected(without={7})
+
+
+@pytest.mark.sample(6)
+async def test_a_redaction_spares_released_objects_without_its_record(tiered):
+    await tiered.begin(partitions=1)
+    await tiered.send(60)
+    await tiered.uploaded()
+    first = tiered.key_of(0)
+    await tiered.log.trim_topic("events", 121)
+    await until(lambda: tiered.custody.keeper.ledger.released)
+    for offset, is_kept in ((122, True), (0, False)):
+        await tiered.log.redact("events", 0, offset)
+        await until(lambda: not tiered.group.machine.redactions.topics)
+        assert (first in tiered.keys(".data"), tiered.is_stored(b"<record %d>" % offset)) == (is_kept, False)
+
+
+@pytest.mark.sample(4)
+async def test_a_node_uploads_nothing_to_an_outdated_or_emptied_bucket(tiered):
+    await tiered.begin()
+    old = tiered.keys("")
+    await tiered.send(60)
+    await tiered.uploaded()
+    await tiered.log.close()
+    for key in sorted(tiered.keys("") - old):
+        tiered.lose(key)
+    await tiered.open()
+    await until(lambda: "does not see the cluster's bucket" in tiered.alarms)
+    await tiered.send(60)
+    await until(lambda: any(each.backlog_bytes for each in tiered.group.tiered_bytes.values()))
+    with pytest.raises(InvalidRequest, match="adopt --emptied"):
+        await tiered.log.adopt_objects()
+    assert tiered.keys("") <= old
+    await tiered.log.adopt_objects(emptied=True)
+    await tiered.uploaded()
+    assert (await tiered.log.describe_tiering()).lost

@@ -5,11 +5,11 @@ from contextlib import suppress
 
 import pytest
 
-from quorumlog.node.cleaner import rewrite_process, sweeper
-from quorumlog.node.raft_group import remote_cache
+from quorumlog.node.cleaner import rewrite_process
 from quorumlog.node.raft_group.reader import Isolation
+from quorumlog.node.tiering import custody, remote_cache
 from quorumlog.storage.errors import Corrupt, StoreUnavailable
-from tests.cluster.tiering.conftest import until, value_of
+from tests.cluster.tiering.conftest import NO_GRACE, until, value_of
 
 
 async def select_first(tiered):
@@ -72,6 +72,7 @@ async def test_a_file_stays_local_if_its_upload_is_not_confirmed(tiered):
     await tiered.begin()
     remote, first = tiered.archived.remote, tiered.count
     tiered.relay.fault, tiered.relay.methods = "unanswered", (b"PUT",)
+    tiered.relay.only = b".data"
     await tiered.send(100)
     await until(
         lambda: "TIERING_FAILED topic events" in tiered.alarms and len(tiered.versions()) > len(remote)
@@ -83,7 +84,7 @@ async def test_a_file_stays_local_if_its_upload_is_not_confirmed(tiered):
     await tiered.open()
     await tiered.uploaded()
     await tiered.log.close()
-    await tiered.open()  # a new leader sweeps everything
+    await tiered.open(**NO_GRACE)  # a new leader audits the folder
     await until(lambda: len(tiered.versions()) == len(tiered.archived.remote))
     assert await tiered.read() == tiered.expected()
 
@@ -104,7 +105,11 @@ async def test_a_damaged_object_raises_an_alarm_until_it_is_restored(tiered, dam
         )
     with pytest.raises(Corrupt, match=key):
         await select_first(tiered)
-    await until(lambda: tiered.alarms == f"OBJECT_DAMAGED s3://{tiered.bucket}/{key}")
+    await until(
+        lambda: tiered.alarms.startswith(
+            f"OBJECT_DAMAGED s3://{tiered.bucket}/{key} (topic events, offsets 0 to"
+        )
+    )
     assert list((await tiered.log.compare_replicas()).archive_damage["n1"]) == [f"s3://{tiered.bucket}/{key}"]
     client.put_object(**place, Body=content)
     await until(lambda: not tiered.alarms)
@@ -114,7 +119,7 @@ async def test_a_damaged_object_raises_an_alarm_until_it_is_restored(tiered, dam
 
 @pytest.mark.sample(2)
 async def test_a_missing_object_is_noticed_without_a_reader_and_can_be_trimmed(tiered, monkeypatch):
-    monkeypatch.setattr(sweeper, "FULL_SWEEP_S", 0.2)
+    monkeypatch.setattr(custody, "AUDIT_S", 0.2)
     await tiered.begin()
     for key, _ in tiered.versions():
         tiered.seaweed.client.delete_object(Bucket=tiered.bucket, Key=key)
@@ -123,7 +128,7 @@ async def test_a_missing_object_is_noticed_without_a_reader_and_can_be_trimmed(t
     await tiered.log.trim_topic("events", tiered.count // 2 - 1)
     await until(lambda: not tiered.alarms)
     assert await tiered.read() == tiered.expected(tiered.count - 2)
-    assert "tiered/notes.txt" in dict(tiered.versions())
+    assert "tiered/notes.txt" in tiered.keys("")
 
 
 @pytest.mark.sample(2)
@@ -144,7 +149,7 @@ async def test_remote_reads_take_no_space_on_a_full_disk(tiered, monkeypatch):
 @pytest.mark.sample(8)
 async def test_the_cache_is_bounded_and_forgets_a_replaced_file(tiered, monkeypatch):
     monkeypatch.setattr(remote_cache, "CACHE_BYTES", 200_000)
-    monkeypatch.setattr("quorumlog.node.cleaner.tiering.STEP_BYTES", 70_000)
+    monkeypatch.setattr("quorumlog.node.tiering.transfers.STEP_BYTES", 70_000)
     await tiered.begin(partitions=1, count=150)
     cache, sizes = tiered.group.reader.remote, []
     async with tiered.log.consumer("events", end="latest") as consumer:
@@ -189,9 +194,9 @@ async def test_a_failed_upload_is_not_repeated_until_the_store_responds(tiered, 
     monkeypatch.setattr(rewrite_process, "run_rewrites", counted)
     tiered.relay.fault = "denied"
     await tiered.send(60)
-    await until(lambda: "TIERING_FAILED topic events" in tiered.alarms)
+    await until(lambda: "TIERING_FAILED" in tiered.alarms)
     tiered.relay.requests.clear()
-    await until(lambda: len(tiered.relay.requests) > 40)  # the checks of the claims
+    await until(lambda: len(tiered.relay.requests) > 20)  # the checks of the bucket
     assert len(uploads) <= 1
     tiered.relay.fault = None
     await tiered.uploaded()

@@ -15,7 +15,7 @@ from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import InvalidRequest, Unsupported
-from quorumlog.node.cleaner import sweeper, tiering
+from quorumlog.node.tiering import sweeper, transfers
 from tests.cluster.tiering.conftest import Tiered, until
 from tests.support.keys import NEW, OLD, id_of, write_keys
 from tests.unit.backup.test_backup import back_up, silent
@@ -72,6 +72,7 @@ async def test_topics_that_share_the_log_stay_local(tiered):
         for _ in range(10):
             await producer.send("kept", b"KEPT" * 10_000)
     await tiered.begin()
+    await tiered.without_grace()
     await tiered.log.delete_topic("events")
     await until(lambda: not tiered.versions())
     async with tiered.log.consumer("kept", end="latest") as consumer:
@@ -82,22 +83,31 @@ async def test_topics_that_share_the_log_stay_local(tiered):
 @both_buckets
 async def test_retention_deletes_objects_without_reading_them(tiered):
     await tiered.begin()
+    objects, versions = tiered.keys(), set(tiered.versions())
     await tiered.log.alter_topic("events", retention="1ms")
-    await until(lambda: not tiered.archived.remote and not tiered.versions())
+    await until(lambda: not tiered.archived.remote)
+    await tiered.sweeps()
+    status = await tiered.log.describe_tiering()
+    assert (tiered.keys(), status.released_objects, status.listed_objects) == (objects, len(objects), 0)
+    await tiered.log.set_setting("tiering.grace_period", "0s")
+    await until(lambda: not tiered.keys())
+    is_versioned = tiered.seaweed.client.get_bucket_versioning(Bucket=tiered.bucket).get("Status")
+    assert (versions <= set(tiered.versions())) == bool(is_versioned)
     assert tiered.group.reader.store.downloaded_bytes == 0
 
 
 @pytest.mark.sample(8)
 async def test_a_trim_of_many_files_lists_the_topic_once(tiered, monkeypatch):
-    monkeypatch.setattr(tiering, "STEP_BYTES", 70_000)
+    monkeypatch.setattr(transfers, "STEP_BYTES", 70_000)
     await tiered.begin(partitions=1)
-    await until(lambda: not tiered.log._node.services.cleaner.stats.is_deleting)
+    await tiered.without_grace()
+    await tiered.sweeps()
     assert len(tiered.archived.remote) > 3
     tiered.relay.requests.clear()
     await tiered.log.trim_topic("events", tiered.count - 1)
     await until(lambda: not tiered.versions())
-    listings = [each for each in tiered.relay.requests if "?versions" in each and "used-by" not in each]
-    assert len(listings) in (1, 2)
+    topic_id = tiered.group.machine.topics.named("events").topic_id
+    assert len([each for each in tiered.relay.requests if f"%2F{topic_id}%2F" in each]) in (1, 2)
 
 
 @pytest.mark.sample(8)
@@ -131,7 +141,7 @@ async def test_a_redaction_waits_and_says_why_while_the_bucket_forbids_deleting(
 
 @pytest.mark.sample(8)
 async def test_a_key_rotation_rewrites_remote_files_a_few_at_a_time(tiered, tmp_path, monkeypatch):
-    monkeypatch.setattr(tiering, "STEP_BYTES", 150_000)
+    monkeypatch.setattr(transfers, "STEP_BYTES", 150_000)
     await tiered.log.close()
     await tiered.open(**{"encryption.key_file": write_keys(tmp_path / "keys", OLD, NEW)})
     await tiered.begin()
@@ -154,7 +164,9 @@ async def test_turning_tiering_off_brings_the_files_back(tiered):
     await tiered.log.alter_topic(
         "events", local_retention_bytes=0, cleanup="compact", max_compaction_lag="1ms"
     )
-    await until(lambda: not tiered.versions() and not tiered.log._node.services.cleaner.stats.is_deleting)
+    await until(lambda: not tiered.archived.remote)
+    await tiered.log.purge_objects()
+    assert not tiered.versions()
     await tiered.log.set_setting("tiering.bucket", "none")
     tiered.relay.fault = "down"
     assert await tiered.read() == tiered.expected()
@@ -162,13 +174,11 @@ async def test_turning_tiering_off_brings_the_files_back(tiered):
 
 
 @pytest.mark.sample(3)
-async def test_the_bucket_stays_until_a_new_leader_has_swept_it(tiered, monkeypatch):
+async def test_the_bucket_stays_until_redacted_records_are_erased_from_it(tiered, monkeypatch):
     await tiered.begin()
-    monkeypatch.setattr(sweeper, "GRACE_S", 3600)
+    monkeypatch.setattr(sweeper, "DELAY_S", 3600)
+    await tiered.log.redact("events", 1, 3)
     await tiered.log.delete_topic("events")
-    await tiered.log.close()
-    await tiered.open()
-    await until(lambda: tiered.log._node.services.cleaner.stats.passes > 1)
     with pytest.raises(InvalidRequest, match="still being deleted"):
         await tiered.log.set_setting("tiering.bucket", "none")
 
@@ -193,6 +203,7 @@ async def test_backups_hold_remote_records_and_a_restored_log_leaves_the_objects
             await copy.log.compare_replicas()
             await copy.send(60)
             await until(lambda: copy.archived.remote)  # noqa: B023 - awaited here
+            await copy.without_grace()
             await copy.log.delete_topic("events")
             folder = copy.group.machine.birth_id.hex()
             await until(lambda: not any(folder in key for key, _ in tiered.versions()))  # noqa: B023
@@ -225,24 +236,26 @@ async def test_a_tiered_restore_needs_no_disk_for_the_history(tiered, tmp_path, 
             opened.push_async_callback(copy.log.close)
             assert await copy.read() == tiered.expected()
             await copy.log.compare_replicas()
-        await until(lambda: any("several-clusters" in key for key in tiered.claims()))
+        await until(lambda: "a second cluster" in second.alarms)
         with pytest.raises(BackupError, match="already started from this backup"):
             restore(backup, target, tmp_path / "c", "n1", "new", silent, is_tiered=True)
         await first.log.redact("events", 1, 3)
         await until(lambda: "a second cluster uses the same objects" in first.alarms)
         assert await second.read() == tiered.expected()
         await second.log.close()
-        tiered.delete_claims()
+        await first.sweeps()
+        await first.log.adopt_objects()
         await until(lambda: not first.group.machine.redactions.topics)
         assert await first.read() == tiered.expected(without={7})
         await first.log.delete_topic("events")
+        await first.log.purge_objects()
         await until(lambda: restored.isdisjoint(tiered.versions()))
     assert own <= set(tiered.versions())
 
 
 @pytest.mark.sample(6)
 async def test_an_embedded_copy_of_a_directory_deletes_no_object(tiered, tmp_path, monkeypatch):
-    monkeypatch.setattr(sweeper, "GRACE_S", 0)
+    monkeypatch.setattr(sweeper, "DELAY_S", 0)
     await tiered.begin()
     await tiered.log.close()
     shutil.copytree(tiered.path, tmp_path / "copy")
@@ -253,7 +266,7 @@ async def test_an_embedded_copy_of_a_directory_deletes_no_object(tiered, tmp_pat
         stats = copy._node.services.cleaner.stats
         passes = stats.passes
         await until(lambda: stats.passes > passes + 20)
-        assert not stats.is_deleting
+        assert copy._node.services.cleaner.custody is None
         with pytest.raises(Unsupported, match="embedded"):
             await copy.set_setting("tiering.bucket", tiered.url)
     assert await tiered.read() == tiered.expected()

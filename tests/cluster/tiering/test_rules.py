@@ -9,11 +9,16 @@ import pytest
 
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import LocalWindow
-from quorumlog.node.cleaner.sweeper import Lists
 from quorumlog.node.machine.archive.redactions import RedactedRecords
 from quorumlog.node.machine.topics import TopicSettings
+from quorumlog.node.tiering.inventory import Lists
+from quorumlog.node.tiering.ledger import Cause, Ledger
+from quorumlog.node.tiering.ownership import Ownership
+from quorumlog.node.tiering.transfers import is_catching_up
+from quorumlog.proto.entry_pb2 import BucketManifest
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
-from quorumlog.storage.archive.remote_file import ObjectName, prefix_of
+from quorumlog.storage.tiering.coverage import Reach, covered, uncovered
+from quorumlog.storage.tiering.remote_file import ObjectName, prefix_of
 from tests.unit.node.test_planner import MIB, RetentionLimits, archive_of, file_of, log_of, topic_of
 
 TIERED = TopicSettings(local_retention_ms=1)
@@ -118,3 +123,55 @@ def test_a_redaction_may_download_into_the_reserve():
     hidden = RedactedRecords(4, {0: (5,)})
     facts = facts_of(9, 9, hidden=hidden, free_bytes=392 * MIB, reserve_bytes=392 * MIB)
     assert transfers(facts) == [("down", 1)]
+
+
+WEEK_MS = 7 * 86_400_000
+
+
+def test_a_start_from_disk_waits_a_whole_grace_period_for_older_objects():
+    started = Ownership.after_start(b"e", 100, WEEK_MS, None)
+    assert [started.at(2 * WEEK_MS + each, WEEK_MS).is_owner for each in (-1, 0)] == [False, True]
+    assert [started.may_delete(index, 0, WEEK_MS - 1) for index in (99, 100)] == [False, True]
+    assert not started.may_delete(100, None, 9 * WEEK_MS)
+    disputed = started.adopted().disputed(3 * WEEK_MS)
+    assert not disputed.may_delete(100, 0, 9 * WEEK_MS)
+    assert [disputed.at(4 * WEEK_MS + each, WEEK_MS).is_owner for each in (-1, 0)] == [False, True]
+
+
+def test_a_cluster_that_restarts_every_day_deletes_what_has_waited_for_a_week():
+    ownership = None
+    for day in range(9):
+        ownership = Ownership.after_start(b"e", 100, day * WEEK_MS // 7, ownership)
+    until_ms = WEEK_MS // 7
+    assert [ownership.may_delete(1, until_ms + each, until_ms) for each in (0, 1)] == [True, False]
+    assert not ownership.at(8 * WEEK_MS // 7, WEEK_MS).is_owner
+
+
+def test_the_ledger_tells_trims_from_rewrites_and_restarts_the_clock_for_a_deleted_topic():
+    def lists(*files):
+        return {1: NOT_ARCHIVED._replace(files=files, remote=frozenset(files))}
+
+    ledger = Ledger(BucketManifest())
+    for time_ms, files in enumerate([(1, 2, 3), (2, 3), (4, 3)]):
+        ledger.follow(lists(*files), {1}, time_ms)
+    assert ledger.released == {1: (1, 1, Cause.TRIMMED), 2: (1, 2, Cause.REWRITTEN)}
+    assert list(dict(ledger.due(11, 10, 0))) == [1]
+    ledger = Ledger(BucketManifest(releases=ledger.save()()))
+    ledger.follow({}, (), 50)
+    assert [list(dict(ledger.due(now_ms, 10, 5))) for now_ms in (54, 55)] == [[], [1, 2]]
+
+
+def test_a_file_covers_removed_offsets_only_after_a_known_file():
+    files = [Reach([2], [10]), Reach([20], [20]), None, Reach([35], [40])]
+    ranges = [each[0] for each in covered(files, [5]) if each]
+    assert uncovered(range(45), ranges) == [range(5), range(20, 35), range(40, 45)]
+
+
+def test_uploads_hurry_when_they_are_behind_or_the_disk_is_nearly_full():
+    def hurries(size_mib, free_mib):
+        facts = facts_of(3, 2, free_bytes=free_mib * MIB, reserve_bytes=200 * MIB)
+        return is_catching_up(
+            facts, [each._replace(upload_bytes=size_mib * MIB) for each in planner.plan(facts).rewrites]
+        )
+
+    assert [hurries(64, 10_000), hurries(128, 10_000), hurries(64, 210)] == [False, True, True]

@@ -34,13 +34,14 @@ from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import InvalidRequest, OffsetOutOfRange, ProducerRecord, QuorumlogError
 from quorumlog.node import assembly
 from quorumlog.node.cleaner import planner
-from quorumlog.node.raft_group import object_store, remote_cache
 from quorumlog.node.raft_group.reader import Isolation
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.tiering import object_store, remote_cache
 from quorumlog.proto.token import Token
-from quorumlog.storage.archive.remote_file import ObjectName
 from quorumlog.storage.keyring import Keyring
+from quorumlog.storage.tiering.remote_file import ObjectName
 from tests.explore.model.disk import KEYS, PLAIN, copies_in
+from tests.explore.model.forks import GRACE_MS, Snapshot, listed_objects, remote_offsets
 from tests.explore.model.kafka import (
     add_partitions,
     end_transaction,
@@ -61,7 +62,7 @@ from tests.explore.model.oracle import (
     check_stable,
 )
 from tests.explore.model.readers import READERS, WAITING
-from tests.explore.model.store import EVERYTHING, OUTAGES, URL, Store
+from tests.explore.model.store import EVERYTHING, EXPIRED, OUTAGES, URL, Store
 from tests.explore.model.world import BATCH_S, World
 from tests.support.keys import write_keys
 
@@ -191,7 +192,14 @@ class LogModel(RuleBasedStateMachine):
         self._errors.addFilter(lambda record: record.levelno >= logging.ERROR or record.exc_info)
         logging.getLogger("quorumlog").addHandler(self._errors)
         self.tiers, self.store = tiers, Store(self.root / "store")
-        self._published = set()  # the stubs that a file list has had
+        self._published = {}  # by name: None while it is listed, then whether its topic is deleted
+        self._snapshot = None
+        self._abandoned = set()  # objects that only a copy, or the future before a rollback, has listed
+        self._erasures = 0  # how many redactions, key retirements and purges were requested
+        self._erasures_at_rollback, self._was_erasing = 0, False
+        self._foreign_records = set()  # versions that another history wrote, with its own keys
+        self._released = {}  # by name: when the object was first seen unlisted, or its topic deleted
+        self._is_undisturbed = True  # by kills, outages, copies and rollbacks
         self._foreign = {}  # the object versions of the clusters before a restore
         self._had_outage = False  # since the log last settled
         self.world = World(file_bytes, steps, many_ranges or 1, self.store)
@@ -273,6 +281,7 @@ class LogModel(RuleBasedStateMachine):
         else:
             assert not (is_undecided and record.is_present), f"{record} was redacted"
             self.oracle.redact(topic, partition, record)
+            self._erasures += 1
 
     @step(has_topics, which=ANY)
     async def undo(self, which):
@@ -342,6 +351,7 @@ class LogModel(RuleBasedStateMachine):
             await self._open()
         await self.log.use_key(key_id, rewrite=rewrite)
         self.oracle.use_key(key_id, rewrite=rewrite)
+        self._erasures += rewrite
 
     @step(is_killed=st.booleans())
     async def restart(self, is_killed):
@@ -417,6 +427,7 @@ class LogModel(RuleBasedStateMachine):
             look()
             await asyncio.wait([killed], timeout=5)
         if killed.done():
+            self._is_undisturbed = False
             await self.log.close()
             shutil.rmtree(before)
             self.store.failing = failing
@@ -445,6 +456,8 @@ class LogModel(RuleBasedStateMachine):
             await self.wait(SETTLE_S / 3)
             self._had_outage = False
         await self.world.jump(jump_ms / 1000)
+        if self.tiers:  # each restart is a start from disk
+            await self.log.adopt_objects()
         since_ms = self.world.now_ms
         archive = self.log._node._parts.raft_group.log.archive
         for _ in range(3):
@@ -454,11 +467,22 @@ class LogModel(RuleBasedStateMachine):
         assert (node.alarms, node.topics_to_rewrite) == ((), 0)
         stale = unlisted & archive.differences.unlisted
         assert not stale, f"the archive files {stale} were neither published nor deleted"
-        self.oracle.check_settled(since_ms, node, copies := self._remote_copies(copies_in(self.data)))
+        local, listed = copies_in(self.data), listed_objects(self.log)
+        self.oracle.check_settled(since_ms, node, copies := self._remote_copies(local, listed))
         self._check_ranges(copies)
-        obsolete = self._published - self._stubs()
-        left = [name for name in self._own_objects().values() if ObjectName.parse(name).stub in obsolete]
-        assert not left, f"the obsolete objects {left} were not deleted"
+        if self.tiers and not self.oracle.rewinds:
+            await self._check_deleted(since_ms, listed)
+
+    async def _check_deleted(self, since_ms, listed):
+        """An owner deletes what it has released, unless it has lost the proof of that."""
+        status, topics = await self.log.describe_tiering(), raft_group_of(self.log).machine.topics
+        reclaim_ms, left = self.oracle.settings.now["log.reclaim_within"], []
+        for name in self._published.keys() & self.store.current.keys() - listed:
+            wait_ms = GRACE_MS if topics.with_id(ObjectName.parse(name).topic_id) else reclaim_ms
+            if self._released[name] + wait_ms <= since_ms:
+                left.append(name)
+        assert len(left) <= status.unlisted_objects, f"the released objects {left} were not deleted"
+        assert not (left and self._is_undisturbed), f"the releases of {left} were forgotten"
 
     def _check_ranges(self, copies):
         """Aborted ranges are few, and one is removed only when no file has its records."""
@@ -500,10 +524,21 @@ class LogModel(RuleBasedStateMachine):
         await self._make_obsolete(topic, cause)
         await self._kill_after(second)
 
-    @step(has_tiering, which=ANY, failing=one_of(*OUTAGES, ()), cause=one_of(*CAUSES, None))
-    async def fail_store(self, which, failing, cause):
+    @step(
+        has_tiering,
+        which=ANY,
+        failing=one_of(*OUTAGES, ()),
+        is_expired=st.booleans(),
+        cause=one_of(*CAUSES, None),
+    )
+    async def fail_store(self, which, failing, cause, is_expired=False):
         """A consumer meets a short outage. The requests in `failing` keep failing until the log settles."""
-        topic, self._had_outage, self.store.failing = self._topic(which), True, EVERYTHING
+        topic, self._had_outage, self.store.failing = (
+            self._topic(which),
+            True,
+            EXPIRED if is_expired else EVERYTHING,
+        )
+        self._is_undisturbed = False
         await self.world.jump(remote_cache.KEEP_S)  # empties the cache
         before = topic.readable
         reading = asyncio.create_task(_consume(self.log, topic.name))
@@ -517,6 +552,100 @@ class LogModel(RuleBasedStateMachine):
             missed = (before & topic.readable) - {(each.partition, each.offset) for each in reading.result()}
             assert not missed, f"{topic.name}: {sorted(missed)} were left out during an outage"
         await (self._make_obsolete(topic, cause) if cause else self._tier(topic, self.tiers, []))
+
+    @step(has_tiering)
+    async def take_snapshot(self):
+        """Copy the disk, as a volume snapshot does."""
+        await self.wait(0)
+        path = shutil.copytree(self.data, self.root / f"snapshot-{next(self._numbers)}")
+        self._snapshot = Snapshot(
+            path, deepcopy(self.oracle), self.log, self.store, self.world.now_ms, self._erasures
+        )
+
+    @step(
+        has_tiering, which=ANY, cause=one_of(*CAUSES), is_beside=st.booleans(), runs_ms=one_of(0, 2 * DAY_MS)
+    )
+    async def run_copy(self, which, cause, is_beside, runs_ms):
+        """A copy makes objects obsolete, beside the original or while that is down, and deletes none."""
+        await self.wait(0)
+        path = shutil.copytree(self.data, self.root / f"copy-{next(self._numbers)}")
+        before, own = (
+            listed_objects(self.log),
+            (self.log, self.data, self.oracle, self._erasures, self.has_keys),
+        )
+        self._is_undisturbed, known = False, set(self.store.current)
+        if not is_beside:
+            await self.log.close()
+        self.data, self.oracle = path, deepcopy(self.oracle)
+        await self._open()
+        try:
+            await self._make_obsolete(self._topic(which), cause)
+            for jump_ms in (0, runs_ms):
+                await self.world.jump(jump_ms / 1000)
+                await asyncio.sleep(SETTLE_S / 3)
+            if is_beside and not self.store.failing:
+                for log in (self.log, own[0]):
+                    assert (await log.describe_tiering()).is_disputed
+        finally:
+            await self.log.close()
+            self.log, self.data, self.oracle, self._erasures, self.has_keys = own
+        if not is_beside:
+            assert before <= self.store.current.keys(), "a copy has deleted the original's objects"
+            await self._open()
+        added = self.store.current.keys() - known - listed_objects(self.log)
+        self._foreign_records |= {self.store.current[name] for name in added}
+
+    @step(
+        lambda self: self._snapshot,
+        cause=one_of(*CAUSES, None),
+        which=ANY,
+        jump_ms=one_of(0, HOUR_MS, 2 * DAY_MS),
+    )
+    async def roll_back(self, cause, which, jump_ms):
+        """Return to the snapshot. Its records are readable, unless erased or past the grace period."""
+        snapshot, self._snapshot, self.store.failing = self._snapshot, None, ()
+        if cause and self.oracle.topics:
+            await self.log.adopt_objects()
+            await self._make_obsolete(self._topic(which), cause)
+            await self.wait(SETTLE_S / 2)
+        await self.world.jump(jump_ms / 1000)
+        await self.wait(SETTLE_S / 3)
+        future, offsets = listed_objects(self.log), await remote_offsets(self.log)
+        await self.log.describe_tiering()  # the manifest is current
+        is_whole = snapshot.check_objects(self.store, self.oracle, self.world.now_ms, self._erasures)
+        await self.log.close()
+        self._is_undisturbed, known, data = False, set(self.store.current), self.data
+        self.data = snapshot.path
+        await self._open()
+        if is_whole:  # the run continues from it
+            self.oracle, self.backups, self._published = snapshot.oracle, [], {}
+            shutil.rmtree(self.place, ignore_errors=True)
+            self._abandoned, self._erasures_at_rollback = future - snapshot.known, self._erasures
+            self._was_erasing = snapshot.is_erasing
+            self._foreign_records |= {
+                x for x, name in self.store.versions.items() if name not in snapshot.listed
+            }
+            return
+        await asyncio.sleep(SETTLE_S)
+        await snapshot.check_successors(self.log, offsets)
+        await self.log.close()
+        self._errors.buffer.clear()
+        self._foreign_records |= {self.store.current[name] for name in self.store.current.keys() - known}
+        self.data = data
+        await self._open()
+
+    @step(has_tiering)
+    async def purge(self):
+        self.store.failing = ()
+        await self.log.adopt_objects()
+        before = set(self.store.current) - listed_objects(self.log)
+        self._erasures += 1
+        await self.log.purge_objects()
+        folder = raft_group_of(self.log).machine.object_folder.hex()
+        left = {
+            x for x in before & self._published.keys() & self.store.current.keys() if x.startswith(folder)
+        }
+        assert not left, f"{left} were not purged"
 
     async def _make_obsolete(self, topic, cause):
         if cause == "redact" and topic.present:
@@ -551,16 +680,27 @@ class LogModel(RuleBasedStateMachine):
         versions = self.store.versions.items()
         return {each: name for each, name in versions if each not in self._foreign and ObjectName.parse(name)}
 
-    def _remote_copies(self, copies):
-        """Add the copies in every version of this cluster's objects."""
+    def _remote_copies(self, copies, only=None):
+        """Add the copies in every version of this cluster's objects, or of those in `only`."""
+        versions = self.store.versions
+        others = {*self._foreign, *self._foreign_records}
+        own = {x for x, name in versions.items() if (name in only if only is not None else x not in others)}
         for number, found in copies_in(self.store.directory).items():
-            copies[number] |= {(key_id, REMOTE + file) for key_id, file in found if file not in self._foreign}
+            copies[number] |= {(key_id, REMOTE + file) for key_id, file in found if file in own}
         return copies
 
     async def _check_store(self):
-        self._published |= self._stubs()
+        machine, now_ms = raft_group_of(self.log).machine, self.world.now_ms
+        listed = listed_objects(self.log) if self.tiers else set()
+        for name in self._published.keys() - listed:
+            is_deleted = machine.topics.with_id(ObjectName.parse(name).topic_id) is None
+            if self._published[name] != is_deleted:
+                self._published[name], self._released[name] = is_deleted, now_ms
+        self._published |= dict.fromkeys(listed)
         assert self._foreign.items() <= self.store.versions.items(), "another cluster's object was deleted"
-        if self._own_objects() and not raft_group_of(self.log).machine.redactions.topics:
+        if self._erasures == self._erasures_at_rollback and not self._was_erasing:
+            assert self._abandoned <= self.store.current.keys(), "an object of the lost future was deleted"
+        if self._own_objects() and not machine.redactions.topics:
             self.oracle.check_erased(self._remote_copies(defaultdict(set)))
 
     # Backups
@@ -606,7 +746,8 @@ class LogModel(RuleBasedStateMachine):
         backup, oracle, _ = _pick(self.backups, which)
         await self.log.close()
         shutil.rmtree(self.data)
-        self._foreign, self._published = dict(self.store.versions), set()
+        self._foreign, self._published = dict(self.store.versions), {}
+        self._snapshot, self._abandoned = None, set()
         restore(backup, open_target(str(self.place)), self.data, "n1", backup.cluster, _ignore)
         await self._open()
         self.oracle = deepcopy(oracle)
@@ -636,6 +777,8 @@ class LogModel(RuleBasedStateMachine):
         await asyncio.sleep(seconds)
         await self.observe(self.log, self.oracle)
         await self._check_store()
+        if self.tiers:  # the others wait for an adoption
+            self._errors.buffer = [x for x in self._errors.buffer if "tiering adopt" not in x.getMessage()]
         if self._had_outage:
             alarms = "TIERING_FAILED", "CLEANER_BLOCKED"
             self._errors.buffer = [

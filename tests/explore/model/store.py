@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import base64
+from contextlib import contextmanager
+from io import BytesIO
 from itertools import count
+from types import SimpleNamespace
 
-from quorumlog.storage.bucket import ObjectVersion
-from quorumlog.storage.errors import Corrupt, StoreUnavailable
+from quorumlog.storage.bucket import Bucket
 
 URL = "s3://model"
 # The requests that fail. A "download" is the cleaner's, and a "read" is a consumer's.
 OUTAGES = ("write", "download", "list", "delete"), ("write",), ("response",), ("download",), ("delete",)
 EVERYTHING = (*OUTAGES[0], "read")
+EXPIRED = (*EVERYTHING, "credentials")
 _PAGE = 2
 
 
@@ -19,72 +23,94 @@ class Store:
         directory.mkdir()
         self.directory = directory
         self.versions = {}  # by id: the object's name
+        self.current = {}  # by name: the id of the version that a read returns
         self.failing = ()
         self.uploads = self.deletions = 0
         self.on_change = lambda: None
         self._ids = count(1)
 
     def attempt(self, request):
+        if request in self.failing and "credentials" in self.failing:
+            raise RuntimeError("Credentials were refreshed, but they are still expired.")  # as botocore does
         if request in self.failing:
-            raise StoreUnavailable(f"{URL}: no {request} during an outage")
+            raise ConnectionError(f"no {request} during an outage")
 
     def add(self, name, content):
         version_id = str(next(self._ids))
         (self.directory / version_id).write_bytes(content)
-        self.versions[version_id] = name
+        self.versions[version_id], self.current[name] = name, version_id
         self.uploads += name.endswith(".data")
         self.on_change()
 
-    def remove(self, version_id):
-        if name := self.versions.pop(version_id, None):
+    def remove(self, name, version_id):
+        """Without an id, the versions stay."""
+        if self.versions.pop(version_id, None):
             (self.directory / version_id).unlink()
+        if name in self.current and version_id in (None, self.current[name]):
+            del self.current[name]
             self.deletions += name.endswith(".data")
-            self.on_change()
-
-    def current(self, name):
-        return next((each for each in reversed(self.versions) if self.versions[each] == name), None)
+        self.on_change()
 
 
-class StoreClient:
-    """The part of `Bucket` that tiered storage uses. `reading`: the kind of request that its reads are."""
+class StoreClient(Bucket):
+    """The real client, on a stand-in for boto3. `reading`: the kind of request that its reads are."""
 
     def __init__(self, store, reading, url):
-        self.url, self._store, self._reading = url, store, reading
+        super().__init__(url)
+        self._store, self._reading = store, reading
 
-    def prepare(self):
-        pass
+    @property
+    def _client(self):
+        return self
 
-    def where(self, name):
-        return f"{self.url}/{name}"
+    def get_paginator(self, operation):
+        return SimpleNamespace(paginate=lambda **request: self._list(request["Prefix"], operation))
 
-    def versions(self, prefix):
+    def _list(self, prefix, operation):
         store = self._store
         store.attempt("list")
         found = [
-            ObjectVersion(name, each, (store.directory / each).stat().st_size, each == store.current(name))
+            {
+                "Key": name,
+                "VersionId": each,
+                "Size": (store.directory / each).stat().st_size,
+                "IsLatest": each == store.current.get(name),
+            }
             for each, name in store.versions.items()
-            if name.startswith(prefix)
+            if name.startswith(prefix) and ("versions" in operation or each == store.current.get(name))
         ]
-        yield from (found[first : first + _PAGE] for first in range(0, len(found), _PAGE))
+        kind = "Versions" if "versions" in operation else "Contents"
+        return [{kind: found[first : first + _PAGE]} for first in range(0, len(found), _PAGE)]
 
-    def objects(self, prefix):
-        return ([each for each in page if each.is_current] for page in self.versions(prefix))
-
-    def read_range(self, name, first, end):
+    def get_object(self, **request):
         self._store.attempt(self._reading)
-        if (version_id := self._store.current(name)) is None:
-            raise Corrupt(self.where(name), first, None, "the object is missing")
-        yield (self._store.directory / version_id).read_bytes()[first:end]
+        if (version_id := self._store.current.get(request["Key"])) is None:
+            raise _NoSuchKey
+        content = (self._store.directory / version_id).read_bytes()
+        first, last = map(int, request.get("Range", f"=0-{len(content)}").partition("=")[2].split("-"))
+        return {"Body": _Body(content := content[first : last + 1]), "ContentLength": len(content)}
 
-    def write(self, name, content):
-        self._store.attempt("write")
-        self._store.add(name, content)
+    def put_object(self, **request):
+        with self._changing("write"):
+            self._store.add(request["Key"], request["Body"].read())
+        return {"ETag": base64.b64decode(request["ContentMD5"]).hex()}
+
+    def delete_object(self, **request):
+        with self._changing("delete"):
+            self._store.remove(request["Key"], request.get("VersionId"))
+
+    @contextmanager
+    def _changing(self, request):
+        self._store.attempt(request)
+        yield
         self._store.attempt("response")
 
-    def write_confirmed(self, name, content, _md5):
-        self.write(name, content.read())
 
-    def delete(self, _name, version_id=""):
-        self._store.attempt("delete")
-        self._store.remove(version_id)  # without an id, a real store only adds a delete marker
-        self._store.attempt("response")
+class _NoSuchKey(Exception):
+    def __init__(self):
+        self.response = {"Error": {"Code": "NoSuchKey"}}
+
+
+class _Body(BytesIO):
+    def iter_chunks(self, size):
+        return iter(lambda: self.read(size), b"")

@@ -4,9 +4,10 @@ from unittest.mock import patch
 
 import pytest
 
-from quorumlog.node.cleaner import sweeper
-from quorumlog.node.cleaner.sweeper import GRACE_S
+from quorumlog.node.tiering import sweeper
+from quorumlog.node.tiering.sweeper import DELAY_S
 from tests.explore.model.machine import CAUSES, COMPACTED, MOMENTS, TIERED, LogModel
+from tests.explore.model.oracle import DAY_MS
 from tests.explore.model.readers import READERS
 from tests.explore.model.runs import Runs
 from tests.explore.model.store import OUTAGES
@@ -114,7 +115,17 @@ def tiered():
 def test_objects_are_replaced_and_deleted_despite_kills(tiered, first, cause):
     tiered.interrupt_tiering(which=0, batches=[], first=first, cause=cause, second="deletion")
     tiered.settle(jump_ms=0)
+    tiered.settle(jump_ms=8 * DAY_MS)
+    tiered.purge()
     assert tiered.store.deletions
+
+
+@pytest.mark.parametrize(("cause", "is_beside"), list(zip(CAUSES, [False, True] * 3, strict=False)))
+def test_a_copy_and_a_rollback_lose_nothing(tiered, cause, is_beside):
+    tiered.take_snapshot()
+    tiered.run_copy(which=0, cause=cause, is_beside=is_beside, runs_ms=2 * DAY_MS)
+    tiered.roll_back(cause=cause, which=0, jump_ms=0)
+    tiered.settle(jump_ms=0)
 
 
 @pytest.mark.parametrize(("failing", "cause"), [(OUTAGES[2], "rotate"), (OUTAGES[4], "redact")])
@@ -125,9 +136,9 @@ def test_an_erasure_is_not_done_while_the_store_fails(tiered, failing, cause):
 
 
 def test_a_redaction_that_waits_for_two_sweeps_raises_no_alarm(tiered):
-    with patch.object(sweeper, "GRACE_S", GRACE_S + 2):  # a sweep also takes time
+    with patch.object(sweeper, "DELAY_S", DELAY_S + 2):  # a sweep also takes time
         tiered.restart(is_killed=True)
-        tiered.redact(which=0, redactions=[(0, 3 * GRACE_S)])
+        tiered.redact(which=0, redactions=[(0, 3 * DELAY_S)])
 
 
 @pytest.mark.parametrize("kind", ["offline", "full"])

@@ -9,16 +9,16 @@ from functools import partial
 from unittest.mock import patch
 
 from quorumlog.node import threads
-from quorumlog.node.cleaner import compaction_steps, planner, rewrite_process, sweeper
-from quorumlog.node.raft_group import object_store
-from quorumlog.node.service import bucket_setting
+from quorumlog.node.cleaner import compaction_steps, planner, rewrite_process
+from quorumlog.node.tiering import bucket_setting, keeper, monitor, object_store, sweeper
 from quorumlog.proto.deadline import Deadline
 from quorumlog.raft import consensus, engine
 from quorumlog.raft.loop_guard import blocking_allowed
-from quorumlog.storage.archive import remote_file, source
+from quorumlog.storage.archive import source
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.tiering import remote_file
 from tests.explore.model.store import StoreClient
 
 EPOCH_S = 1_800_000_000
@@ -66,7 +66,9 @@ class World(asyncio.BaseEventLoop):
             (object_store, "Bucket", partial(StoreClient, store, "read")),
             (bucket_setting, "Bucket", partial(StoreClient, store, "read")),
             (threads, "in_own_thread", self._in_own_thread),
-            (sweeper, "GRACE_S", 1.0),
+            (sweeper, "DELAY_S", 2.0),
+            (keeper, "CHECK_S", 0.8),
+            (monitor, "CHECK_S", 5.0),
             (remote_file, "BLOCK_BYTES", 24 << 10),  # a large record crosses blocks
             *(each for each in SMALLEST if each[1] in smallest),
         ):

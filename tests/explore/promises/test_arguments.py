@@ -115,6 +115,8 @@ USUAL: dict[str, Any] = {
     "producer": "",
     "groups": (),
     "last": False,
+    "accept_loss": False,
+    "emptied": False,
     "before": "earliest",
     "config": None,
 }

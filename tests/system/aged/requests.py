@@ -22,6 +22,7 @@ _OLDEST = [{"topic": HISTORY, "partition": each, "offset": 1} for each in range(
 _TRANSACTED = 0, 1, 7  # the partitions that most requests read
 # They need a second node or a key.
 _REFUSED = {Method.ADD_MEMBER, Method.REMOVE_MEMBER, Method.SET_MEMBER_ADDRESS, Method.USE_KEY}
+_REFUSED |= {Method.DESCRIBE_TIERING, Method.CHANGE_TIERING}  # there is no bucket
 
 
 def transact(ours):

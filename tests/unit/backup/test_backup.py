@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -463,3 +464,32 @@ async def test_no_backup_builds_on_one_of_a_stopped_directory(
         third = await back_up(again, target)
     assert len(first.topics[0].files) == len(second.topics[0].files) == 1
     assert len(third.topics[0].files) == 1, "it has read all records again"
+
+
+async def test_a_file_that_verify_found_corrupt_is_not_reused(log, target, tmp_path):
+    for name in "abc":
+        await fill(log, name, 5)
+    first = await back_up(log, target)
+    for topic in first.topics:
+        path = tmp_path / "backups" / topic.files[0].name
+        path.write_bytes(path.read_bytes()[::-1])
+    with pytest.raises(BackupError):
+        check(first, target, silent)
+    check(await back_up(log, target), target, silent)
+    assert not target.names("suspect")
+
+
+async def test_a_backup_after_a_rollback_reuses_no_discarded_record(target, tmp_path):
+    async with quorumlog.open_async(tmp_path / "log") as log:
+        await fill(log, "orders", 4)
+    shutil.copytree(tmp_path / "log", tmp_path / "snapshot")
+    async with quorumlog.open_async(tmp_path / "log") as log:
+        await fill(log, "orders", 4)
+        await back_up(log, target)
+    async with quorumlog.open_async(tmp_path / "snapshot") as log:
+        await fill(log, "orders", 4)
+        await fill(log, "other", 9)
+        expected, backup = await content(log), await back_up(log, target)
+    restore(backup, target, tmp_path / "restored", "n1", "quorumlog", silent)
+    async with quorumlog.open_async(tmp_path / "restored") as restored:
+        assert await content(restored) == expected

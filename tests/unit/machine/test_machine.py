@@ -201,8 +201,8 @@ def test_time_never_falls(node: MachineOnLog) -> None:
 
 
 def test_what_this_build_does_not_know_stops_the_node(node: MachineOnLog) -> None:
-    with pytest.raises(UnknownEntry, match="feature level: expected at most 4, got 5"):
-        node.entry(create("orders"), level=5)
+    with pytest.raises(UnknownEntry, match="feature level: expected at most 5, got 6"):
+        node.entry(create("orders"), level=6)
 
 
 def test_an_unknown_operation_stops_the_node(node: MachineOnLog) -> None:

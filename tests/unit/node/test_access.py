@@ -77,6 +77,8 @@ MATRIX = {
     "/quorumlog.v1.Cluster/UseKey": {"admin"},
     "/quorumlog.v1.Cluster/CheckStop": {"admin"},
     "/quorumlog.v1.Cluster/Upgrade": {"admin"},
+    "/quorumlog.v1.Cluster/DescribeTiering": {"admin"},
+    "/quorumlog.v1.Cluster/ChangeTiering": {"admin"},
     "/quorumlog.v1.Cluster/ListProducers": {"admin"},
     "/quorumlog.v1.Cluster/ForgetProducer": {"admin"},
     "/quorumlog.v1.Cluster/SumSegments": {"admin"},

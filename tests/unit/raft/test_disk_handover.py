@@ -55,6 +55,17 @@ class TestFullDisk:
             assert up(old).engine.leader_id == cluster.await_leader().name
         cluster.check()
 
+    def test_the_leader_stays_while_its_cleaner_frees_space(self, cluster: Cluster) -> None:
+        old = cluster.await_leader()
+        up(old).disk_handover.is_freeing_space = True
+        fill(old)
+        write_until_refused(cluster)
+        load(cluster, 5, 3000)
+        assert cluster.leader is old
+        up(old).disk_handover.is_freeing_space = False
+        load(cluster, 5, 3000)
+        assert cluster.leader not in (None, old)
+
     def test_small_writes_that_still_fit_do_not_hide_it(self, cluster: Cluster) -> None:
         old = cluster.await_leader()
         fill(old)

@@ -11,17 +11,17 @@ import pytest
 
 from quorumlog.proto.batch import Record
 from quorumlog.proto.checksum import crc32c
-from quorumlog.storage.archive.download import download
-from quorumlog.storage.archive.remote_file import ObjectName, RemoteFile
 from quorumlog.storage.archive.request import RewriteFailed
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
-from quorumlog.storage.archive.upload import Uploader
 from quorumlog.storage.bucket import Bucket, ObjectVersion
 from quorumlog.storage.errors import Corrupt, StoreUnavailable
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.format import ARCHIVE_HEADER_BYTES
 from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.tiering.download import download
+from quorumlog.storage.tiering.remote_file import ObjectName, RemoteFile
+from quorumlog.storage.tiering.upload import Uploader
 from tests.support.object_store import Seaweed
 from tests.unit.storage.test_archive import TOPIC, Shelf
 
@@ -169,3 +169,19 @@ def test_after_an_outage_only_local_rewrites_are_attempted(store, upload):
     first, second, local = (each for each in steps if not isinstance(each, int))
     assert (type(first), type(second), len(store.requests)) == (RewriteFailed, RewriteFailed, 1)
     assert len(local.files) == 1
+
+
+def test_versions_are_requested_in_the_format_of_s3_and_another_is_an_error(store, bucket):
+    listed = b"<Version><Key>prefix/a</Key><Generation>1</Generation><IsLatest>true</IsLatest></Version>"
+    store.responses.append((200, b"<ListVersionsResult>%s</ListVersionsResult>" % listed))
+    with pytest.raises(StoreUnavailable):
+        list(bucket.versions("a"))
+    assert store.requests[0].headers["x-goog-interop-list-objects-format"] == "enabled"
+
+
+def test_every_write_has_a_signed_md5(store, bucket):
+    store.responses.append(STORED)
+    bucket.write("name", bytearray(b"content"))
+    (request,) = store.requests
+    assert (request.body, request.headers["Content-MD5"]) == (b"content", "mgNkuembtIDdJeHwKEyFVQ==")
+    assert "content-md5" in request.headers["Authorization"]

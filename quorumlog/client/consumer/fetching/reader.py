@@ -159,8 +159,16 @@ class Reader:
                     await self._fetch(cursor)
                 is_renewed = False  # it worked: the next failure is a new one
             except QuorumlogError as error:
+                if (
+                    isinstance(error, errors.OffsetOutOfRange)
+                    and error.is_lost
+                    and not isinstance(cursor, Cursor)
+                ):
+                    raise  # a backward reader would take the gap for the partition's start
                 if isinstance(error, errors.OffsetOutOfRange) and cursor.begin_later(error.earliest):
                     cursor.token = cursor.token.merged(error.token)
+                    if error.is_lost:  # the position must pass the gap even if no record follows
+                        self._fetching.arrived(cursor, service_pb2.FetchResponse(next_offset=error.earliest))
                     continue
                 if self._fetching.tolerates(cursor.topic, error):
                     await asyncio.sleep(_TOLERATED_S)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 import time
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, TypeVar
@@ -11,10 +10,10 @@ from typing import Final, NamedTuple, TypeVar
 from quorumlog.node import threads
 from quorumlog.node.machine.archive.tiering import Tiering
 from quorumlog.proto.tasks import spawn
-from quorumlog.storage.archive.download import download
-from quorumlog.storage.archive.remote_file import RemoteFile
 from quorumlog.storage.bucket import Bucket
-from quorumlog.storage.errors import Corrupt, StoreUnavailable
+from quorumlog.storage.errors import Corrupt, ObjectLost, StoreUnavailable
+from quorumlog.storage.tiering.download import download
+from quorumlog.storage.tiering.remote_file import RemoteFile
 
 REQUESTS_MAX: Final = 8  # downloads in flight
 STALL_S: Final = 5.0  # without a byte from the store; then readers get an error instead of waiting
@@ -37,7 +36,7 @@ class ObjectStore:
     """Downloads pieces of remote files, a few at a time, and records failures. Used on the event loop."""
 
     def __init__(self, tiering: Tiering) -> None:
-        self.client_id = secrets.token_hex(8)  # differs between two copies of one node
+        self.mismatch = ""  # why this node's bucket is not the cluster's; bucket_check.py sets it
         self.damaged: dict[int, Damage] = {}  # by stub
         self.downloaded_bytes = 0
         self.pending = 0  # downloads, running or queued
@@ -104,9 +103,11 @@ class ObjectStore:
             async with self._turns:
                 result = await threads.in_own_thread(lambda: consume(chunks()))
         except Corrupt as error:
+            if self.mismatch:  # another node may have the object
+                return StoreUnavailable(self.mismatch)
             if len(self.damaged) < DAMAGED_MAX:
                 self.damaged.setdefault(stub, Damage(remote, piece, url, error.reason))
-            return Corrupt(error.file, error.position, error.entry, error.reason)  # no frames, so no files
+            return ObjectLost(url, error.position, error.reason, stub)  # no frames, so no files
         except (StoreUnavailable, OSError) as error:
             self._failure = f"{url}: cannot cache it: {error}" if isinstance(error, OSError) else str(error)
             self._failed_s = time.monotonic()

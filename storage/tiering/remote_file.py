@@ -35,8 +35,13 @@ def prefix_of(folder: bytes, topic_id: int | None = None, stub: int | None = Non
     return f"{folder.hex()}/{topic}{'' if stub is None else f'{stub:020}-'}"
 
 
+def refills_of(folder: bytes, topic_id: int) -> str:
+    """Return how the names of the backup files begin that were uploaded to repair a topic."""
+    return f"{prefix_of(folder, topic_id)}refill-"
+
+
 def claims_of(folder: bytes) -> str:
-    """Return the prefix of the empty objects by which clusters show that they use a folder."""
+    """Return the prefix of the objects by which clusters show that they use a folder."""
     return f"{prefix_of(folder)}used-by-"
 
 

@@ -16,11 +16,9 @@ from copy import copy
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias, cast
 
-from quorumlog.node.raft_group.object_store import REQUESTS_MAX, ObjectStore
+from quorumlog.node.tiering.object_store import REQUESTS_MAX, ObjectStore
 from quorumlog.storage.archive.batch_file import BatchFile
-from quorumlog.storage.archive.download import spool
-from quorumlog.storage.archive.remote_file import BLOCK_BYTES, RemoteFile
-from quorumlog.storage.errors import Corrupt, StorageError, StoreUnavailable
+from quorumlog.storage.errors import ObjectLost, StorageError, StoreUnavailable
 from quorumlog.storage.files import File
 from quorumlog.storage.format import ARCHIVE_FOOTER_BYTES, ARCHIVE_HEADER_BYTES
 from quorumlog.storage.log import Log
@@ -28,6 +26,8 @@ from quorumlog.storage.memory_file import MemoryFile
 from quorumlog.storage.offset_index import PartitionKey
 from quorumlog.storage.offset_index_set import Located
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
+from quorumlog.storage.tiering.download import spool
+from quorumlog.storage.tiering.remote_file import BLOCK_BYTES, RemoteFile
 
 CACHE_BYTES: Final = 256 << 20  # an eighth of it while it would take over half of the free disk space
 PIECES_MAX: Final = 96  # each takes a descriptor or two
@@ -152,8 +152,8 @@ class RemoteCache:
         downloads = [self._download(remote, piece, PENDING_MAX) for piece in pieces]
         results = [each.result() for each in downloads if each is not None and each.done()]
         for error in (each for each in results if isinstance(each, StorageError)):
-            if isinstance(error, Corrupt):  # a new exception each time, because handlers add tracebacks
-                raise Corrupt(error.file, error.position, error.entry, error.reason)
+            if isinstance(error, ObjectLost):  # a new exception each time, because handlers add tracebacks
+                raise ObjectLost(error.file, error.position, error.reason, error.stub)
             raise StoreUnavailable(str(error))
         if len(results) == len(pieces):
             return results

@@ -1,20 +1,24 @@
 """Decides what tiered storage archives, uploads and downloads next. A part of the planner.
 
-Records beyond a topic's local retention move from the log to archive files, as other records do. The files
-are then uploaded, and replaced by stubs. A remote file is downloaded only to be rewritten: the result is a
+Records beyond a topic's local retention move from the log to archive files, as other records do. The leader
+uploads them in the same step, so that only their stubs are copied to the other nodes. Files that were written
+while the store was down, or that were too small, are uploaded later.
+
+A remote file is downloaded only to be rewritten: the result is a
 local file, which is uploaded in turn unless tiering was turned off.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from quorumlog.node.cleaner import layout
 from quorumlog.node.cleaner.facts import Facts, TopicFacts
-from quorumlog.node.cleaner.plan import Rewrite
+from quorumlog.node.cleaner.plan import Piece, Rewrite
 
 STEP_BYTES: Final = 256 << 20  # per round; it bounds the extra disk space, and holds the largest file
+BEHIND_BYTES: Final = 96 << 20  # more than a segment of the usual size
 
 
 def uploads(facts: Facts, is_free: Callable[[TopicFacts], bool]) -> list[Rewrite]:
@@ -28,8 +32,30 @@ def uploads(facts: Facts, is_free: Callable[[TopicFacts], bool]) -> list[Rewrite
                 files.append(file)
                 left_bytes -= file.size
         if files:
-            rewrites.append(Rewrite(topic, layout.uploaded(topic, files)))
+            rewrites.append(
+                Rewrite(topic, layout.uploaded(topic, files), upload_bytes=sum(x.size for x in files))
+            )
     return rewrites
+
+
+def with_upload(facts: Facts, move: Rewrite, logged: layout.LoggedRecords | None) -> Rewrite:
+    """Make a move upload its result, if all of that is due."""
+    topic, parts = move.topic, move.layout.parts
+    if logged is None or facts.is_store_resting or topic.is_unclean or topic.archived.before:
+        return move
+    *others, tail = parts
+    if not (isinstance(tail, Piece) and tail.takes_log and logged.next_base <= topic.window.due_base):
+        return move
+    if (size := logged.size + sum(file.size for file in tail.files)) < topic.window.object_bytes:
+        return move
+    uploading = move.layout._replace(parts=[*others, tail._replace(uploads=True)])
+    return move._replace(layout=uploading, upload_bytes=size)
+
+
+def is_catching_up(facts: Facts, rewrites: Iterable[Rewrite]) -> bool:
+    """Return whether uploads have fallen behind the writes: a round is large, or the disk is nearly full."""
+    least_bytes = BEHIND_BYTES if facts.free_bytes - facts.reserve_bytes >= STEP_BYTES else 1
+    return sum(each.upload_bytes for each in rewrites) >= least_bytes
 
 
 def due_base(facts: Facts) -> int:

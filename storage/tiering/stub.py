@@ -14,12 +14,12 @@ from google.protobuf.message import DecodeError
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.storage.archive.batch_file import BatchFile, Report, read_checked, read_origin
-from quorumlog.storage.archive.remote_file import ObjectName, RemoteFile
 from quorumlog.storage.catalogue.archived import FileSummary
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.files import File
 from quorumlog.storage.format import ARCHIVE_HEADER, ARCHIVE_HEADER_BYTES, STUB_MAGIC, SUM, VERSION
 from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.tiering.remote_file import ObjectName, RemoteFile
 
 
 class Stub(NamedTuple):

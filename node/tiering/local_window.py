@@ -68,12 +68,13 @@ def local_window(
     count = bisect_left(bases, True, key=stays)
     due_base = movable(times[bases[count - 1]].next_base) if count else 0
     due: dict[int, int] = {}
-    is_final = False  # the small files at the end may still be merged
+    is_final, tail_bytes = False, 0  # the small files at the end may still be merged
     left = len(archived.files) - len(archived.remote)
     for sum_, size in zip(reversed(archived.files), reversed(archived.sizes), strict=True):
         if not left:
             break
-        is_final = is_final or size >= object_bytes or sum_ in archived.remote
+        tail_bytes += size
+        is_final = is_final or tail_bytes >= object_bytes or sum_ in archived.remote
         if sum_ not in archived.remote:
             left -= 1
             if (

@@ -5,32 +5,30 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import io
-import re
 import secrets
 from functools import partial
 from typing import Final
 
 from quorumlog.node import threads
-from quorumlog.node.cleaner.cleaner_stats import CleanerStats
+from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.machine.bucket import BUCKET
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal, require
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.bucket import Bucket
+from quorumlog.storage.bucket import URL_FORM, Bucket, is_valid_url
 from quorumlog.storage.errors import StorageError
+from quorumlog.storage.tiering.manifest import write_marker
 
 PROBE_S: Final = 8.0
-_URL: Final = re.compile(r"s3://[a-z0-9][a-z0-9._-]{1,62}(/[A-Za-z0-9_=-][A-Za-z0-9._=-]*)*")
-_URL_LENGTH_MAX: Final = 512  # an object's key has at most 1,024 bytes
 _UNSET: Final = ("none", "default")
 
 
 class BucketSetting:
     """Parses, tests and describes the bucket of tiered storage."""
 
-    def __init__(self, raft_group: RaftGroup, cleaner: CleanerStats) -> None:
+    def __init__(self, raft_group: RaftGroup, cleaner: Cleaner) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._cleaner = cleaner
@@ -49,10 +47,9 @@ class BucketSetting:
     def operation(self, value: str) -> entry_pb2.Operation:
         """Return the operation that sets the bucket. Raises Refusal, without the value: it may be secret."""
         url = "" if value in _UNSET else value.rstrip("/") or "/"
-        if url and not (len(url) <= _URL_LENGTH_MAX and _URL.fullmatch(url)):
-            expected = "s3://BUCKET or s3://BUCKET/PREFIX, of letters, digits and . _ - =, or none"
+        if url and not is_valid_url(url):
             advice = "the endpoint and the credentials come from each node's AWS environment"
-            raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: expected {expected}; {advice}")
+            raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: expected {URL_FORM}, or none; {advice}")
         if url and not self._raft_group.may_tier:
             raise Refusal(Reason.UNSUPPORTED, f"{BUCKET}: an embedded log has no tiered storage")
         require(self._machine, Feature.TIERING, BUCKET)
@@ -63,26 +60,31 @@ class BucketSetting:
         tiering = self._machine.tiering
         if refused := tiering.why_fixed(url):
             raise Refusal.of(refused)
-        # A store that is gone for good must not keep the setting from changing.
-        if url != tiering.bucket and self._cleaner.is_deleting and not self._cleaner.delete_problem:
-            problem = f"obsolete objects in {tiering.bucket} are still being deleted; retry in a minute"
+        custody = self._cleaner.custody if url != tiering.bucket else None
+        # A store that is gone for good, or a missing adoption, must not keep the setting from changing.
+        if custody and custody.sweeper.erasures() and not custody.problem:
+            problem = f"redacted records in {tiering.bucket} are still being deleted; retry in a minute"
             raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: {problem}")
         if not url:
             return
+        if not (folder := self._machine.object_folder):
+            raise Refusal(Reason.BUSY, f"{BUCKET}: the cluster has no id yet")
         try:
             async with asyncio.timeout(timeout_s):
                 await threads.in_own_thread((bucket := Bucket(url)).prepare)
-                await asyncio.wait_for(threads.in_own_thread(partial(_probe, bucket)), PROBE_S)
+                await asyncio.wait_for(threads.in_own_thread(partial(_probe, bucket, folder)), PROBE_S)
         except TimeoutError:
             raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: the leader gets no response from {url}") from None
         except StorageError as error:
             raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: the leader cannot use {error}") from error
 
 
-def _probe(bucket: Bucket) -> None:
-    """Make each kind of request that tiered storage needs. Raises StorageError."""
+def _probe(bucket: Bucket, folder: bytes) -> None:
+    """Make each kind of request that tiered storage needs, and mark the bucket. Raises StorageError."""
     name, content = f"probe-{secrets.token_hex(8)}", b"quorumlog"
     bucket.write_confirmed(name, io.BytesIO(content), hashlib.md5(content, usedforsecurity=False).digest())
     list(bucket.read_range(name, 1, 2))
-    for version in [each for page in bucket.versions(name) for each in page]:
-        bucket.delete(version.name, version.version_id)
+    bucket.listing(name)
+    bucket.delete(name)
+    bucket.erase(name)
+    write_marker(bucket, folder)

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterable, Iterator
+from typing import cast
 
 from quorumlog.proto.checksum import crc32c
-from quorumlog.storage.archive.remote_file import RemoteFile
+from quorumlog.storage.archive.batch_file import BatchFile, read_checked, read_origin
 from quorumlog.storage.bucket import Bucket
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.files import File, write_all
+from quorumlog.storage.files import File, read_exactly, write_all
+from quorumlog.storage.format import ARCHIVE_FOOTER, ARCHIVE_FOOTER_BYTES, ARCHIVE_MAGIC
+from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.tiering.remote_file import RemoteFile
 
 
 def download(bucket: Bucket, remote: RemoteFile, piece: int) -> Iterator[bytes]:
@@ -22,6 +26,28 @@ def download(bucket: Bucket, remote: RemoteFile, piece: int) -> Iterator[bytes]:
     if crc != remote.crcs[piece]:
         reason = f"crc up to position {end}: expected {remote.crcs[piece]:#010x}, got {crc:#010x}"
         raise Corrupt(bucket.where(str(remote.name)), first, None, reason)
+
+
+def open_object(bucket: Bucket, name: str, size: int) -> BatchFile:
+    """Open an object without its stub. Only the offset index is downloaded. Raises Corrupt."""
+    file, url = cast(File, _Object(bucket, name, size)), bucket.where(name)
+    origin, end = read_origin(file, url, ARCHIVE_MAGIC), size - ARCHIVE_FOOTER_BYTES
+    (position,) = ARCHIVE_FOOTER.unpack(read_checked(file, url, end, ARCHIVE_FOOTER.size))
+    index = memoryview(read_exactly(file, url, position, end - position))
+    return BatchFile(url, file, SealedOffsetIndex(index, url), origin)
+
+
+class _Object:
+    """The part of File that reads."""
+
+    def __init__(self, bucket: Bucket, name: str, size: int) -> None:
+        self._bucket, self._name, self._size = bucket, name, size
+
+    def size(self) -> int:
+        return self._size
+
+    def pread(self, size: int, position: int) -> bytes:
+        return b"".join(self._bucket.read_range(self._name, position, position + size))
 
 
 def spool(directory: SegmentDirectory, chunks: Iterable[bytes]) -> File:

@@ -1,0 +1,65 @@
+"""The offsets whose records are lost with an object of tiered storage. An operator declares them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import partial
+from typing import Final
+
+from quorumlog.node.machine.part import Context, Part, Parts, Saved
+from quorumlog.node.machine.topics import Topics
+from quorumlog.proto import entry_pb2
+from quorumlog.storage.offset_index import PartitionKey
+from quorumlog.storage.tiering.coverage import joined
+
+MAX_RANGES: Final = 65_536  # adjacent ones count as one
+
+
+class LostRecords(Part):
+    """Holds each partition's gaps, ascending, until a trim passes them."""
+
+    def __init__(self, parts: Parts) -> None:
+        self._topics = parts[Topics]
+        self.gaps: Mapping[PartitionKey, tuple[range, ...]] = {}  # replaced as a whole
+
+    def has_space(self, count: int) -> bool:
+        """Return whether this many more gaps fit."""
+        return count + sum(map(len, self.gaps.values())) <= MAX_RANGES
+
+    def add(self, lost: Iterable[entry_pb2.LostRange]) -> None:
+        """Declare gaps."""
+        self.gaps = _with(self.gaps, lost)
+
+    def forget_topic(self, topic_id: int, context: Context) -> None:
+        self.gaps = {key: gaps for key, gaps in self.gaps.items() if key[0] != topic_id}
+
+    def advance_starts(self, topic_ids: Collection[int], context: Context) -> None:
+        kept = dict(self.gaps)
+        for key, gaps in self.gaps.items():
+            if key[0] in topic_ids and (topic := self._topics.with_id(key[0])) is not None:
+                kept[key] = tuple(each for each in gaps if each.stop > topic.partitions[key[1]].start_offset)
+        self.gaps = {key: gaps for key, gaps in kept.items() if gaps}
+
+    def save(self) -> Saved:
+        return partial(_write, self.gaps)
+
+    def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
+        return partial(setattr, self, "gaps", _with({}, snapshot.lost))
+
+
+def _with(
+    gaps: Mapping[PartitionKey, tuple[range, ...]], lost: Iterable[entry_pb2.LostRange]
+) -> dict[PartitionKey, tuple[range, ...]]:
+    added: dict[PartitionKey, list[range]] = {}
+    for each in lost:
+        added.setdefault((each.topic_id, each.partition), []).append(range(each.first, each.end))
+    return {**gaps, **{key: joined([*gaps.get(key, ()), *new]) for key, new in added.items()}}
+
+
+def _write(
+    gaps: Mapping[PartitionKey, tuple[range, ...]], snapshot: entry_pb2.StateSnapshot
+) -> Iterable[bytes]:
+    for (topic_id, partition), ranges in sorted(gaps.items()):
+        for each in ranges:
+            snapshot.lost.add(topic_id=topic_id, partition=partition, first=each.start, end=each.stop)
+    return ()

@@ -1,0 +1,30 @@
+"""Tiered storage: a topic's older archive files move to a bucket, which then holds their only copy.
+
+No cluster can tell whether its disks were copied or rolled back, so deleting follows five rules.
+
+1. It needs ownership, which a start from disk loses (ownership.py).
+2. It is late, except for a redaction, a key retirement or a purge (ledger.py, sweeper.py).
+3. It needs proof that this cluster's own history released the object. Being unlisted is no proof.
+4. The bucket describes itself, in a manifest that precedes every upload and deletion (keeper.py).
+5. A node that does not see the cluster's bucket uploads nothing (bucket_check.py).
+
+On every node:
+
+    object_store.py     downloads pieces of remote files, and records failures
+    remote_cache.py     serves readers from those pieces
+    bucket_check.py     proves that this node sees the cluster's bucket
+    monitor.py          figures and alarms
+    local_window.py     finds what is beyond a topic's local retention
+
+On the leader, driven by the cleaner:
+
+    transfers.py        plans uploads and downloads
+    custody.py          runs the next four, for one term and bucket
+    keeper.py           writes the manifests, and reads those of other clusters
+    inventory.py        compares a listing of the bucket with the topics' files
+    sweeper.py          deletes and erases objects
+    repairs.py          refills lost objects, or declares gaps
+    bucket_setting.py   tests a new bucket
+
+storage/tiering has the formats, and what child processes and restores need.
+"""

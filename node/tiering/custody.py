@@ -1,0 +1,168 @@
+"""Custody: the leader's care for the cluster's objects, during one term and for one bucket."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Hashable, Iterable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from quorumlog.node import threads
+from quorumlog.node.config.node_config import Config
+from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.tiering import object_store
+from quorumlog.node.tiering.inventory import Inventory, Located, locate, take_inventory
+from quorumlog.node.tiering.keeper import ManifestKeeper
+from quorumlog.node.tiering.ledger import Cause
+from quorumlog.node.tiering.repairs import Repairs
+from quorumlog.node.tiering.sweeper import ADVICE, Sweeper
+from quorumlog.proto.tasks import NodeDuty, Supervised, spawn
+from quorumlog.raft.base.errors import RaftError
+from quorumlog.storage.errors import StorageError, StoreUnavailable
+from quorumlog.storage.tiering.manifest import index_of
+
+AUDIT_S: Final = 3_600.0  # finds the missing objects, and the uploads that were never published
+_NEVER_MS: Final = 2**62
+_UNCLAIMED_S: Final = 5.0  # for how long a job's outcome waits for a retry of its request
+
+
+class Custody:
+    """Runs the manifest keeper, the sweeps and the audits. The cleaner polls it."""
+
+    def __init__(self, raft_group: RaftGroup, config: Config) -> None:
+        self.url = raft_group.machine.tiering.bucket
+        self.keeper = ManifestKeeper(raft_group, config)
+        self.sweeper = Sweeper(raft_group, self.keeper)
+        self.repairs = Repairs(raft_group, self.keeper)
+        self._raft_group = raft_group
+        self._store = raft_group.reader.store
+        self._supervisor = raft_group.consensus.supervisor
+        self._keeping = self._supervisor.keep(NodeDuty.BUCKET_MANIFEST, self.keeper.run)
+        self._tasks: dict[NodeDuty, Supervised] = {}
+        self._jobs: dict[Hashable, asyncio.Task[Any]] = {}
+        self._audit_at_s = -math.inf
+        self._failed: set[int] = set()  # the stubs whose successors could not be used
+        self._audited: tuple[set[int], set[str]] = set(), set()  # the damaged stubs and foreign manifests
+
+    @property
+    def problem(self) -> str:
+        """Why the manifest cannot be written or objects cannot be deleted, or an empty string."""
+        return self.keeper.problem or self.sweeper.problem
+
+    def stop(self) -> None:
+        """Abandon all work. The next leader continues from the manifest."""
+        self._keeping.cancel()
+        for task in self._tasks.values():
+            task.cancel()
+        for job in self._jobs.values():
+            job.cancel()
+
+    def poll(self) -> None:
+        """Start whatever is due."""
+        self.keeper.poll()
+        if self.sweeper.is_due:
+            self._start(NodeDuty.BUCKET_SWEEP, self.sweeper.sweep)
+        damaged, foreign = self._audited
+        has_news = self._store.damaged and not (
+            self._store.damaged.keys() <= damaged and self.keeper.foreign <= foreign
+        )
+        is_due = has_news or asyncio.get_running_loop().time() >= self._audit_at_s
+        if is_due and self.keeper.ownership is not None and not self.keeper.problem:
+            self._start(NodeDuty.BUCKET_AUDIT, self._audit)
+
+    async def join(self, key: Hashable, work: Callable[[], Any], timeout_s: float) -> Any:
+        """Return the result of an operator's job. It outlasts a TimeoutError, and a retry waits for it."""
+        if key not in self._jobs:
+            self._jobs[key] = job = spawn(work())
+            job.add_done_callback(lambda _: job.get_loop().call_later(_UNCLAIMED_S, self._end, key, job))
+        job = self._jobs[key]
+        await asyncio.wait([job], timeout=timeout_s)
+        if not job.done() or job.cancelled():
+            raise TimeoutError
+        self._end(key, job)
+        return job.result()
+
+    async def announce_redaction(self, topic: Topic, index: int, timeout_s: float) -> list[str]:
+        """Wait until the manifest has a redaction, so that no restore undoes it. Return warnings."""
+        if not self._raft_group.machine.tiering.uses_bucket(topic):
+            return []
+        if not await self.keeper.flush(index, timeout_s):
+            return [f"{self.url} does not have the redaction yet: {self.keeper.problem or 'no response'}"]
+        ownership = self.keeper.ownership
+        if ownership is None or ownership.may_delete(topic.topic_id, _NEVER_MS, 0):
+            return []
+        return [f"the erasure of older objects waits until this cluster has adopted them; {ADVICE}"]
+
+    async def lost(self, inventory: Inventory) -> list[Located]:
+        """Return the objects that a listing lacks, or that a reader has found corrupt."""
+        damaged = [(each.remote.name.topic_id, stub) for stub, each in self._store.damaged.items()]
+        found = [
+            await locate(self._raft_group, *each) for each in dict.fromkeys((*inventory.missing, *damaged))
+        ]
+        return list(filter(None, found))
+
+    async def is_lost(self, located: Located) -> bool:
+        """Download an object, and return whether it is missing or corrupt. Raises StoreUnavailable."""
+        for piece in reversed(range(len(located.remote.crcs))):
+            if isinstance(error := await self._store.check(located.remote, piece), StoreUnavailable):
+                raise error
+            if error is not None:
+                return True
+        return False
+
+    def _end(self, key: Hashable, job: asyncio.Task[Any]) -> None:
+        if self._jobs.get(key) is job:
+            del self._jobs[key]
+            _ = job.cancelled() or job.exception()  # nobody asks for it any more
+
+    def _start(self, duty: NodeDuty, work: Callable[[], Any]) -> None:
+        async def run() -> None:
+            with suppress(StorageError, RaftError):  # the keeper reports the store, and it is tried again
+                await work()
+
+        if duty not in self._tasks or self._tasks[duty].task.done():
+            self._tasks[duty] = self._supervisor.once(duty, run())
+
+    async def _audit(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._audit_at_s = loop.time() + object_store.PROBLEM_S  # if it fails
+        self._audited = set(self._store.damaged), set(self.keeper.foreign)
+        inventory = await take_inventory(self._raft_group)
+        await self._release_own(inventory)
+        lost = await self.lost(inventory)
+        for each, sources in zip(lost, await self.repairs.successors(lost), strict=True):
+            if is_covered := bool(sources.names) and not sources.gaps(each):
+                self.repairs.order(each, sources).add_done_callback(partial(self._repaired, each))
+            is_hopeful = is_covered and each.remote.name.stub not in self._failed
+            if not is_hopeful and len(self._store.damaged) < object_store.DAMAGED_MAX:
+                await self._store.check(each.remote, each.remote.index_piece)  # raises the alarm
+                self._audited[0].add(each.remote.name.stub)
+        self._audit_at_s = loop.time() + AUDIT_S
+
+    def _repaired(self, lost: Located, outcome: asyncio.Future[str]) -> None:
+        if outcome.result():  # the next audit raises the alarm, and tries again
+            self._failed.add(lost.remote.name.stub)
+            self._audit_at_s = min(self._audit_at_s, outcome.get_loop().time() + object_store.PROBLEM_S)
+
+    async def _release_own(self, inventory: Inventory) -> None:
+        """Release the objects that no list has had, if they are provably this cluster's failed uploads.
+
+        A manifest precedes every upload. So they are, unless the folder has one of another history.
+        """
+        keeper = self.keeper
+        ownership = await keeper.sync()
+        unknown = [name for name in inventory.obsolete if name.stub not in keeper.ledger.released]
+        if not keeper.foreign:
+            now_ms = max(self._raft_group.consensus.retention_time_ms, self._raft_group.machine.time_ms)
+            for name in unknown:
+                keeper.ledger.add(name.topic_id, [name.stub], now_ms, Cause.REWRITTEN)
+        elif ownership.is_owner and not (unknown or inventory.ahead):
+            await self._remove_claims(name for name in sorted(keeper.foreign) if not index_of(name))
+
+    async def _remove_claims(self, names: Iterable[str]) -> None:
+        """Remove the claims of 0.3.0, which wrote no manifests, now that it has left nothing unexplained."""
+        for name in names:
+            await threads.in_own_thread(partial(self._store.bucket.erase, name))

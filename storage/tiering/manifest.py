@@ -1,0 +1,66 @@
+"""A manifest: the object in which a leader describes its cluster's folder in the bucket.
+
+Each has a name of its own and is never overwritten, so no store needs conditional writes, and two clusters
+that share a folder see each other's.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from quorumlog.proto import entry_pb2
+from quorumlog.proto.checksum import crc32c, masked
+from quorumlog.storage.bucket import Bucket
+from quorumlog.storage.errors import Corrupt
+from quorumlog.storage.format import BUCKET_MANIFEST_MAGIC, SUM
+from quorumlog.storage.tiering.remote_file import claims_of, prefix_of
+
+_NAME: Final = re.compile(r"(?:[0-9a-f]{2})+/manifest-([0-9]{20})-[0-9a-f]+")
+
+
+def manifests_of(folder: bytes) -> str:
+    """Return how the names of a folder's manifests begin."""
+    return f"{prefix_of(folder)}manifest-"
+
+
+def marker_of(folder: bytes) -> str:
+    """Return the name of the object that marks a bucket as the cluster's."""
+    return f"{claims_of(folder)}manifests"
+
+
+def write_marker(bucket: Bucket, folder: bytes) -> None:
+    """Mark a bucket as the cluster's."""
+    bucket.write(marker_of(folder), BUCKET_MANIFEST_MAGIC)
+
+
+def new_name(folder: bytes, raft_index: int) -> str:
+    """Return an unused name for a manifest that describes the state at this entry."""
+    return f"{manifests_of(folder)}{raft_index:020}-{secrets.token_hex(8)}"
+
+
+def index_of(name: str) -> int | None:
+    """Return the Raft index in a manifest's name, or None if the object is no manifest."""
+    return int(match[1]) if (match := _NAME.fullmatch(name)) else None
+
+
+def encode_manifest(manifest: entry_pb2.BucketManifest) -> bytes:
+    """Return a manifest's bytes."""
+    content = manifest.SerializeToString()
+    return BUCKET_MANIFEST_MAGIC + content + SUM.pack(masked(crc32c(content)))
+
+
+def read_manifest(bucket: Bucket, name: str) -> entry_pb2.BucketManifest | None:
+    """Download a manifest; None if it was just replaced. Raises Corrupt, and the bucket's errors."""
+    if (stored := bucket.read_if_there(name)) is None:
+        return None
+    content = stored.removeprefix(BUCKET_MANIFEST_MAGIC)[: -SUM.size]
+    if stored != BUCKET_MANIFEST_MAGIC + content + SUM.pack(masked(crc32c(content))):
+        raise Corrupt(bucket.where(name), 0, None, "the manifest's checksum does not match")
+    try:
+        return entry_pb2.BucketManifest.FromString(content)
+    except DecodeError as error:
+        raise Corrupt(bucket.where(name), 0, None, str(error)) from error
