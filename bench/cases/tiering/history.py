@@ -18,15 +18,14 @@ from quorumlog.client.base.errors import QuorumlogError
 
 RECORD_BYTES: Final = 1_000
 WINDOW_BYTES: Final = 512 << 20  # eight segments of the usual size
-SETTINGS: Final = {"log.replay_bytes": "256MiB", "log.clean_mb_per_s": "1000"}
 CONDITIONS: Final = (
-    f"records of {RECORD_BYTES:,} B, a local window of {WINDOW_BYTES >> 20} MiB, segments of 64 MiB, "
-    f"{', '.join(f'{key}={value}' for key, value in SETTINGS.items())}, SeaweedFS on the same machine"
+    f"records of {RECORD_BYTES:,} B, a local window of {WINDOW_BYTES >> 20} MiB, default settings, "
+    "SeaweedFS on the same machine"
 )
 _BATCH: Final = 1_000  # records; they fit into one batch, so a write succeeds or fails as a whole
 _STARTS: Final = 1_000_003
 _NOISE: Final = random.Random(1).randbytes(_STARTS + RECORD_BYTES)
-_QUIET_S: Final = 45.0  # longer than one round of the cleaner on a busy machine
+_QUIET_S: Final = 20.0  # longer than one round of the cleaner on a busy machine
 _STUCK_S: Final = 200.0
 _JOINED_MS: Final = 300_000
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import statistics
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -15,7 +16,6 @@ from bench import machine
 from bench.cases.tiering.history import (
     CONDITIONS,
     RECORD_BYTES,
-    SETTINGS,
     WINDOW_BYTES,
     History,
     once,
@@ -32,27 +32,29 @@ from bench.sides import Ours
 from quorumlog.local.process import NodeProcess
 
 NAMES: Final = tuple(
-    f"tiering-{name}" for name in ("disk", "replace", "memory", "replay", "writes-replay", "writes-outage")
+    f"tiering-{name}"
+    for name in ("disk", "replace", "memory", "replay", "writes-replay", "writes-outage", "backlog")
 )
 _TIMES: Final = 10
 _DELAY_S: Final = 0.03
 _THREADS: Final = 8  # as many as a node's downloads
 _PER_S: Final = 200.0
 _SECONDS: Final = 6.0
-_BACKLOG_BYTES: Final = 192 << 20
+_BACKLOG_BYTES: Final = 1 << 30
+_DRAIN_S: Final = 600.0
 
 
 async def measured(run: Run) -> Sequence[Result]:
     """Measure everything on one cluster, since it takes long to fill."""
     if not (has_store(run) and run.has_room(_TIMES * WINDOW_BYTES)):
         return []
-    async with object_store(run) as store, run.ours(settings=SETTINGS) as ours:
+    async with object_store(run) as store, run.ours() as ours:
         await store.attach(run, ours)
         history = await tiered_history(ours, 1)
         job = {"addresses": await ours.addresses(), "target": history.topic, "bucket": store.url}
         async with workers(1, job, "replayer") as replayer:
             work = _Work(run, ours, store, history, replayer)
-            for step in (work.grow, work.replay, work.write):
+            for step in (work.grow, work.replay, work.write, work.drain):
                 await step()
             return work.results
 
@@ -66,6 +68,7 @@ class _Work:
         self._history, self._replayer = history, replayer
         self._remote: dict[str, int] = {}  # the offsets that are in the store
         self._local: dict[str, int] = {}
+        self._before_mb: list[float] = []  # each node's memory before the outage
 
     async def grow(self) -> None:
         """Measure the disk and the replacement of a follower, at one window of history and at ten."""
@@ -136,6 +139,7 @@ class _Work:
             beside_replay = f"{what}, beside an unpaced replay from the leader"
             self._add("writes-replay", "ms", series.pop("remote"), series, beside_replay)
             idle = await self._run.repeat(beside)  # again, because the speed of the cores drifts
+            self._before_mb = [machine.anonymous_mb(each.pid) for each in ours.nodes]
             await self._store.shape(is_down=True)
             await self._history.grow_to(self._history.size_bytes + _BACKLOG_BYTES)
             await self._history.tiered()
@@ -145,6 +149,27 @@ class _Work:
             figures = {"refused_requests": await self._store.shape(is_down=True) - before}
         what += ", while the store closes every connection and uploads are due; a reader waits for the store"
         self._add("writes-outage", "ms", series.pop("outage"), {"idle": idle, **series}, what, figures)
+
+    async def drain(self) -> None:
+        """End the outage, and measure the nodes' memory until the backlog is uploaded."""
+        ours, began_s = self._ours, time.perf_counter()
+
+        def growth_mb() -> float:
+            pairs = zip(ours.nodes, self._before_mb, strict=True)
+            return max(machine.anonymous_mb(node.pid) - before for node, before in pairs)
+
+        async def backlog_mb() -> float:
+            tiered = (await ours.client.describe_topic(self._history.topic)).tiered
+            return tiered.backlog_bytes / 1e6 if tiered else 0
+
+        figures = {"backlog_mb": await backlog_mb()}
+        await self._store.shape()
+        async with sampled(growth_mb, 0.1) as grown_mb, asyncio.timeout(_DRAIN_S):
+            while await backlog_mb():  # noqa: ASYNC110 - no event reports it
+                await asyncio.sleep(0.5)
+        figures["drained_s"] = time.perf_counter() - began_s
+        what = "the largest growth of a node's anonymous memory, from an outage until its backlog is gone"
+        self._add("backlog", "MB", once(max(grown_mb)), {}, what, figures)
 
     async def _read(self, node: NodeProcess, order: Mapping[str, object]) -> Sample:
         others = [each.pid for each in self._ours.nodes if each is not node]

@@ -20,7 +20,6 @@ from confluent_kafka import Consumer, TopicPartition
 from bench import machine
 from bench.cases.tiering.history import (
     CONDITIONS,
-    SETTINGS,
     History,
     once,
     replace_node,
@@ -37,6 +36,7 @@ _DISK_BYTES: Final = 2 * 10**9
 _TOTAL_BYTES: Final = 10**10
 _PARTITIONS: Final = 4
 _STEPS: Final = 10  # lines of progress
+_FILLING_STEPS: Final = 2  # they do not count towards the rate
 _SILENT_S: Final = 60.0
 
 
@@ -53,22 +53,26 @@ async def acceptance(run: Run) -> Sequence[Result]:
         def fullest_mb() -> float:
             return max(shutil.disk_usage(disk).used for disk in disks) / 1e6
 
+        untiered = await _untiered_rate(directory)
+        run.say(f"  untiered: {untiered:.0f} MB/s")
         async with (
             object_store(run) as store,
-            our_side(directory, settings=SETTINGS, kafka=True) as ours,
+            our_side(directory, kafka=True) as ours,
             sampled(fullest_mb, 0.1) as used_mb,
         ):
             await store.attach(run, ours)
-            history, began_s = await tiered_history(ours, _PARTITIONS), time.perf_counter()
+            history, began_s, filled_bytes = await tiered_history(ours, _PARTITIONS), 0.0, 0
             first_term = (await ours.client.status()).term
             for step in range(1, _STEPS + 1):
+                if step == _FILLING_STEPS + 1:
+                    began_s, filled_bytes = time.perf_counter(), history.size_bytes
                 await history.grow_to(_TOTAL_BYTES * step // _STEPS)
                 run.say(
                     f"  {history.size_bytes / 1e9:g} GB; fullest disk {fullest_mb():.0f} MB; "
                     f"refused {dict(history.refusals)}; longest write {history.longest_s:.1f} s; "
                     f"most memory {max(map(machine.anonymous_mb, ours.pids)):.0f} MB"
                 )
-            rate = history.size_bytes / 1e6 / (time.perf_counter() - began_s)
+            rate = (history.size_bytes - filled_bytes) / 1e6 / (time.perf_counter() - began_s)
             figures: dict[str, Any] = {
                 "refused_writes": dict(history.refusals),
                 "longest_write_s": history.longest_s,
@@ -77,12 +81,27 @@ async def acceptance(run: Run) -> Sequence[Result]:
             figures |= await _lose_and_read(run, ours, history)
             figures |= {"records": sum(history.ends), "fullest_disk_mb": max(used_mb)}
             what = f"{_TOTAL_BYTES / 1e9:g} GB, unpaced, to disks of {_DISK_BYTES / 1e9:g} GB; {CONDITIONS}"
-            series = {ours.name: once(rate)}
+            series = {ours.name: once(rate), "untiered": once(untiered)}
             return [
                 run.result(
                     "tiering-small-disks", "MB/s", "higher", series, Sides(ours), what, figures=figures
                 )
             ]
+
+
+async def _untiered_rate(directory: Path) -> float:
+    """Return the rate of the same writer to an untiered topic, until the disks are two thirds full."""
+    async with our_side(directory) as ours:
+        await ours.client.create_topic("plain", _PARTITIONS)
+        history = History(ours, "plain", _PARTITIONS)
+        await history.grow_to(_DISK_BYTES // 20)
+        began_s, first_bytes = time.perf_counter(), history.size_bytes
+        await history.grow_to(_DISK_BYTES * 2 // 3)
+        rate = (history.size_bytes - first_bytes) / 1e6 / (time.perf_counter() - began_s)
+        nodes = list(ours.nodes)
+    for path in (each for node in nodes for each in node.data.iterdir()):
+        shutil.rmtree(path) if path.is_dir() else path.unlink()
+    return rate
 
 
 async def _lose_and_read(run: Run, ours: Ours, history: History) -> dict[str, float]:
