@@ -299,7 +299,9 @@ class _Term:
             raise StoreUnavailable("tiering.bucket is not set")
         if not await custody.keeper.flush(self._machine.applied_index, UPLOAD_MANIFEST_S):
             raise StoreUnavailable(custody.keeper.problem or f"{custody.url}: no response")
-        is_limited = self._config.is_clean_rate_given or not transfers.is_catching_up(facts, plan.rewrites)
+        is_limited = not (
+            self._config.is_clean_rate_default and transfers.is_catching_up(facts, plan.rewrites)
+        )
         with self._consensus.files.freeing_space():
             return await self._rewriter.rewrite(plan.rewrites, plan.keep_free_bytes, is_limited=is_limited)
 

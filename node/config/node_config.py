@@ -111,7 +111,7 @@ class LogConfig:
     scrub_bytes_per_s: int | None  # 0: never; None: derived from the size and the period
     scrub_period_s: float
     clean_bytes_per_s: int  # 0: this node compacts nothing
-    is_clean_rate_given: bool = False  # the default does not limit uploads that have fallen behind
+    is_clean_rate_default: bool = False  # the default does not limit uploads that have fallen behind
 
 
 @dataclass(frozen=True, slots=True)
@@ -485,6 +485,7 @@ class _Builder:
             raise self._wrong("log.retention_age", "at least 1s")
         scrub_mb_per_s = self._optional("log.scrub_mb_per_s", int)
         scrub_period_s = self._required("log.scrub_period", float)
+        clean_mb_per_s = self._required("log.clean_mb_per_s", int)
         return LogConfig(
             segment_bytes=size,
             segment_entries=entries,
@@ -498,8 +499,8 @@ class _Builder:
             ),
             scrub_bytes_per_s=None if scrub_mb_per_s is None else 10**6 * scrub_mb_per_s,
             scrub_period_s=scrub_period_s,
-            clean_bytes_per_s=10**6 * self._required("log.clean_mb_per_s", int),
-            is_clean_rate_given="log.clean_mb_per_s" in self._given,
+            clean_bytes_per_s=10**6 * clean_mb_per_s,
+            is_clean_rate_default=str(clean_mb_per_s) == SETTINGS["log.clean_mb_per_s"].default,
         )
 
     def _limits(self) -> Limits:

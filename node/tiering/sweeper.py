@@ -90,10 +90,8 @@ class Sweeper:
     async def sweep(self) -> None:
         """Erase what redactions and key retirements ask for, and delete what has waited long enough."""
         async with self._turn:
-            self._before, self._due_at_s = (
-                self._keeper.ownership,
-                asyncio.get_running_loop().time() + keeper.CHECK_S,
-            )
+            self._before = self._keeper.ownership
+            self._due_at_s = asyncio.get_running_loop().time() + keeper.CHECK_S
             self._erased = {
                 x: index for x, index in self._erased.items() if x in self._machine.redactions.topics
             }
@@ -124,9 +122,8 @@ class Sweeper:
 
     async def purge(self) -> None:
         """Erase everything in the folder that this cluster does not use. Raises NotAdopted, StorageError."""
-        if (
-            self._keeper.ownership is None or not self._keeper.ownership.is_owner
-        ):  # without waiting for a sweep
+        ownership = self._keeper.ownership
+        if ownership is None or not ownership.is_owner:  # without waiting for a sweep
             raise NotAdopted(f"a purge {_WAITS}")
         async with self._turn:
             self._before, foreign = self._keeper.ownership, set(self._keeper.foreign)
@@ -160,7 +157,7 @@ class Sweeper:
         standings = self._before, self._keeper.ownership
         return all(each and each.may_delete(created_index, released_ms, until_ms) for each in standings)
 
-    def _require_ownership(self, what: str, name: ObjectName | None = None) -> None:
+    def _require_ownership(self, what: str, name: ObjectName | None) -> None:
         release = self._keeper.ledger.released.get(name.stub) if name else None
         created_index = max(name.replaces, name.topic_id) if name else 0
         if not self._may_delete(created_index, release.time_ms if release else None):
@@ -267,6 +264,9 @@ class Sweeper:
         for text, versions in doomed.items():
             name = ObjectName.parse(text)
             self._require_ownership(what, name)
+            now = Lists.of(self._machine)
+            if name is not None and not (now.is_obsolete(name) or now.is_ahead(name)):
+                continue  # this log has caught up with another history, and uploads the same object
             # The current version last: a retry must find the object as it was.
             for version in sorted(versions, key=lambda each: each.is_current):
                 await threads.in_own_thread(partial(self._bucket.delete, text, version.version_id))

@@ -443,6 +443,7 @@ class LogModel(RuleBasedStateMachine):
         for backup, *_ in self.backups[-1:]:
             back_ms = min(back_ms, max(0, 1000 * (self.world.wall_s() - time_of(backup.id).timestamp()) - 2))
         self.world.behind_s += back_ms / 1000
+        self._snapshot = None  # its time would be ahead
         await self.log.set_setting("log.time", "now")
         self._errors.buffer = [x for x in self._errors.buffer if "LOG_TIME_AHEAD" not in x.getMessage()]
         for oracle in (self.oracle, *(oracle for _, oracle, _ in self.backups)):

@@ -164,7 +164,6 @@ class Process:
         log_config = SimpleNamespace(
             segment_bytes=64 << 20,
             clean_bytes_per_s=1,  # in simulated time it does not matter
-            is_clean_rate_given=True,
             retention=cluster.retention,
         )
         config: Any = SimpleNamespace(

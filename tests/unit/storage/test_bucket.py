@@ -77,7 +77,7 @@ def bucket(store):
 def upload(bucket, tmp_path):
     """A request to upload an archive file, the OpenFiles to execute it with, and the file's path."""
     shelf, directory = Shelf(), SegmentDirectory(OsFiles(), tmp_path)
-    request = replace(shelf.write([[[Record(b"value")]]]), bucket=URL, uploads_to="ab")
+    request = replace(shelf.write([[[Record(b"value")]]]), bucket=URL, uploads_to="ab", extents=())
     (name,) = request.files
     path = directory.file(name, "data")
     path.write_bytes(shelf.directory.files.names[shelf.directory.file(name, "data")].cached)
