@@ -28,12 +28,12 @@ class Files:
 
     @contextmanager
     def freeing_space(self) -> Iterator[None]:
-        """Keep the leadership despite a full disk, while temporary files are written that will free space."""
-        self._handover.is_freeing_space = True
+        """Delay the handover from a full disk, while temporary files are written that will free space."""
+        self._handover.set_freeing_space(True)
         try:
             yield
         finally:
-            self._handover.is_freeing_space = False
+            self._handover.set_freeing_space(False)
 
     def take_unpublished(self) -> dict[int, int]:
         """Return, then forget, the topics with archive files that were written but never put into use.

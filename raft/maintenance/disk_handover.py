@@ -78,6 +78,7 @@ class SyncComparison:
         return faster if total_s >= SUSTAINED_S else []
 
 
+FREEING_S: Final = 10.0  # for how long writes may wait for the cleaner, although other voters have space
 RETRY_S: Final = 5.0  # after a failed transfer, which has paused writes
 BACKOFF_S_MIN: Final = 10.0
 BACKOFF_S_MAX: Final = 3600.0
@@ -99,7 +100,7 @@ class DiskHandover:
             2 * context.config.election_timeout_s_max
         )  # of a transfer, and of the evidence for it
         self.count = 0  # of the transfers that have succeeded
-        self.is_freeing_space = False  # the cleaner fills the disk briefly, and a transfer would abort it
+        self._freeing_until = -math.inf
         self._was_slow = False
         self._backoff_s = BACKOFF_S_MIN
         self._backoff_until = -math.inf
@@ -120,6 +121,10 @@ class DiskHandover:
         is_slow = self._was_slow and self._syncer.last_s >= SLOW_S
         return is_slow or not self._has_space(FREE_BYTES_MIN)
 
+    def set_freeing_space(self, is_freeing: bool) -> None:
+        """Note that the cleaner fills the disk with temporary files, whose work a transfer would abort."""
+        self._freeing_until = math.inf if is_freeing else -math.inf
+
     def on_heartbeat(self) -> None:
         """Check this leader's disk, and transfer leadership if it stays full or slow."""
         now, alarms = self._clock(), self._context.alarms
@@ -127,7 +132,9 @@ class DiskHandover:
         if alarms.full_count != self._full_count or Alarm.DISK_FULL in alarms.raised:
             self._full_count, self._full_until = alarms.full_count, now + self._timeout_s
         faster, nearer = self._comparison.sample(now), self.links.sample(now)
-        if self.is_freeing_space:
+        if now < self._full_until:
+            self._freeing_until = min(self._freeing_until, now + FREEING_S)
+        if now < self._freeing_until:
             self._freed_until = now + self._timeout_s
         if self._freed_until <= now < self._full_until:
             self._leave_full_disk(now)

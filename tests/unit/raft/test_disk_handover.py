@@ -8,6 +8,7 @@ import pytest
 
 from quorumlog.raft.base.errors import NoSpace
 from quorumlog.raft.base.proposal import Committed
+from quorumlog.raft.maintenance.disk_handover import FREEING_S
 from tests.explore.simulation.script import Cluster, Node
 from tests.unit.raft.test_disk_full import fill, take_spares, writes
 from tests.unit.raft.test_repair import grown, up
@@ -55,15 +56,18 @@ class TestFullDisk:
             assert up(old).engine.leader_id == cluster.await_leader().name
         cluster.check()
 
-    def test_the_leader_stays_while_its_cleaner_frees_space(self, cluster: Cluster) -> None:
+    @pytest.mark.parametrize("is_store_slow", [False, True])
+    def test_the_leader_waits_a_bounded_time_for_its_cleaner(self, cluster, is_store_slow) -> None:
         old = cluster.await_leader()
-        up(old).disk_handover.is_freeing_space = True
+        up(old).disk_handover.set_freeing_space(True)
+        load(cluster, FREEING_S, 3000)  # the time counts only once the disk is full
         fill(old)
         write_until_refused(cluster)
-        load(cluster, 5, 3000)
+        load(cluster, FREEING_S - 1, 3000)
         assert cluster.leader is old
-        up(old).disk_handover.is_freeing_space = False
-        load(cluster, 5, 3000)
+        if not is_store_slow:
+            up(old).disk_handover.set_freeing_space(False)
+        load(cluster, 3, 3000)
         assert cluster.leader not in (None, old)
 
     def test_small_writes_that_still_fit_do_not_hide_it(self, cluster: Cluster) -> None:
