@@ -13,7 +13,7 @@ from quorumlog.node import threads
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.tiering import object_store
+from quorumlog.node.tiering import keeper, object_store
 from quorumlog.node.tiering.inventory import Inventory, Located, locate, take_inventory
 from quorumlog.node.tiering.keeper import ManifestKeeper
 from quorumlog.node.tiering.ledger import Cause
@@ -44,13 +44,14 @@ class Custody:
         self._tasks: dict[NodeDuty, Supervised] = {}
         self._jobs: dict[Hashable, asyncio.Task[Any]] = {}
         self._audit_at_s = -math.inf
+        self._audit_problem = ""
         self._failed: set[int] = set()  # the stubs whose successors could not be used
         self._audited: tuple[set[int], set[str]] = set(), set()  # the damaged stubs and foreign manifests
 
     @property
     def problem(self) -> str:
-        """Why the manifest cannot be written or objects cannot be deleted, or an empty string."""
-        return self.keeper.problem or self.sweeper.problem
+        """Why the manifest cannot be written, or objects not be deleted or checked; or an empty string."""
+        return self.keeper.problem or self.sweeper.problem or self._audit_problem
 
     def stop(self) -> None:
         """Abandon all work. The next leader continues from the manifest."""
@@ -120,7 +121,7 @@ class Custody:
 
     def _start(self, duty: NodeDuty, work: Callable[[], Any]) -> None:
         async def run() -> None:
-            with suppress(StorageError, RaftError):  # the keeper reports the store, and it is tried again
+            with suppress(RaftError):  # the next leader does it
                 await work()
 
         if duty not in self._tasks or self._tasks[duty].task.done():
@@ -128,8 +129,16 @@ class Custody:
 
     async def _audit(self) -> None:
         loop = asyncio.get_running_loop()
-        self._audit_at_s = loop.time() + object_store.PROBLEM_S  # if it fails
+        self._audit_at_s = loop.time() + keeper.CHECK_S  # if it fails
         self._audited = set(self._store.damaged), set(self.keeper.foreign)
+        try:
+            await self._compare_with_bucket()
+        except StorageError as error:
+            self._audit_problem = f"cannot check the objects: {error}"
+        else:
+            self._audit_problem, self._audit_at_s = "", loop.time() + AUDIT_S
+
+    async def _compare_with_bucket(self) -> None:
         inventory = await take_inventory(self._raft_group)
         await self._release_own(inventory)
         lost = await self.lost(inventory)
@@ -140,7 +149,6 @@ class Custody:
             if not is_hopeful and len(self._store.damaged) < object_store.DAMAGED_MAX:
                 await self._store.check(each.remote, each.remote.index_piece)  # raises the alarm
                 self._audited[0].add(each.remote.name.stub)
-        self._audit_at_s = loop.time() + AUDIT_S
 
     def _repaired(self, lost: Located, outcome: asyncio.Future[str]) -> None:
         if outcome.result():  # the next audit raises the alarm, and tries again
@@ -152,15 +160,15 @@ class Custody:
 
         A manifest precedes every upload. So they are, unless the folder has one of another history.
         """
-        keeper = self.keeper
-        ownership = await keeper.sync()
-        unknown = [name for name in inventory.obsolete if name.stub not in keeper.ledger.released]
-        if not keeper.foreign:
+        ownership = await self.keeper.sync()
+        ledger, foreign = self.keeper.ledger, self.keeper.foreign
+        unknown = [name for name in inventory.obsolete if name.stub not in ledger.released]
+        if not foreign:
             now_ms = max(self._raft_group.consensus.retention_time_ms, self._raft_group.machine.time_ms)
             for name in unknown:
-                keeper.ledger.add(name.topic_id, [name.stub], now_ms, Cause.REWRITTEN)
+                ledger.add(name.topic_id, [name.stub], now_ms, Cause.REWRITTEN)
         elif ownership.is_owner and not (unknown or inventory.ahead):
-            await self._remove_claims(name for name in sorted(keeper.foreign) if not index_of(name))
+            await self._remove_claims(name for name in sorted(foreign) if not index_of(name))
 
     async def _remove_claims(self, names: Iterable[str]) -> None:
         """Remove the claims of 0.3.0, which wrote no manifests, now that it has left nothing unexplained."""

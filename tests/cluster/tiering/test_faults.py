@@ -132,6 +132,18 @@ async def test_a_missing_object_is_noticed_without_a_reader_and_can_be_trimmed(t
 
 
 @pytest.mark.sample(2)
+async def test_an_audit_that_alone_fails_raises_an_alarm(tiered, monkeypatch):
+    monkeypatch.setattr(custody, "AUDIT_S", 0.2)
+    await tiered.begin()
+    folder = tiered.group.machine.object_folder.hex()
+    tiered.relay.fault, tiered.relay.only = "denied", f"{folder}%2F&".encode()  # the listing of all objects
+    await until(lambda: "TIERING_FAILED" in tiered.alarms)
+    assert not tiered.custody.keeper.problem
+    tiered.relay.fault = None
+    await until(lambda: not tiered.alarms)
+
+
+@pytest.mark.sample(2)
 async def test_verify_does_not_pass_while_the_store_is_down(tiered):
     await tiered.begin()
     tiered.relay.fault = "down"
