@@ -271,8 +271,9 @@ class _Term:
                 failures = await self._upload(plan, facts)
             else:
                 failures = await self._rewriter.rewrite(plan.rewrites, plan.keep_free_bytes)
-        except Exception as error:  # noqa: BLE001 - the topics back off, whatever the cause
+        except Exception as error:  # the topics back off, whatever the cause
             if not isinstance(error, RaftError | StorageError | OSError):
+                logger.exception("cleaner: rewrite failed")
                 self._consensus.supervisor.report(NodeDuty.REWRITE, error)
             failures = dict.fromkeys(self._busy, str(error))
         now_s = self._loop.time()

@@ -7,7 +7,6 @@ import json
 import logging
 import math
 import os
-import re
 import select
 import sys
 import time
@@ -16,13 +15,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Literal, TextIO
 
+from quorumlog.node.logs.events import event_name
+
 FOLD_S: Final = 10.0
 FOLDED_MAX: Final = 1_000  # the number of distinct messages that are tracked
 KEPT_LINES: Final = 1_000  # recent lines kept for `quorumlog debug bundle`
 STALL_S: Final = 0.05  # how long a full stream may delay the node before lines are dropped
-
-_PLACEHOLDER: Final = re.compile(r"%[-#0-9.]*[a-z%]|'")
-_NAME_WORDS: Final = 8
 
 Format = Literal["text", "json"]
 
@@ -55,12 +53,6 @@ def try_write(stream: TextIO | None, data: bytes, timeout_s: float = STALL_S) ->
 def event_time(record: logging.LogRecord) -> str:
     """Return the event's time, in UTC."""
     return f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(record.created))}.{int(record.msecs):03}Z"
-
-
-def event_name(logger: str, template: str) -> str:
-    """Derive the `event` field of a JSON log line from the logger's name and the message's first words."""
-    words = re.findall(r"[a-z0-9]+", _PLACEHOLDER.sub("", template).lower())
-    return f"{logger.rpartition('.')[2]}.{'_'.join(words[:_NAME_WORDS])}"
 
 
 @dataclass(slots=True)

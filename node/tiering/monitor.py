@@ -26,7 +26,7 @@ from quorumlog.raft.base.alarms import Alarm
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.errors import StorageError
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.cleaner.tiering_monitor")  # stable in log output
 
 PAUSE_S: Final = 1.0
 CHECK_S: Final = 60.0  # whether this node sees the cluster's bucket

@@ -28,7 +28,7 @@ from quorumlog.storage.tiering.download import open_object
 from quorumlog.storage.tiering.manifest import index_of
 from quorumlog.storage.tiering.remote_file import ObjectName, prefix_of, refills_of
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.cleaner.sweeper")  # stable in log output
 
 # Between the decision and a deletion. Reads in flight and lagging followers may still use an object, and a
 # cluster that runs beside this one must have the time to show itself.

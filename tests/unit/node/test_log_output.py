@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import io
 import json
 import logging
@@ -10,7 +9,6 @@ import re
 import select
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -69,24 +67,6 @@ def test_both_formats_have_the_ids_of_a_request() -> None:
     said = record("late", ids={"request_id": "r-1", "trace_id": "0af7"})
     assert output._Text("n1").format(said).endswith("late request_id=r-1 trace_id=0af7")
     assert json.loads(output._Json("n1").format(said))["trace_id"] == "0af7"
-
-
-@pytest.mark.slow
-def test_each_kind_of_event_has_a_name_of_its_own() -> None:
-    """Values belong in a log call's arguments, and its message needs words that tell it from the others."""
-    top, templates = Path(__file__).parents[3], {}
-    positions = {"debug": 0, "info": 0, "warning": 0, "error": 0, "exception": 0, "critical": 0, "log": 1}
-    for file in (file for package in ("node", "raft", "storage") for file in (top / package).rglob("*.py")):
-        for call in ast.walk(ast.parse(file.read_bytes())):
-            match call:
-                case ast.Call(ast.Attribute(ast.Name("logger" | "log"), method)) if method in positions:
-                    template, where = call.args[positions[method]], f"{file}:{call.lineno}"
-                    assert isinstance(template, ast.Constant), where
-                    name = output.event_name(file.stem, template.value)
-                    assert not name.endswith("."), where
-                    words = re.findall(r"[a-z]{2,}", template.value)
-                    assert templates.setdefault(name, words) == words, where
-    assert len(templates) > 50
 
 
 _LOGS_TO_A_STUCK_PIPE = """
