@@ -1,4 +1,4 @@
-"""The accepted differences from the Python API of a release. Every other difference fails the tests."""
+"""The accepted differences from the Python API and the output of a release. Any other fails the tests."""
 
 # Release -> a regular expression for whole lines of the comparison -> why they are accepted.
 ACCEPTED = {
@@ -17,4 +17,12 @@ ACCEPTED = {
             "only a producer constructs these, from private objects"
         ),
     },
+}
+
+# Release -> the tables in which a later release inserted a column. The later order applies.
+_STATE_AND_KIND = {"group ls -o text: GROUP", "group ls -o wide: GROUP", "producer ls -o wide: NAME"}
+REORDERED = {
+    "e65d860": {"topic ls -o wide: TOPIC", "topic describe orders -o wide: TOPIC"},
+    "35a39b7": _STATE_AND_KIND,
+    "f248bb0": _STATE_AND_KIND,
 }
