@@ -46,6 +46,7 @@ class LogLimit(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     LOG_CLEAN_UNDO_MS: _ClassVar[LogLimit]
     LOG_GROUP_EXPIRY_MS: _ClassVar[LogLimit]
     LOG_TIERING_GRACE_MS: _ClassVar[LogLimit]
+    LOG_RETENTION_OMITS_INDEXES: _ClassVar[LogLimit]
 
 class TransactionOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -73,6 +74,7 @@ LOG_REPLAY_BYTES: LogLimit
 LOG_CLEAN_UNDO_MS: LogLimit
 LOG_GROUP_EXPIRY_MS: LogLimit
 LOG_TIERING_GRACE_MS: LogLimit
+LOG_RETENTION_OMITS_INDEXES: LogLimit
 OUTCOME_NONE: TransactionOutcome
 OUTCOME_COMMITTED: TransactionOutcome
 OUTCOME_ABORTED: TransactionOutcome

@@ -37,7 +37,8 @@ class Feature(enum.Enum):
     BIRTH_ID = 4, "the upgrade entry carries the cluster's id"
     CAPACITY = 4, "higher group limits, group expiry, and no eviction of recently used producers"
     DESCRIBE_ROLE = 4, "the role `describe` is built in; before, a custom role can take that name"
-    INCREMENTAL_CLEANING = 4, "compaction in steps; topics store their last write; indexes count as log size"
+    INCREMENTAL_CLEANING = 4, "compaction in steps; topics store their last write"
+    INDEXES_COUNT = 4, "indexes and snapshots count towards log.retention_bytes"
     KAFKA_TRANSACTIONS = 4, "transactions of Kafka producers"
     LEADER_EPOCHS = 4, "Kafka leader epochs"
     MERGED_BATCHES = 4, "archive files and backups may hold merged batches"
@@ -45,6 +46,7 @@ class Feature(enum.Enum):
     TIMESTAMPS = 4, "LogAppendTime, and timestamps in offset indexes, which an older scrub rejects"
 
     GRACE_PERIOD = 5, "tiering.grace_period as a cluster-wide setting"
+    KEPT_SIZE_LIMIT = 5, "an upgrade from below level 4 keeps the meaning of log.retention_bytes"
     LOST_RECORDS = 5, "gaps in place of lost objects"
 
     def __init__(self, level: int, _description: str) -> None:

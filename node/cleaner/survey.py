@@ -104,7 +104,7 @@ class Survey:
         if planner.uses_segments(facts):
             facts.oldest_segments = await self._oldest_segments(bases[first : first + 2 * OLDEST_SEGMENTS])
             facts.usage = await self._renewed_usage(bases[first:])
-        if limits.size_bytes is not None and facts.has(Feature.INCREMENTAL_CLEANING):
+        if limits.size_bytes is not None and facts.has(Feature.INDEXES_COUNT) and not limits.omits_indexes:
             await self._overhead.add_to(facts)
         facts.topics = await self._topics(self._oldest_topics if facts.oldest_segments else set())
         facts.files = await self._intact_files(facts)

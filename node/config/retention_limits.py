@@ -21,6 +21,7 @@ class RetentionLimits:
     # How long a compaction can be undone; the removed records stay on disk until then.
     clean_undo_s: float = 3_600.0
     grace_period_s: float = 7 * DAY_S  # of tiered storage: before a deletion, and before an adoption
+    omits_indexes: bool = False  # `size_bytes` was carried over from a feature level that did not count them
 
     @property
     def any(self) -> bool:
@@ -39,4 +40,5 @@ class RetentionLimits:
             seconds.get(entry_pb2.LOG_RECLAIM_WITHIN_MS, self.reclaim_within_s),
             seconds.get(entry_pb2.LOG_CLEAN_UNDO_MS, self.clean_undo_s),
             seconds.get(entry_pb2.LOG_TIERING_GRACE_MS, self.grace_period_s),
+            bool(limits.get(entry_pb2.LOG_RETENTION_OMITS_INDEXES)),
         )

@@ -24,7 +24,8 @@ NEWEST_LEVEL: Final = max(feature.level for feature in Feature)
 class FeatureLevel(Part):
     """Holds the cluster's feature level, and applies the operation that raises it."""
 
-    def __init__(self, _parts: Parts) -> None:
+    def __init__(self, parts: Parts) -> None:
+        self._parts = parts
         self.level = 0  # 0: the log has no command yet; the first one decides
         self.newest = NEWEST_LEVEL  # the highest level that this node supports
         self.birth_id = b""  # the cluster's id, from its first membership or from an upgrade
@@ -58,7 +59,9 @@ class FeatureLevel(Part):
 
     def _apply(self, setting: entry_pb2.SetFeatureLevel, _finding: None, context: Context) -> LevelSet:
         self.check_known(setting.level, f"entry {context.raft_index}")
-        self.level = setting.level
+        before, self.level = self.level, setting.level
+        for part in self._parts:
+            part.raise_level(before)
         if setting.birth_id and self.has(Feature.BIRTH_ID):
             self.birth_id = setting.birth_id
         return LevelSet(setting.level)

@@ -139,6 +139,9 @@ class Part:
     def rewind_time(self, context: Context) -> None:
         """Cap the timestamps used for expiry at `context.time_ms`, after an operator set the time back."""
 
+    def raise_level(self, before: int) -> None:
+        """Handle an upgrade from the feature level `before`. The new level is in effect already."""
+
     def end_command(self) -> None:
         """Evict state that exceeds its size limit. This hook runs after a command, never during one."""
 

@@ -19,6 +19,7 @@ MAX_CLIENTS_BYTES: Final = 249
 LIMIT_FEATURES: Final[Mapping[int, Feature]] = {
     entry_pb2.LOG_GROUP_EXPIRY_MS: Feature.CAPACITY,
     entry_pb2.LOG_TIERING_GRACE_MS: Feature.GRACE_PERIOD,
+    entry_pb2.LOG_RETENTION_OMITS_INDEXES: Feature.KEPT_SIZE_LIMIT,
 }
 
 
@@ -53,6 +54,17 @@ class Settings(Part):
             "set_quota": Handler(self._check_quota, self._set_quota, feature=Feature.SETTINGS),
             "set_log_limit": Handler(self._check_limit, self._set_limit, feature=Feature.SETTINGS),
         }
+
+    def raise_level(self, before: int) -> None:
+        """Keep the meaning of the log's size limit, so that the upgrade deletes nothing.
+
+        The limit may be in the configuration of any node, so this does not depend on whether one is known.
+        Scaling its value instead would override those configurations, and fit only today's record sizes.
+        """
+        if self._level.has(Feature.KEPT_SIZE_LIMIT) and not Feature.INDEXES_COUNT.is_in(before):
+            self.log_limits = dict(
+                sorted({**self.log_limits, entry_pb2.LOG_RETENTION_OMITS_INDEXES: 1}.items())
+            )
 
     def save(self) -> Saved:
         return partial(_write, self.sync_policy, self.quotas, self.log_limits)
@@ -92,6 +104,9 @@ class Settings(Part):
         limits = {limit: value for limit, value in self.log_limits.items() if limit != setting.limit}
         if setting.HasField("value"):
             limits[setting.limit] = setting.value
+        if setting.limit == entry_pb2.LOG_RETENTION_BYTES and limits.get(setting.limit) == 0:
+            # Only lifting the limit ends its old meaning. Otherwise a higher limit could delete records.
+            limits.pop(entry_pb2.LOG_RETENTION_OMITS_INDEXES, None)
         self.log_limits = dict(sorted(limits.items()))
         return LogLimitSet(setting.limit)
 

@@ -138,7 +138,7 @@ class Services:
             ),
             SegmentChecksums(raft_group),
             SnapshotExport(raft_group),
-            UpgradeService(raft_group, router, statuses),
+            UpgradeService(raft_group, router, statuses, config.log.retention),
             DelayService(raft_group, router),
             DiagnosisService(config.data),
             AccessService(raft_group, router),

@@ -145,14 +145,17 @@ class SettingsService:
     def _described(self, own: ShownSetting) -> service_pb2.Setting:
         """Describe a setting of this node, with the cluster-wide value if that overrides the local one."""
         value, source = own.value, own.source
-        limit = LIMITS.get(own.key)
-        agreed = self._machine.log_limits.get(limit) if limit is not None else None
+        limit, limits = LIMITS.get(own.key), self._machine.log_limits
+        agreed = limits.get(limit) if limit is not None else None
         if agreed is not None:
             text = size_text if own.key.endswith("bytes") else duration_text
             value = NONE if own.key in _RETENTION and not agreed else text(agreed)
             source = "the cluster"
+        meaning = own.help
+        if limit == entry_pb2.LOG_RETENTION_BYTES and entry_pb2.LOG_RETENTION_OMITS_INDEXES in limits:
+            meaning += "; indexes and snapshots do not count, as before this cluster's upgrade"
         return service_pb2.Setting(
-            key=own.key, value=value, source=source, help=own.help, replicated=limit is not None
+            key=own.key, value=value, source=source, help=meaning, replicated=limit is not None
         )
 
     def _operation(self, key: str, value: str) -> entry_pb2.Operation:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.result import LevelSet
 from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.proposals import propose_one
@@ -22,10 +23,13 @@ from quorumlog.storage.format import KIND_MEMBERSHIP
 class UpgradeService:
     """Handles requests to raise the feature level."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter, statuses: StatusSource) -> None:
+    def __init__(
+        self, raft_group: RaftGroup, router: WriteRouter, statuses: StatusSource, limits: RetentionLimits
+    ) -> None:
         self._raft_group = raft_group
         self._router = router
         self._statuses = statuses
+        self._limits = limits
 
     @handles(Method.UPGRADE)
     async def upgrade(self, raw: bytes, call: Call) -> bytes:
@@ -38,6 +42,7 @@ class UpgradeService:
             level = request.level or self._common_level()
             if level != before or (Feature.BIRTH_ID.is_in(level) and self._lacks_birth_id):
                 self._check_members(level)
+                self._check_size_limit(before, level)
                 birth_id = await self._birth_id(left_s / 4) if Feature.BIRTH_ID.is_in(level) else b""
                 level = await self._set(level, birth_id, left_s / 2)
             return service_pb2.UpgradeResponse(feature_level=level, before=before).SerializeToString()
@@ -103,6 +108,19 @@ class UpgradeService:
         if older:
             problem = f"feature level {level} is not supported by {', '.join(older)}"
             raise Refusal(Reason.UNSUPPORTED, f"{problem}: install a newer quorumlog on each first")
+
+    def _check_size_limit(self, before: int, level: int) -> None:
+        """Refuse a level at which the size limit counts more files, and which cannot record an exception."""
+        is_stricter = Feature.INDEXES_COUNT.is_in(level) and not Feature.INDEXES_COUNT.is_in(before)
+        limits = self._limits.agreed(self._raft_group.machine.log_limits)
+        if before and is_stricter and limits.size_bytes and not Feature.KEPT_SIZE_LIMIT.is_in(level):
+            problem = (
+                f"feature level {level} would delete records, because log.retention_bytes counts more files"
+            )
+            advice = (
+                f"install this version on every node, and upgrade to level {Feature.KEPT_SIZE_LIMIT.level}"
+            )
+            raise Refusal(Reason.UNSUPPORTED, f"{problem}: {advice}")
 
     def _check_present(self, levels: dict[str, int]) -> None:
         absent = sorted(name for name, known in levels.items() if not known)

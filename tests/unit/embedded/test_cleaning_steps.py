@@ -8,7 +8,7 @@ from functools import wraps
 import pytest
 
 import quorumlog
-from quorumlog.client import ProducerRecord
+from quorumlog.client import ProducerRecord, Unsupported
 from quorumlog.node.cleaner import planner
 from quorumlog.node.machine import feature_level
 from tests.explore.model.disk import KEYS
@@ -167,3 +167,41 @@ async def test_the_size_limit_counts_all_files_of_a_segment_from_level_4(tmp_pat
         size = sum(path.stat().st_size for path in (tmp_path / "group-0" / "log").iterdir())
         assert limit <= size
         assert (size <= 1.05 * limit) == (level == 4), size / limit
+
+
+@pytest.mark.parametrize("is_replicated", [False, True], ids=["node setting", "cluster setting"])
+@in_virtual_time
+async def test_an_upgrade_retains_what_the_size_limit_retained(tmp_path, monkeypatch, is_replicated):
+    key, limit = "log.retention_bytes", "256KiB"
+    settings = {"log.segment_bytes": "64KiB"} | ({} if is_replicated else {key: limit})
+
+    async def retained(log):
+        await asyncio.sleep(10)
+        return (await log.describe_topic("orders")).records
+
+    async def meaning(log):
+        return next(each.help for each in await log.settings() if each.key == key)
+
+    with monkeypatch.context() as older:
+        older.setattr(feature_level, "NEWEST_LEVEL", 3)
+        async with quorumlog.open_async(tmp_path, settings=settings) as log:
+            if is_replicated:
+                await log.set_setting(key, limit)
+            await log.create_topic("orders", 500)  # each view lists every partition
+            async with log.producer() as producer:
+                for _ in range(40):
+                    await producer.send("orders", os.urandom(10_000))
+            before, usual_meaning = await retained(log), await meaning(log)
+            assert 0 < before < 40
+    async with quorumlog.open_async(tmp_path, settings=settings) as log:
+        with pytest.raises(Unsupported):
+            await log.upgrade(4)
+        assert await log.upgrade() == feature_level.NEWEST_LEVEL
+        assert await retained(log) == before
+    async with quorumlog.open_async(tmp_path, settings=settings) as log:
+        assert await retained(log) == before
+        assert await meaning(log) != usual_meaning
+        await log.set_setting(key, "none")
+        await log.set_setting(key, limit if is_replicated else "default")
+        assert await retained(log) < before
+        assert await meaning(log) == usual_meaning

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL, FeatureLevel, UnknownEntry
 from quorumlog.node.machine.result import LevelSet, Refused
 from quorumlog.proto import entry_pb2
@@ -71,3 +72,42 @@ def test_a_state_tells_its_level(node: MachineOnLog) -> None:
     node.entry(create("orders"), level=NEWEST_LEVEL)
     snapshot = entry_pb2.StateSnapshot.FromString(node.machine.snapshot())
     assert snapshot.feature_level == NEWEST_LEVEL
+
+
+def limit(which: entry_pb2.LogLimit, value: int | None) -> Operations:
+    return (entry_pb2.Operation(set_log_limit=entry_pb2.SetLogLimit(limit=which, value=value)),), ()
+
+
+def omits_indexes(node: MachineOnLog) -> bool:
+    return RetentionLimits().agreed(node.machine.log_limits).omits_indexes
+
+
+@pytest.mark.parametrize(
+    ("levels", "omits"),
+    [((1, 5), True), ((2, 3, 5, 5), True), ((3, 4), False), ((3, 4, 5), False), ((5, 5), False)],
+)
+def test_only_an_upgrade_past_level_4_keeps_the_old_size_limit(
+    node: MachineOnLog, levels: tuple[int, ...], omits: bool
+) -> None:
+    node.entry(create("orders"), level=levels[0])
+    for level in levels[1:]:
+        assert node.one(rise(level)) == (LevelSet(level),)
+    state = node.machine.snapshot()
+    node.one(limit(entry_pb2.LOG_RETENTION_BYTES, 0))
+    assert not omits_indexes(node)
+    node.machine.restore(entry_pb2.StateSnapshot.FromString(state).raft_index + 1, state)
+    assert omits_indexes(node) == omits
+
+
+def test_the_old_size_limit_outlasts_other_changes_of_the_limits(node: MachineOnLog) -> None:
+    node.entry(limit(entry_pb2.LOG_RETENTION_BYTES, 0), level=3)
+    node.one(rise(5))
+    node.one(limit(entry_pb2.LOG_RETENTION_AGE_MS, 0))
+    for value in (1 << 30, 2 << 30, None):
+        node.one(limit(entry_pb2.LOG_RETENTION_BYTES, value))
+    assert omits_indexes(node)
+
+
+def test_level_4_refuses_the_limit_that_its_release_does_not_know(node: MachineOnLog) -> None:
+    node.entry(create("orders"), level=4)
+    assert isinstance(node.one(limit(entry_pb2.LOG_RETENTION_OMITS_INDEXES, 1)), Refused)
