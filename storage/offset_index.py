@@ -122,7 +122,7 @@ class Span(NamedTuple):
     end: int
 
 
-class Tables:
+class PartitionIndex:
     """One partition's offset index: a row of metadata per batch, and a map from offset to row number."""
 
     __slots__ = ("first_offset", "numbers", "rows")
@@ -224,6 +224,9 @@ class Tables:
         return row
 
 
+Tables = PartitionIndex  # deprecated
+
+
 class ActiveOffsetIndex:
     """The in-memory offset index of a segment whose entries are still being applied.
 
@@ -236,7 +239,7 @@ class ActiveOffsetIndex:
         self.first_append_time_ms = 0
         self.last_append_time_ms = 0
         self._next_offsets: dict[PartitionKey, int] = {}
-        self._tables: dict[PartitionKey, Tables] = {}  # made when a partition gets its first row
+        self._tables: dict[PartitionKey, PartitionIndex] = {}  # made when a partition gets its first row
         self._is_empty = True
         self.is_before_snapshot = True  # the next segment begins with a snapshot
         self.has_timestamps = False  # whether its file stores the largest timestamps
@@ -266,7 +269,7 @@ class ActiveOffsetIndex:
         )
         tables = self._tables.get(key)
         if tables is None:
-            tables = self._tables[key] = Tables(row.base_offset, bytearray(), array("I"))
+            tables = self._tables[key] = PartitionIndex(row.base_offset, bytearray(), array("I"))
         number = len(tables.rows) // OFFSET_INDEX_ROW.size
         tables.rows += OFFSET_INDEX_ROW.pack(*row)  # type: ignore[operator]
         tables.numbers.frombytes(OFFSET_INDEX_ROW_NUMBER.pack(number) * row.span)  # type: ignore[union-attr]
@@ -340,7 +343,7 @@ def encode_offset_index(
     bases: tuple[int, int],
     times: tuple[int, int],
     flags: int,
-    parts: Sequence[tuple[PartitionKey, int, Tables | None]],
+    parts: Sequence[tuple[PartitionKey, int, PartitionIndex | None]],
 ) -> bytes:
     """Encode an offset index file.
 

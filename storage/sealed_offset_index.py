@@ -26,7 +26,7 @@ from quorumlog.storage.format import (
     VERSION,
 )
 from quorumlog.storage.loader import Loader
-from quorumlog.storage.offset_index import ANY_TIMESTAMP, BatchRow, PartitionKey, Span, Tables
+from quorumlog.storage.offset_index import ANY_TIMESTAMP, BatchRow, PartitionIndex, PartitionKey, Span
 
 _BLOCK_ROWS = 128  # of a mapped file, that share a checksum in memory
 _BLOCK_BYTES = _BLOCK_ROWS * OFFSET_INDEX_ROW.size
@@ -39,7 +39,7 @@ class _NotCached(Exception):
     """A read would have to wait for the disk."""
 
 
-class _MappedTables(Tables):
+class _MappedPartitionIndex(PartitionIndex):
     """One partition's offset index in a memory-mapped file.
 
     Each access verifies checksums, because the kernel may have reread the page from disk. Pages are first
@@ -49,7 +49,11 @@ class _MappedTables(Tables):
     __slots__ = ("_place", "_read", "_sums")
 
     def __init__(
-        self, tables: Tables, sums: array[int], place: tuple[str, int], read: Callable[[int, int], object]
+        self,
+        tables: PartitionIndex,
+        sums: array[int],
+        place: tuple[str, int],
+        read: Callable[[int, int], object],
     ) -> None:
         """Wrap one partition's memory-mapped offset index, to verify reads against the checksums `sums`."""
         super().__init__(tables.first_offset, tables.rows, tables.numbers)
@@ -166,7 +170,9 @@ class SealedOffsetIndex:
         self._data = data.toreadonly()
         self._name = name
         self._mapped_from = mapped_from
-        self._tables: dict[int, tuple[Tables, array[int]]] = {}  # verified, by position in the directory
+        self._tables: dict[
+            int, tuple[PartitionIndex, array[int]]
+        ] = {}  # verified, by position in the directory
         if mapped_from is not None and isinstance(data.obj, mmap.mmap):
             data.obj.madvise(mmap.MADV_RANDOM)  # even a cached page may start a readahead otherwise
         self._read_header()
@@ -214,7 +220,7 @@ class SealedOffsetIndex:
         for slot, entry in enumerate(OFFSET_INDEX_DIRECTORY.iter_unpack(self._directory)):
             if entry[2]:
                 largest_ms = self._largest_ms[slot] if self._largest_ms else ANY_TIMESTAMP
-                yield entry[:2], entry[4], entry[7] or self._ask(slot, Tables.body_bytes), largest_ms
+                yield entry[:2], entry[4], entry[7] or self._ask(slot, PartitionIndex.body_bytes), largest_ms
 
     def first_offset(self, topic_id: int, partition: int) -> int | None:
         """Return the partition's first offset in this segment, or None if the partition did not exist."""
@@ -243,7 +249,7 @@ class SealedOffsetIndex:
         return self._ask(slot, self._select, offset, max_bytes, max_rows, entry[5])
 
     def _select(
-        self, tables: Tables, offset: int, max_bytes: int, max_rows: int, position: int
+        self, tables: PartitionIndex, offset: int, max_bytes: int, max_rows: int, position: int
     ) -> list[BatchRow]:
         found = tables.select(offset, max_bytes, max_rows)
         if not self._has_holes and not (found and found[0].base_offset <= offset < found[0].next_offset):
@@ -256,19 +262,19 @@ class SealedOffsetIndex:
         A search by timestamp uses them to skip whole groups. Raises Corrupt.
         """
         slot = self._find(topic_id, partition)
-        return [] if slot is None else self._ask(slot, Tables.spans, offset)
+        return [] if slot is None else self._ask(slot, PartitionIndex.spans, offset)
 
     def row_at_time(self, topic_id: int, partition: int, append_time_ms: int) -> BatchRow | None:
         """Return the first batch appended at that time or later. Raises Corrupt."""
         slot = self._find(topic_id, partition)
-        return None if slot is None else self._ask(slot, Tables.at_time, append_time_ms)
+        return None if slot is None else self._ask(slot, PartitionIndex.at_time, append_time_ms)
 
     def body_bytes(self, topic_id: int, partition: int) -> int:
         """Return the total size of the partition's batch bodies in this segment. Raises Corrupt."""
         slot = self._find(topic_id, partition)
         if slot is None:
             return 0
-        return self._entry(slot)[7] or self._ask(slot, Tables.body_bytes)
+        return self._entry(slot)[7] or self._ask(slot, PartitionIndex.body_bytes)
 
     def _entry(self, slot: int) -> tuple[int, int, int, int, int, int, int, int]:
         """Return (topic id, partition, batches, first offset, next offset, position, crc, body bytes)."""
@@ -306,7 +312,7 @@ class SealedOffsetIndex:
             if slot not in self._tables:
                 self._tables[slot] = self._verified_tables(slot, read)
             place = self._name, self._entry(slot)[5]
-            return question(_MappedTables(*self._tables[slot], place, read), *arguments)
+            return question(_MappedPartitionIndex(*self._tables[slot], place, read), *arguments)
         except Corrupt as corruption:
             if self._report is not None:
                 self._report(corruption)
@@ -327,7 +333,9 @@ class SealedOffsetIndex:
             raise _NotCached
         return data
 
-    def _verified_tables(self, slot: int, read: Callable[[int, int], bytes]) -> tuple[Tables, array[int]]:
+    def _verified_tables(
+        self, slot: int, read: Callable[[int, int], bytes]
+    ) -> tuple[PartitionIndex, array[int]]:
         _, _, count, first_offset, next_offset, position, crc, _ = self._entry(slot)
         rows_end = position + count * OFFSET_INDEX_ROW.size
         end = rows_end
@@ -348,6 +356,6 @@ class SealedOffsetIndex:
         copied = memoryview(read(position, end - position))
         actual = crc32c(copied)
         _require(crc == actual, self._name, position, f"index crc: expected {crc:#010x}, got {actual:#010x}")
-        tables = Tables(first_offset, rows, None if self._has_holes else numbers.cast("I"))
+        tables = PartitionIndex(first_offset, rows, None if self._has_holes else numbers.cast("I"))
         copied, starts = copied[: len(rows)], range(0, len(rows), _BLOCK_BYTES)
         return tables, array("I", [crc32c(copied[start : start + _BLOCK_BYTES]) for start in starts])

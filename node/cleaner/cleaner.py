@@ -185,7 +185,7 @@ class _Term:
 
     async def _carry_out(self, plan: Plan, facts: Facts) -> None:
         operations = [*_trims(plan.trims), *self._finished_redactions()]
-        for topic_id in plan.settles:
+        for topic_id in plan.drop_undos:
             operations.append(entry_pb2.Operation(settle_archive=entry_pb2.SettleArchive(topic_id=topic_id)))
         for topic_id in plan.erasures:
             logger.info("rewriting topic %d to erase the records of aborted transactions", topic_id)

@@ -87,7 +87,7 @@ class Plan:
     trims: dict[int, Sequence[int]] = field(default_factory=dict)  # new start offsets, by topic id
     drop: Drop | None = None
     rolls: bool = False  # the active segment must be sealed
-    settles: list[int] = field(default_factory=list)  # topics whose undo files are deleted
+    drop_undos: list[int] = field(default_factory=list)  # topics whose undo files are deleted
     erasures: list[int] = field(default_factory=list)  # topics to purge of aborted batches
     releases: dict[int, Rewrite] = field(default_factory=dict)  # by topic id; they only release files
     rewrites: list[Rewrite] = field(default_factory=list)  # valid only after all `trims`

@@ -307,7 +307,7 @@ def _tidy(facts: Facts, topic: TopicFacts, result: Plan) -> None:
         undo.archived_ms + facts.limits.clean_undo_s * 1000 <= facts.now_ms
         or (topic.hidden is not None and not keeps_undo)
     ):
-        result.settles.append(topic.topic_id)
+        result.drop_undos.append(topic.topic_id)
     elif (
         topic.topic_id not in facts.busy
         and (keeps_undo or (undo is None and not topic.settings.is_compacted))

@@ -24,8 +24,8 @@ from quorumlog.backup.tiered_restorer import TieredRestorer
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.leader_epochs import RESTORE_INDEX_GAP
+from quorumlog.node.machine.producer.kafka_transactions import EXHAUSTED_EPOCH
 from quorumlog.node.machine.producer.producers import RESTORE_IDS
-from quorumlog.node.machine.producer.transactional import EXHAUSTED_EPOCH
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.birth_id import origin_of
 from quorumlog.proto.features import Feature

@@ -29,5 +29,5 @@ def accept_directory(options: Options) -> int:
     from the cluster and add it again instead.
     """
     # A separate process, because the CLI does not import the server.
-    child = python_child("quorumlog.node.accept", options.directory, "--because", options.because)
+    child = python_child("quorumlog.node.accept_directory", options.directory, "--because", options.because)
     os.execve(child.command[0], child.command, child.environment)

@@ -9,7 +9,7 @@ archive files. Reads then use those files, and the segments can be deleted once 
     newest.py         finds the newest record of each key, in bounded memory
     rewrite.py        rewrites the records, in a separate process on any node that holds them
     merging.py        merges small batches, and splits them again
-    comparison.py     verifies the result before another node uses it in place of its own records
+    rewrite_check.py  verifies the result before another node uses it in place of its own records
 
     archived_topic.py the list of a topic's files, replicated through the log
     archive.py        Archive: finds a batch by offset in the local files

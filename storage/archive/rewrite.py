@@ -18,11 +18,11 @@ from dataclasses import replace
 from quorumlog.proto.batch import ENCODING_KAFKA, BatchError, decode_checked_batch
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.storage.archive.batch_file import Batch
-from quorumlog.storage.archive.comparison import Comparison
 from quorumlog.storage.archive.filtering import decode_unless_malformed, filter_batch, without
 from quorumlog.storage.archive.merging import Merger, must_split, oldest, split
 from quorumlog.storage.archive.newest import NewestRecords
 from quorumlog.storage.archive.request import Outcome, RewriteFailed, RewriteRequest, RewriteResult
+from quorumlog.storage.archive.rewrite_check import RewriteCheck
 from quorumlog.storage.archive.source import OpenFiles, RefillSource, TopicSource
 from quorumlog.storage.archive.writer import FILE_BYTES, ArchiveWriter
 from quorumlog.storage.errors import Corrupt, NoSpace, StorageError, StoreUnavailable
@@ -134,7 +134,7 @@ class TopicRewriter:
         )
         self._opened.names.update(zip(rewritten.files, rewritten.names, strict=True))
         product = TopicSource(self._opened, rewritten.files, (), self._keyring)
-        yield from Comparison(self._request, self._source, rewritten, product).steps()
+        yield from RewriteCheck(self._request, self._source, rewritten, product).steps()
         self.rewritten = rewritten
 
     def _batches(self) -> Iterator[tuple[int, BatchRow, bytes]]:

@@ -22,7 +22,7 @@ from quorumlog.storage.format import (
     VERSION,
     new_archive_sum,
 )
-from quorumlog.storage.offset_index import BatchRow, PartitionKey, Tables, encode_offset_index
+from quorumlog.storage.offset_index import BatchRow, PartitionIndex, PartitionKey, encode_offset_index
 from quorumlog.storage.segment_directory import SegmentDirectory
 
 FILE_BYTES: Final = 128 << 20
@@ -81,7 +81,7 @@ class ArchiveWriter:
         self._sum = new_archive_sum()
         self._written = self._synced = 0
         self._buffer = bytearray()
-        self._tables: dict[int, Tables] = {}
+        self._tables: dict[int, PartitionIndex] = {}
         self._batches = 0
         self._times = 0, 0
         fields = ARCHIVE_HEADER.pack(
@@ -105,7 +105,7 @@ class ArchiveWriter:
             position = self._written + len(self._buffer)
         tables = self._tables.get(partition)
         if tables is None:
-            tables = self._tables[partition] = Tables(self._reached[partition], bytearray(), None)
+            tables = self._tables[partition] = PartitionIndex(self._reached[partition], bytearray(), None)
         assert row.next_offset > self._reached[partition], "batches must be added in offset order"
         tables.rows += OFFSET_INDEX_ROW.pack(*row._replace(position=position))  # type: ignore[operator]
         self._reached[partition] = row.next_offset
@@ -127,7 +127,7 @@ class ArchiveWriter:
         self._partition = partition
 
     def _end_file(self) -> None:
-        parts: list[tuple[PartitionKey, int, Tables | None]] = [
+        parts: list[tuple[PartitionKey, int, PartitionIndex | None]] = [
             ((self._topic_id, number), reached, self._tables.get(number))
             for number, reached in enumerate(self._reached)
         ]

@@ -56,7 +56,7 @@ class Archives(Part):
             "archive_topic": Handler(
                 self._check, self._archive, feature=Feature.ARCHIVES, field_features=_FIELD_FEATURES
             ),
-            "settle_archive": Handler(self._check_settling, self._settle, feature=Feature.ARCHIVES),
+            "settle_archive": Handler(self._check_undo, self._undo_or_drop, feature=Feature.ARCHIVES),
         }
 
     @property
@@ -64,7 +64,7 @@ class Archives(Part):
         """Return the Raft index of the last change to any topic's archive files, or 0 if there was none."""
         return max((topic.raft_index for topic in self.topics.values()), default=0)
 
-    def settle(self, topic_id: int) -> None:
+    def drop_undo(self, topic_id: int) -> None:
         """Make the topic's last compaction final: it can no longer be undone."""
         present = self.topics.get(topic_id)
         if present is not None:
@@ -197,7 +197,7 @@ class Archives(Part):
             part.count_archived(change.records_written)
         return TopicArchived(change.topic_id)
 
-    def _check_settling(self, change: entry_pb2.SettleArchive, _context: Context) -> ArchivedTopic | Refused:
+    def _check_undo(self, change: entry_pb2.SettleArchive, _context: Context) -> ArchivedTopic | Refused:
         topic, present = self._topics.with_id(change.topic_id), self.topics.get(change.topic_id)
         if topic is None:
             return unknown_id(change.topic_id)
@@ -205,7 +205,7 @@ class Archives(Part):
             return Refused(Reason.BAD_REQUEST, f"{topic.name}: there is no compaction to undo")
         return present
 
-    def _settle(
+    def _undo_or_drop(
         self, change: entry_pb2.SettleArchive, present: ArchivedTopic, context: Context
     ) -> TopicArchived:
         if change.undo and present.before is not None:
@@ -215,7 +215,7 @@ class Archives(Part):
             topic.settings = topic.settings._replace(cleanup=entry_pb2.CLEANUP_DELETE)
             self._topics.mark_filtered(change.topic_id, context)
         else:
-            self.settle(change.topic_id)
+            self.drop_undo(change.topic_id)
         return TopicArchived(change.topic_id)
 
 

@@ -240,7 +240,7 @@ class Redactions(Part):
         offsets = tuple(sorted({*hidden.offsets.get(change.partition, ()), *change.offsets}))
         self.topics[topic.topic_id] = hidden._replace(offsets={**hidden.offsets, change.partition: offsets})
         self._topics.mark_filtered(topic.topic_id, context)
-        self._archives.settle(topic.topic_id)  # records removed by a compaction have the same keys
+        self._archives.drop_undo(topic.topic_id)  # records removed by a compaction have the same keys
         return RecordsRedacted(topic.topic_id)
 
     def _finish(self, topic_id: int, through: int) -> RedactedRecords:

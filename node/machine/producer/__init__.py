@@ -5,5 +5,4 @@ producer.py      one producer: its recent batches, its last transaction, the las
 transactions.py  deduplicates retried transactions
 kafka.py         the sequence rules for Kafka producers
 kafka_transactions.py  the table of Kafka's transactional ids, and the operations of their transactions
-transactional.py       one transactional id
 """

@@ -14,26 +14,22 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.offsets import GroupOffsets
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.producer.kafka import check_sequence
-from quorumlog.node.machine.producer.producer import FrozenProducer, Sequenced
+from quorumlog.node.machine.producer.producer import FrozenProducer, Producer, Sequenced, StreamKey
 from quorumlog.node.machine.producer.producers import (
     MAX_STREAMS_PER_PRODUCER,
     RECENT_MS,
     Producers,
     why_bad_name,
     why_not_owner,
-)
-from quorumlog.node.machine.producer.transactional import (
-    EXHAUSTED_EPOCH,
-    OpenTransaction,
-    TransactionalProducer,
 )
 from quorumlog.node.machine.result import Appended, ProducerOpened, Refused, TransactionChanged, table_full
 from quorumlog.node.machine.topics import Topics, unknown_id, unknown_partition
@@ -48,8 +44,61 @@ MAX_STREAMS: Final = 65_536  # about 1 KiB each
 MAX_PARTITIONS: Final = 65_536  # and groups, in all open transactions
 MAX_PARTITIONS_PER_TRANSACTION: Final = 4_096  # writing their markers blocks the event loop for about 20 ms
 INVALID_STATE: Final = ("transaction", "invalid_state")  # in Refused.metadata
+# Kafka's epochs have 16 bits. No producer gets this one, so a timeout can always fence the one before it.
+EXHAUSTED_EPOCH: Final = 32_767
 
 _CHANGED: Final = TransactionChanged()
+
+
+@dataclass(slots=True)
+class OpenTransaction:
+    """The partitions and groups that a producer has added to its transaction."""
+
+    stamp: int  # of the command that began it
+    began_ms: int
+    partitions: set[StreamKey] = field(default_factory=set)
+    groups: set[str] = field(default_factory=set)
+
+    def __len__(self) -> int:
+        return len(self.partitions) + len(self.groups)
+
+
+@dataclass(slots=True)
+class TransactionalProducer(Producer):
+    """A Kafka producer whose `name` is a transactional id. entry.proto describes the fields."""
+
+    timeout_ms: int = 0
+    previous: tuple[int, int] | None = None  # producer id and epoch
+    outcome: entry_pb2.TransactionOutcome = entry_pb2.OUTCOME_NONE
+    request_index: int = 0
+    offsets_index: int = 0
+    active_ms: int = 0
+    transaction: OpenTransaction | None = None
+
+    def head(self) -> entry_pb2.ProducerState:
+        head = Producer.head(self)
+        state = head.transactional
+        state.timeout_ms, state.outcome, state.active_ms = self.timeout_ms, self.outcome, self.active_ms
+        state.request_index, state.offsets_index = self.request_index, self.offsets_index
+        state.previous_id, state.previous_epoch = self.previous or (0, 0)
+        if (transaction := self.transaction) is not None:
+            state.stamp, state.began_ms = transaction.stamp, transaction.began_ms
+            state.groups.extend(sorted(transaction.groups))
+            for topic_id, partition in sorted(transaction.partitions):
+                state.partitions.add(topic_id=topic_id, partition=partition)
+        return head
+
+    @classmethod
+    def of(cls, state: entry_pb2.ProducerState) -> Self:
+        made = super(TransactionalProducer, cls).of(state)  # a bare super() fails in a dataclass with slots
+        own = state.transactional
+        made.timeout_ms, made.outcome, made.active_ms = own.timeout_ms, own.outcome, own.active_ms
+        made.request_index, made.offsets_index = own.request_index, own.offsets_index
+        made.previous = (own.previous_id, own.previous_epoch) if own.previous_id else None
+        if own.stamp:
+            partitions = {(each.topic_id, each.partition) for each in own.partitions}
+            made.transaction = OpenTransaction(own.stamp, own.began_ms, partitions, set(own.groups))
+        return made
 
 
 @checked

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorumlog.node.machine.producer.transactional import TransactionalProducer
+from quorumlog.node.machine.producer.kafka_transactions import TransactionalProducer
 from quorumlog.node.machine.result import ProducerOpened
 from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from kafka.record import MemoryRecords
 
 from quorumlog.node.kafka.batches import Framing, framed
-from quorumlog.node.machine.producer.transactional import EXHAUSTED_EPOCH
+from quorumlog.node.machine.producer.kafka_transactions import EXHAUSTED_EPOCH
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.proto import entry_pb2

@@ -8,7 +8,7 @@ from quorumlog.command.dev.cluster import FILE, DevState
 from quorumlog.command.shell.profile_file import profile_path, save_profiles
 from quorumlog.command.shell.profiles import Profiles
 from quorumlog.local import authority
-from quorumlog.node import accept
+from quorumlog.node import accept_directory
 
 
 @pytest.fixture
@@ -42,5 +42,5 @@ def test_a_private_key(tmp_path, is_durable):
 
 
 def test_the_note_of_an_accepted_directory(tmp_path, is_durable):
-    accept._note(tmp_path, "moved", "a copy")
-    assert is_durable(tmp_path / accept.NOTE_NAME)
+    accept_directory._note(tmp_path, "moved", "a copy")
+    assert is_durable(tmp_path / accept_directory.NOTE_NAME)

@@ -9,8 +9,8 @@ from quorumlog.node.machine.group import groups, offsets
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.producer import kafka_transactions as transactions
 from quorumlog.node.machine.producer import producers
+from quorumlog.node.machine.producer.kafka_transactions import EXHAUSTED_EPOCH
 from quorumlog.node.machine.producer.producers import RECENT_MS
-from quorumlog.node.machine.producer.transactional import EXHAUSTED_EPOCH
 from quorumlog.node.machine.result import Refused
 from quorumlog.proto import entry_pb2 as pb
 from quorumlog.proto.batch import ENCODING_KAFKA

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import quorumlog
-from quorumlog.node import accept
+from quorumlog.node import accept_directory
 from quorumlog.node.config import data_directory as directory
 from quorumlog.node.config.data_directory import (
     ADOPTED,
@@ -182,21 +182,21 @@ def test_one_that_was_moved_on_purpose_is_accepted_by_a_command(tmp_path: Path) 
 def test_the_command_says_what_it_risks_and_notes_why(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(accept, "cluster_id_of", lambda name: CLUSTER_ID)
+    monkeypatch.setattr(accept_directory, "cluster_id_of", lambda name: CLUSTER_ID)
     source = used(tmp_path / "data")
-    assert accept.main([str(source), "--because", "nothing"]) == 0
+    assert accept_directory.main([str(source), "--because", "nothing"]) == 0
     assert "is not a copy" in capsys.readouterr().out
     assert not (source / "accepted").exists()
     shutil.copytree(source, tmp_path / "moved")
-    assert accept.main([str(tmp_path / "moved"), "--because", "a new\ndisk"]) == 0
+    assert accept_directory.main([str(tmp_path / "moved"), "--because", "a new\ndisk"]) == 0
     assert "has lost the acknowledgements" in capsys.readouterr().out
     assert " a new disk (the identity of the file term" in (tmp_path / "moved" / "accepted").read_text()
     start(tmp_path / "moved")[0].close()
     log, _ = start(tmp_path / "moved")
-    assert accept.main([str(tmp_path / "moved"), "--because", "it runs"]) == 1
+    assert accept_directory.main([str(tmp_path / "moved"), "--because", "it runs"]) == 1
     assert "has it open" in capsys.readouterr().err
     log.close()
-    assert accept.main([str(tmp_path / "nowhere"), "--because", "it is not there"]) == 1
+    assert accept_directory.main([str(tmp_path / "nowhere"), "--because", "it is not there"]) == 1
 
 
 def test_a_copy_may_become_a_directory_of_its_own_at_any_step(caplog: pytest.LogCaptureFixture) -> None:

@@ -135,7 +135,7 @@ def test_an_undo_holds_its_segments_against_limits_and_moves():
     ):
         plan = planner.plan(facts)
         (move,) = plan.rewrites
-        assert (plan.drop, plan.settles, move.layout.pieces) == (None, [], [])
+        assert (plan.drop, plan.drop_undos, move.layout.pieces) == (None, [], [])
         assert (move.undo.next_base, move.undo.pieces) == (40, [Piece([], [0], takes_log=True)])
 
 

@@ -18,11 +18,10 @@ from hypothesis import strategies as st
 from quorumlog.proto.batch import Record, decode_batch, encode_batch
 from quorumlog.proto.batch_pb2 import CODEC_ZSTD
 from quorumlog.proto.checksum import crc32c
-from quorumlog.storage.archive import comparison, filtering, writer
+from quorumlog.storage.archive import filtering, rewrite_check, writer
 from quorumlog.storage.archive import source as archive_source
 from quorumlog.storage.archive.archive import Archive, archive_file
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
-from quorumlog.storage.archive.comparison import RewriteMismatch
 from quorumlog.storage.archive.newest import NewestRecords
 from quorumlog.storage.archive.request import (
     RewriteFailed,
@@ -32,6 +31,7 @@ from quorumlog.storage.archive.request import (
     outcome_to_json,
 )
 from quorumlog.storage.archive.rewrite import TopicRewriter, rewrite_all
+from quorumlog.storage.archive.rewrite_check import RewriteMismatch
 from quorumlog.storage.archive.source import OpenFiles, TopicSource
 from quorumlog.storage.archive.writer import ArchiveWriter, name_files
 from quorumlog.storage.errors import Corrupt, NotReplicated
@@ -243,7 +243,7 @@ def test_the_comparison_does_not_hold_all_keys(count: int, key_bytes: int, value
     records = [Record(value, (b"%d" % number).ljust(key_bytes)) for number in range(count)]
     request = shelf.write([[records[start : start + step] for start in range(0, count, step)]])
     request = replace(request, newest_only=True, tombstones_before=10 * count)
-    with patch.object(comparison, "KEYS", 200):
+    with patch.object(rewrite_check, "KEYS", 200):
         assert peak_bytes(lambda: shelf.rewrite(request)) < 3_000_000
 
 
@@ -343,7 +343,7 @@ def test_the_comparison_notices_records_that_must_not_be_there(batches: int, red
     result, opened = shelf.rewrite(request), OpenFiles(shelf.directory, shelf.directory)
     source, product = (TopicSource(opened, each.files, ()) for each in (original, result))
     with pytest.raises(RewriteMismatch):
-        list(comparison.Comparison(replace(request, redacted=redacted), source, result, product).steps())
+        list(rewrite_check.RewriteCheck(replace(request, redacted=redacted), source, result, product).steps())
 
 
 def test_each_request_of_a_run_has_its_own_outcome() -> None:

@@ -22,9 +22,9 @@ from quorumlog.proto.batch import (
 )
 from quorumlog.proto.checksum import key_id_of
 from quorumlog.storage.archive.batch_file import Batch
-from quorumlog.storage.archive.comparison import RewriteMismatch
 from quorumlog.storage.archive.merging import MERGED_BYTES, Merger, split
 from quorumlog.storage.archive.request import RewriteResult
+from quorumlog.storage.archive.rewrite_check import RewriteMismatch
 from quorumlog.storage.archive.source import OpenFiles, TopicSource
 from quorumlog.storage.keyring import Keyring
 from quorumlog.storage.offset_index import BatchRow

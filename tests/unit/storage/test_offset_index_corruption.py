@@ -11,7 +11,7 @@ import pytest
 from quorumlog.proto.batch import encode_values
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.format import OFFSET_INDEX_ROW, OFFSET_INDEX_WITH_HOLES
-from quorumlog.storage.offset_index import BatchRow, Tables, encode_offset_index
+from quorumlog.storage.offset_index import BatchRow, PartitionIndex, encode_offset_index
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
 ROWS = 7
@@ -35,7 +35,7 @@ def test_each_answer_is_right_or_reported_as_corruption(flags: int, monkeypatch:
     rows = b"".join(
         OFFSET_INDEX_ROW.pack(*BatchRow.of(header, 1 + n, n, 100 + n, 10 * n)) for n in range(ROWS)
     )
-    tables = Tables(0, bytearray(rows), None if flags else array("I", range(ROWS)))
+    tables = PartitionIndex(0, bytearray(rows), None if flags else array("I", range(ROWS)))
     data = bytearray(encode_offset_index((1, 9), (100, 100 + ROWS), flags, [((1, 0), ROWS, tables)]))
     reported: list[Corrupt] = []
     questions = questions_to(SealedOffsetIndex(memoryview(data), "name", reported.append))
@@ -53,7 +53,7 @@ def test_each_answer_is_right_or_reported_as_corruption(flags: int, monkeypatch:
 def test_an_offset_without_a_batch_in_a_segment_is_corruption() -> None:
     header, _ = encode_values([b"value"], 1)
     rows = b"".join(OFFSET_INDEX_ROW.pack(*BatchRow.of(header, 1, offset, 100, 0)) for offset in (0, 2))
-    tables = Tables(0, bytearray(rows), array("I", [0, 0, 1]))
+    tables = PartitionIndex(0, bytearray(rows), array("I", [0, 0, 1]))
     data = encode_offset_index((1, 9), (100, 100), 0, [((1, 0), 3, tables)])
     reported: list[Corrupt] = []
     offset_index = SealedOffsetIndex(memoryview(data), "name", reported.append)
