@@ -219,6 +219,7 @@ class Voting:
         self._transfer = transfer
         self._may_save = may_save
         self._votes: set[tuple[int, str]] = set()
+        self._was_voter = self._peers.why_not_voting(self._raft_log) is None
         self._poll_at = 0.0
 
     def on_request(self, peer_id: str, term: int, request: RequestVote) -> None:
@@ -266,7 +267,14 @@ class Voting:
         if not self._hard_state.voter and not self._may_save():
             return
         if self._peers.make_voter(self._raft_log):
+            self.log_promotion()
+
+    def log_promotion(self) -> None:
+        """Log when this node begins to count towards majorities. A learner may vote earlier than that."""
+        is_voter = self._peers.why_not_voting(self._raft_log) is None
+        if is_voter and not self._was_voter:
             logger.info("this node is now a voter")
+        self._was_voter = is_voter
 
 
 LATE_S: Final = 0.05  # less is ordinary, and covered by the timeouts as they are

@@ -8,6 +8,7 @@ import pytest
 
 from quorumlog.proto.entry_pb2 import Member, Membership
 from quorumlog.proto.peer_pb2 import PeerMessage
+from quorumlog.raft import election
 from quorumlog.raft.base.errors import MembershipRefused, NotLeader, OutcomeUnknown, RaftError
 from quorumlog.raft.base.peer_identity import PeerIdentity
 from quorumlog.raft.base.proposal import Committed
@@ -238,6 +239,21 @@ class TestAdding:
         outcomes = cluster.propose(leader, timeout_s=1.0)
         cluster.run_until(lambda: bool(outcomes))
         assert isinstance(outcomes[0], RaftError)
+
+    def test_a_learner_logs_its_promotion_once_it_is_promoted(self, cluster: Cluster, caplog) -> None:
+        leader = settled(cluster)
+        node = join(cluster, "n4")
+        caplog.clear()
+        caplog.set_level("INFO", election.logger.name)
+
+        def logged() -> int:
+            return sum(each.funcName == "log_promotion" for each in caplog.records)
+
+        add(cluster, leader, "n4")
+        cluster.run_until(lambda: up(node).context.hard_state.voter)
+        assert (up(node).members.is_learner("n4"), logged()) == (True, 0)
+        cluster.run_until(lambda: is_voter(cluster, "n4") and cluster.converged())
+        assert logged() == 1
 
     def test_a_learner_that_is_away_is_not_counted(self, cluster: Cluster) -> None:
         leader = settled(cluster)
