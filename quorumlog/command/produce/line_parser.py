@@ -40,6 +40,7 @@ _MAX_DIGITS = len(str(TIMESTAMP_MS_MAX))  # int() refuses thousands of digits
 
 # A byte of a value takes up to 6 bytes in JSON, and a header of one byte takes 33.
 _JSON_GROWTH = 34
+_AS_VALUES = "to store each line as it is, omit -f json and -J"
 
 
 class JsonFormat:
@@ -49,9 +50,12 @@ class JsonFormat:
         """Parse a line. Raises ValueError, with a message for the user."""
         given = loads(line)
         if not isinstance(given, dict) or not {"value", "value_base64"} & given.keys():
-            raise ValueError('expected an object with "value" or "value_base64", as consume -J prints it')
+            raise ValueError(
+                f'expected an object with "value" or "value_base64", as consume -J prints it; {_AS_VALUES}'
+            )
         if unknown := sorted(given.keys() - _IGNORED - _USED):
-            raise ValueError(f"unknown field {unknown[0]!r}; valid fields: {', '.join(sorted(_USED))}")
+            valid = ", ".join(sorted(_USED))
+            raise ValueError(f"unknown field {unknown[0]!r}; valid fields: {valid}; {_AS_VALUES}")
         stamp = given.get("timestamp_ms")
         if stamp is not None and not (isinstance(stamp, Number) and stamp.text.lstrip("-").isdecimal()):
             raise ValueError(f"timestamp_ms: expected a whole number, got {stamp!r}")

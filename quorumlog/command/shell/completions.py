@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 from click.shell_completion import CompletionItem
 
-from quorumlog.command.shell.parser import Options, options_of
+from quorumlog.command.shell.options import Options, options_of
 from quorumlog.command.terminal.output import set_quiet
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from quorumlog.command.shell.parser import Options
+from quorumlog.command.shell.options import Options
 from quorumlog.command.terminal.output import print_info, print_stderr
 
 _USAGE = 2

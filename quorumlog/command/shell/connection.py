@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ParamSpec
 
 from quorumlog.command.shell.ignored_options import warn_ignored
-from quorumlog.command.shell.parser import Options
+from quorumlog.command.shell.options import Options
 from quorumlog.command.shell.profile_file import profile_path
 from quorumlog.command.terminal.output import print_info, warn_on_stderr
 from quorumlog.proto.protocol import DEFAULT_SERVERS

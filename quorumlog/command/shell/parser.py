@@ -11,7 +11,6 @@ import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from types import SimpleNamespace
 from typing import Any
 
 import click
@@ -19,26 +18,13 @@ from click.shell_completion import CompletionItem
 
 from quorumlog.command.shell.help_page import Row, Section, examples, help_page, names_of, usage_of
 from quorumlog.command.shell.ignored_options import warn_not_taken, warn_repeated
+from quorumlog.command.shell.options import Options as Options  # commands import it with `command`
+from quorumlog.command.shell.options import options_of
 from quorumlog.command.shell.usage_errors import nearest, no_such_command
 from quorumlog.command.terminal.output import log_to_stderr, print_result, set_quiet
 from quorumlog.command.terminal.wording import use_parameters
 
 Parameters = Sequence[click.Parameter]
-
-
-class Options(SimpleNamespace):
-    """The parsed options and arguments of one CLI invocation."""
-
-
-def options_of(context: click.Context) -> Options:
-    """Merge a subcommand's options with its parents', so `-s HOST topic ls` equals `topic ls -s HOST`."""
-    values = dict(context.params)
-    while context.parent is not None:
-        context = context.parent
-        for name, value in context.params.items():
-            if values.get(name) is None:
-                values[name] = value
-    return Options(**values)
 
 
 class Argument(click.Argument):
@@ -191,7 +177,7 @@ class Group(click.Group):
         """Return the command by its name; if there is none, suggest the nearest."""
         found = self.get_command(ctx, args[0])
         if found is None and not ctx.resilient_parsing:
-            ctx.fail(no_such_command(args[0], self.list_commands(ctx)))
+            ctx.fail(no_such_command(ctx.command_path, args[0], self.list_commands(ctx)))
         return (found.name if found else None), found, args[1:]
 
     def get_help(self, ctx: click.Context) -> str:

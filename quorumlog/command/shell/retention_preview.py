@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorumlog.command.shell.confirmation import declined
 from quorumlog.command.shell.connection import client_of, run
-from quorumlog.command.shell.parser import Options
+from quorumlog.command.shell.options import Options
 from quorumlog.command.terminal.output import pluralize, print_stderr
 
 if TYPE_CHECKING:

@@ -6,7 +6,9 @@ from collections.abc import Iterable
 
 import click
 
-# Options of Kafka's commands and kcat that have another name here, or do not exist.
+_EVERY_NODE = "omit it, because every node has a replica of every topic"
+
+# Options of Kafka's commands, rpk and kcat that have another name here, or do not exist.
 _ELSEWHERE = {
     "--bootstrap-server": "use -s",
     "--broker-list": "use -s",
@@ -16,6 +18,17 @@ _ELSEWHERE = {
     "--topic": "give the topic as a positional argument",
     "-t": "give the topic as a positional argument",
     "--isolation-level": "consumers only ever read committed records",
+    "--replicas": _EVERY_NODE,
+    "--replication-factor": _EVERY_NODE,
+}
+# The same for rpk's commands, and for options that mean something else in other commands.
+_ELSEWHERE_IN = {
+    ("quorumlog topic create", "-r"): _EVERY_NODE,
+    ("quorumlog topic", "consume"): "use quorumlog consume",
+    ("quorumlog topic", "produce"): "use quorumlog produce",
+    ("quorumlog cluster", "info"): "use quorumlog cluster status",
+    ("quorumlog cluster", "metadata"): "use quorumlog cluster status",
+    ("quorumlog cluster", "health"): "use quorumlog doctor",
 }
 
 
@@ -33,8 +46,10 @@ def explain(error: click.UsageError) -> str:
     return error.message
 
 
-def no_such_command(word: str, known: Iterable[str]) -> str:
-    """Return the message for an unknown command."""
+def no_such_command(parent: str, word: str, known: Iterable[str]) -> str:
+    """Return the message for an unknown subcommand of `parent`."""
+    if advice := _ELSEWHERE_IN.get((parent, word)):
+        return f"unknown command {word!r}: {advice}"
     return f"unknown command {word!r}{nearest(word, known)}"
 
 
@@ -48,8 +63,9 @@ def nearest(word: str, known: Iterable[str]) -> str:
 
 def _no_such_option(error: click.NoSuchOption) -> str:
     name = error.option_name
-    if name in _ELSEWHERE:
-        return f"unknown option {name}: {_ELSEWHERE[name]}"
+    path = error.ctx.command_path if error.ctx is not None else ""
+    if advice := _ELSEWHERE_IN.get((path, name), _ELSEWHERE.get(name)):
+        return f"unknown option {name}: {advice}"
     if name == "-=":
         return "short options take their value without '=': -o json"
     if name[1:2].isdigit():

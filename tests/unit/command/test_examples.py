@@ -12,7 +12,8 @@ from quorumlog.command.consume.printer import RecordFormat
 from quorumlog.command.main import build_parser
 from quorumlog.command.produce.line_parser import InputFormat
 from quorumlog.command.shell.offset_range import parse_offset
-from quorumlog.command.shell.parser import Command, Options, options_of
+from quorumlog.command.shell.options import Options, options_of
+from quorumlog.command.shell.parser import Command
 from tests.support.docs.pages import TOP, blocks
 from tools.generate.cli_help import COMMANDS
 
