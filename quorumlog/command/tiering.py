@@ -23,6 +23,7 @@ from quorumlog.command.terminal.output import (
     print_structured,
     print_table,
 )
+from quorumlog.command.terminal.progress import activity
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.tiering import TieringStatus
@@ -40,7 +41,8 @@ async def status(options: Options) -> int:
     Exit code 1: an object is lost, or a second cluster uses the objects.
     """
     async with client_of(options) as client:
-        found = await client.describe_tiering()
+        with activity("listing the bucket"):
+            found = await client.describe_tiering()
     if not print_structured(found, options.output):
         print_result(f"{found.bucket}/{found.folder}: {_standing(found)}")
         rows = [
@@ -109,8 +111,9 @@ def purge(options: Options) -> int:
 
 async def _purge(options: Options) -> int:
     async with client_of(options) as client:
-        found = await client.describe_tiering()
-        await client.purge_objects()
+        with activity("purging objects"):
+            found = await client.describe_tiering()
+            await client.purge_objects()
     count, size = found.released_objects + found.unlisted_objects, found.released_bytes + found.unlisted_bytes
     if not print_structured({"objects": count, "bytes": size}, options.output):
         print_result(f"erased {pluralize(count, 'object')}, {format_size(size)}")
@@ -154,10 +157,11 @@ async def _repair(options: Options) -> int:
     from quorumlog.client.admin.tiering import repair_all
 
     async with client_of(options) as client:
-        repaired = await repair_all(
-            client.describe_tiering,
-            lambda lost: client.repair_object(lost.name, accept_loss=options.accept_loss),
-        )
+        with activity("repairing objects"):
+            repaired = await repair_all(
+                client.describe_tiering,
+                lambda lost: client.repair_object(lost.name, accept_loss=options.accept_loss),
+            )
     return _report(options, asdict(repaired))
 
 

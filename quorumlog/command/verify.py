@@ -21,10 +21,12 @@ from quorumlog.command.terminal.output import (
     print_structured,
     print_table,
 )
+from quorumlog.command.terminal.progress import activity
 from quorumlog.proto.child import python_child
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.comparing import Comparison
+    from quorumlog.client.admin.describe import NodeStatus
 
 
 _MAX_RATE = 1e9  # MB/s; in bytes it still fits 64 bits
@@ -80,14 +82,16 @@ def _check_directory(options: Options) -> int:
     # A separate process, because the CLI does not import the server. In its new session Ctrl-C does not
     # reach it, so this process stops it without a traceback.
     child = python_child("quorumlog.node.verify", options.directory, *([] if is_text else ["--json"]))
-    done = subprocess.run(
-        child.command,
-        env=child.environment,
-        stdout=subprocess.PIPE,
-        text=True,
-        start_new_session=True,
-        check=False,
-    )
+    with activity("checking the data directory"):
+        done = subprocess.run(
+            child.command,
+            env=child.environment,
+            capture_output=True,
+            text=True,
+            start_new_session=True,
+            check=False,
+        )
+    print_stderr(done.stderr, end="")
     if is_text or not done.stdout:
         print_result(done.stdout, end="")
     else:
@@ -96,8 +100,13 @@ def _check_directory(options: Options) -> int:
 
 
 async def _compare(options: Options) -> int:
+    from quorumlog.client.admin.replicas import compare_nodes
+    from quorumlog.client.aio import connection_of
+
     async with client_of(options) as client:
-        found = await client.compare_replicas(bytes_per_second=int(options.rate * 10**6))
+        with activity("comparing the replicas") as show:
+            rate = int(options.rate * 10**6)
+            found = await compare_nodes(connection_of(client), rate, lambda *done: show(_checked(*done)))
     as_value = {
         "equal": found.equal,
         "segments": found.segments,
@@ -112,6 +121,11 @@ async def _compare(options: Options) -> int:
     if not print_structured(as_value, options.output):
         _show(found)
     return 0 if found.equal else 1
+
+
+def _checked(node: NodeStatus, size: int, archive_files: int) -> str:
+    text = f"checking {node.node_id}: {format_size(size)} of {format_size(node.log_bytes)} of the log"
+    return f"{text}, {pluralize(archive_files, 'archive file')}" if archive_files else text
 
 
 def _show(found: Comparison) -> None:

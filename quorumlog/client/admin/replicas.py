@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from quorumlog.client.admin.comparing import Comparison, SegmentSum, comparison
@@ -45,6 +47,7 @@ async def _check_node(
     *,
     with_archive: bool,
     with_remote: bool = False,
+    report: Callable[[int, int], None] = lambda *_: None,
 ) -> list[service_pb2.SegmentSum]:
     """Fetch a node's checksums, retrying a broken stream until the request timeout."""
     retry = Retry(connection.deadline().at_s, connection.random)
@@ -59,7 +62,7 @@ async def _check_node(
             with_remote=with_remote,
         )
         try:
-            return await _read_sums(connection, route.address, request)
+            return await _read_sums(connection, route.address, request, report)
         except errors.QuorumlogError as error:
             if (pause_s := retry.after(error, time.monotonic())) is None:
                 raise
@@ -67,21 +70,35 @@ async def _check_node(
 
 
 async def _read_sums(
-    connection: Connection, address: str, request: service_pb2.SumSegmentsRequest
+    connection: Connection,
+    address: str,
+    request: service_pb2.SumSegmentsRequest,
+    report: Callable[[int, int], None],
 ) -> list[service_pb2.SegmentSum]:
     await _check_awake(connection, address)  # unlike a stream, a call survives a replaced certificate
     stream = connection.open_consume(Target(address), request)
     sums: list[service_pb2.SegmentSum] = []
+    size = files = 0
     try:
+        report(size, files)
         while (each := await _next_of(stream, connection, address)) is not None:
             sums.append(each)
+            size, files = size + each.bytes, files + bool(each.archive_file)
+            report(size, files)
     finally:
         stream.cancel()
     return sums
 
 
-async def compare_nodes(connection: Connection, bytes_per_second: int = 0) -> Comparison:
-    """Fetch the segment checksums of each node in turn, and compare them to find corrupt replicas."""
+async def compare_nodes(
+    connection: Connection,
+    bytes_per_second: int = 0,
+    report: Callable[[NodeStatus, int, int], None] = lambda *_: None,
+) -> Comparison:
+    """Fetch the segment checksums of each node in turn, and compare them to find corrupt replicas.
+
+    `report` gets the current node, and how many log bytes and archive files it has checked so far.
+    """
     nodes = await _members(connection)
     through_index = max(node.applied_index for node in nodes)
     deadline = Deadline.after(_CATCH_UP_S)
@@ -95,10 +112,16 @@ async def compare_nodes(connection: Connection, bytes_per_second: int = 0) -> Co
     archive_damage: dict[str, dict[str, str]] = {}
     remote_files = 0
     no_answer = {node.node_id: node.error for node in nodes if not node.reachable}
-    for node_id in [node.node_id for node in nodes if node.reachable]:
+    for node_id, node in [(node.node_id, node) for node in nodes if node.reachable]:
         try:
             found = await _check_node(  # all nodes share the objects, so the first checks them
-                connection, node_id, bytes_per_second, through_index, with_archive=True, with_remote=not sums
+                connection,
+                node_id,
+                bytes_per_second,
+                through_index,
+                with_archive=True,
+                with_remote=not sums,
+                report=partial(report, node),
             )
         except errors.QuorumlogError as error:
             no_answer[node_id] = error.message

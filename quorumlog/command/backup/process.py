@@ -8,9 +8,9 @@ import time
 from typing import Any
 
 from quorumlog.command.terminal.output import format_size, print_stderr
+from quorumlog.command.terminal.progress import LINE_EVERY_S, wants_progress
 from quorumlog.proto.child import python_child
 
-LINE_EVERY_S = 5.0
 END_S = 10.0
 
 
@@ -44,7 +44,7 @@ def run_job(**job: Any) -> Any:
                 return said["result"]
             if "warning" in said:
                 print_stderr(f"warning: {said['warning']}")
-            elif time.monotonic() - shown_s >= LINE_EVERY_S:
+            elif wants_progress() and time.monotonic() - shown_s >= LINE_EVERY_S:
                 shown_s = time.monotonic()
                 print_stderr(
                     f"{format_size(said['done'])} so far" + (f", {said['topic']}" if said["topic"] else "")

@@ -31,7 +31,7 @@ from quorumlog.command.terminal.output import (
     print_stderr,
     print_structured,
 )
-from quorumlog.command.terminal.progress import Progress
+from quorumlog.command.terminal.progress import Progress, wants_progress
 from quorumlog.proto.protocol import RECORD_BYTES_MAX
 from quorumlog.proto.text import BadText
 
@@ -98,9 +98,8 @@ class LineProducer:
     def progress(self) -> AbstractContextManager[object]:
         """Return a context that shows the progress, if the input has a size and the user wants it."""
         options = self._options
-        unwanted = getattr(options, "quiet", False) or getattr(options, "no_progress", False)
         garbled = options.output != "text" and sys.stdout.isatty()
-        total = 0 if unwanted or garbled or options.values else size_of(options.input)
+        total = 0 if not wants_progress() or garbled or options.values else size_of(options.input)
         if not total:
             return nullcontext()
         self._progress = Progress(total, time.monotonic())

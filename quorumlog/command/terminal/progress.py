@@ -1,13 +1,23 @@
-"""Progress of producing a file, on stderr: a bar on a terminal, else a line every few seconds."""
+"""The progress of long commands, on stderr."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from importlib.util import find_spec
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from quorumlog.command.terminal.output import format_duration, format_size, pluralize, print_stderr
+import click
+
+from quorumlog.command.terminal.output import (
+    format_duration,
+    format_size,
+    pluralize,
+    print_stderr,
+    visible_text,
+)
 
 if TYPE_CHECKING:
     from rich.progress import Progress as Bar
@@ -16,8 +26,39 @@ if TYPE_CHECKING:
 LINE_EVERY_S = 5.0
 
 
+def wants_progress() -> bool:
+    """Return False if the running command has --quiet or --no-progress, before or after its name."""
+    context = click.get_current_context(silent=True)
+    levels = () if context is None else (context, context.find_root())
+    return not any(each.params.get(name) for each in levels for name in ("quiet", "no_progress"))
+
+
+@contextmanager
+def activity(text: str) -> Iterator[Callable[[str], None]]:
+    """On a terminal, show `text` and the elapsed time during the block. Yields a setter for the text."""
+    if not (wants_progress() and _can_draw()):
+        yield lambda _: None
+        return
+
+    from rich.console import Console
+    from rich.progress import Progress as RichProgress
+    from rich.progress import SpinnerColumn, TextColumn, TimeElapsedColumn
+
+    columns = SpinnerColumn("line"), TextColumn("{task.description}", markup=False), TimeElapsedColumn()
+    with RichProgress(*columns, console=Console(stderr=True), transient=True, redirect_stdout=False) as line:
+        task = line.add_task(text, total=None)
+        yield lambda newer: line.update(task, description=visible_text(newer))
+
+
+def _can_draw() -> bool:
+    return sys.stderr.isatty() and find_spec("rich") is not None
+
+
 class Progress:
-    """Shows how much of an input of `total` bytes the cluster has acknowledged since time `start_s`."""
+    """Shows how much of an input of `total` bytes the cluster has acknowledged since time `start_s`.
+
+    It is a bar on a terminal, and otherwise a line every few seconds.
+    """
 
     def __init__(self, total: int, start_s: float) -> None:
         self._total = total
@@ -27,7 +68,7 @@ class Progress:
         self._task: TaskID | None = None
 
     def __enter__(self) -> Progress:
-        if sys.stderr.isatty() and find_spec("rich") is not None:
+        if _can_draw():
             self._bar = _bar()
             self._task = self._bar.add_task("", total=self._total, records="0 records")
             self._bar.start()
