@@ -777,20 +777,22 @@ class NodeStatus(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., reachable: bool = ..., error: _Optional[str] = ..., role: _Optional[str] = ..., term: _Optional[int] = ..., leader_id: _Optional[str] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., log_start: _Optional[int] = ..., log_end: _Optional[int] = ..., durable_index: _Optional[int] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., log_bytes: _Optional[int] = ..., segments: _Optional[int] = ..., version: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., alarms: _Optional[_Iterable[str]] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.Member, _Mapping]]] = ..., not_voting: _Optional[str] = ..., http_address: _Optional[str] = ..., clock_ms: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., fsync_count: _Optional[int] = ..., fsync_p50_us: _Optional[int] = ..., fsync_p99_us: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificate_expires_ms: _Optional[int] = ..., copies_unnoticed: _Optional[str] = ..., feature_level_max: _Optional[int] = ..., wire_address: _Optional[str] = ..., key_ids: _Optional[_Iterable[str]] = ..., key_id: _Optional[str] = ..., topics_to_rewrite: _Optional[int] = ..., kafka_addresses: _Optional[_Iterable[str]] = ..., stale: _Optional[str] = ..., external_address: _Optional[str] = ..., cluster_id: _Optional[bytes] = ...) -> None: ...
 
 class PeerStatus(_message.Message):
-    __slots__ = ("node_id", "connected", "state", "match_index", "lag", "refused")
+    __slots__ = ("node_id", "connected", "state", "match_index", "lag", "refused", "lag_unknown")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     CONNECTED_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     MATCH_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAG_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
+    LAG_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     connected: bool
     state: str
     match_index: int
     lag: int
     refused: str
-    def __init__(self, node_id: _Optional[str] = ..., connected: bool = ..., state: _Optional[str] = ..., match_index: _Optional[int] = ..., lag: _Optional[int] = ..., refused: _Optional[str] = ...) -> None: ...
+    lag_unknown: bool
+    def __init__(self, node_id: _Optional[str] = ..., connected: bool = ..., state: _Optional[str] = ..., match_index: _Optional[int] = ..., lag: _Optional[int] = ..., refused: _Optional[str] = ..., lag_unknown: bool = ...) -> None: ...
 
 class SetQuotaRequest(_message.Message):
     __slots__ = ("quota",)
@@ -1666,18 +1668,20 @@ class ListGroupsResponse(_message.Message):
     def __init__(self, groups: _Optional[_Iterable[_Union[GroupSummary, _Mapping]]] = ..., token: _Optional[bytes] = ...) -> None: ...
 
 class GroupSummary(_message.Message):
-    __slots__ = ("name", "members", "partitions", "lag", "kind")
+    __slots__ = ("name", "members", "partitions", "lag", "kind", "lag_unknown")
     NAME_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     LAG_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
+    LAG_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
     name: str
     members: int
     partitions: int
     lag: int
     kind: _entry_pb2.GroupKind
-    def __init__(self, name: _Optional[str] = ..., members: _Optional[int] = ..., partitions: _Optional[int] = ..., lag: _Optional[int] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ...) -> None: ...
+    lag_unknown: bool
+    def __init__(self, name: _Optional[str] = ..., members: _Optional[int] = ..., partitions: _Optional[int] = ..., lag: _Optional[int] = ..., kind: _Optional[_Union[_entry_pb2.GroupKind, str]] = ..., lag_unknown: bool = ...) -> None: ...
 
 class ListProducersRequest(_message.Message):
     __slots__ = ("consistency", "after", "require_current")

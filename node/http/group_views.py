@@ -16,6 +16,7 @@ from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER, HttpCall
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.reserved_topics import partitions_without_lag
 from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.services import Services
@@ -121,7 +122,7 @@ class GroupViews:
                 continue
             ownership = group.topics[topic.topic_id]
             partitions += len(lags)
-            unknown += ownership.offsets.count(0) if group.is_classic else 0
+            unknown += partitions_without_lag(group, topic)
             is_moving = is_moving or any(ownership.pending)
             if viewer.sees(topic.name):
                 topics.append({"name": topic.name, "lag": sum(lags), "highest": max(lags)})
@@ -141,6 +142,7 @@ class GroupViews:
                 "dead": sum(each.dead for each in group.topics.values()),
                 "expired": sum(each.expired for each in group.topics.values()),
                 **(totals._asdict() if totals is not None else {}),
+                **({} if partitions else {"ready": None}),  # only a worker names the queue's topics
                 "paused": bool(group.settings.paused_for_ms),
                 "pause_reason": group.settings.pause_reason,
             }
@@ -166,7 +168,7 @@ def _partition(each: service_pb2.GroupPartition, labels: Mapping[int, str], is_c
         "offset": offset,
         "end": each.end,
         "lag": 0 if is_classic and offset is None else lag,  # as Group.lag
-        "has_lag": not is_classic or offset is not None,
+        "has_lag": not is_classic or offset is not None or each.start == each.end,
         "waiting_since_ms": each.waiting_since_ms,
         "member": labels.get(each.member_id, ""),
     }

@@ -145,7 +145,7 @@ class Metrics:
         yield gauge(
             "replication_lag_entries",
             "Replication lag of the peer in entries; only the leader reports it.",
-            [(label, lag_of(peer, status.last_index)) for label, peer in peers if peer.state],
+            [(label, lag) for label, peer in peers if (lag := lag_of(peer, status.last_index)) is not None],
         )
         counted = consensus.counters()
         yield histogram(

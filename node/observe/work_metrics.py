@@ -15,6 +15,7 @@ from quorumlog.node.machine.capacity import tables
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.observe.families import Labels, counter, gauge
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reserved_topics import has_topics, partitions_without_lag
 from quorumlog.node.raft_group.yield_budget import sliced, yield_now
 from quorumlog.node.service.authorization import sees_all_topics
 from quorumlog.node.service.call import Caller
@@ -47,9 +48,7 @@ class WorkMetrics:
         states: list[tuple[Labels, float]] = []
         for group in shown:
             lags += self._lags(group, caller)
-            totals = self._queues.totals(group)
-            if totals is not None:
-                states += [({"group": group.name, "state": name}, n) for name, n in totals._asdict().items()]
+            states += self._jobs(group)
             await yield_now()
         return [
             *self._about_groups(shown, len(seen)),
@@ -90,7 +89,15 @@ class WorkMetrics:
         for topic_id in group.topics:
             topic = self._machine.topics.with_id(topic_id)
             if topic is not None and (topic.name.startswith(PREFIX) or caller.sees(topic.name)):
-                yield {"group": group.name, "topic": topic.name}, sum(group.lag(topic))
+                lag = sum(group.lag(topic))
+                if lag or not partitions_without_lag(group, topic):
+                    yield {"group": group.name, "topic": topic.name}, lag
+
+    def _jobs(self, group: Group) -> Iterator[tuple[Labels, float]]:
+        totals = self._queues.totals(group)
+        for state, count in totals._asdict().items() if totals is not None else ():
+            if state != "ready" or has_topics(group, self._machine.topics):
+                yield {"group": group.name, "state": state}, count
 
     def _about_groups(self, shown: list[Group], seen: int) -> Iterator[Metric]:
         labelled = [({"group": group.name}, group) for group in shown]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from importlib import metadata
 
@@ -64,6 +64,7 @@ class StatusCollector:
             for node, level in await asyncio.gather(*asking):
                 nodes.append(node)
                 levels.append(level)
+            _complete_lags(nodes)
         nodes.sort(key=lambda node: node.node_id)
         logins = {peer.client_address: peer.login_address for peer in self._consensus.peers.values()}
         logins[self._client_address] = self.login_address
@@ -204,18 +205,34 @@ class StatusCollector:
         return node, status.feature_level if status.cluster_id == self._machine.birth_id else 0
 
 
-def lag_of(peer: PeerState, last_index: int) -> int:
-    """Return a peer's replication lag in entries. Only the leader knows it; other nodes return 0."""
-    return max(0, last_index - peer.match_index) if peer.state else 0
+def lag_of(peer: PeerState, last_index: int) -> int | None:
+    """Return a peer's replication lag in entries, or None if it is unknown.
+
+    Only the leader knows it, once the peer has acknowledged an entry or needs a snapshot to replace its log.
+    """
+    is_known = peer.match_index > 0 or peer.state == "snapshot"
+    return max(0, last_index - peer.match_index) if is_known else None
+
+
+def _complete_lags(nodes: Sequence[service_pb2.NodeStatus]) -> None:
+    """Fill in the lags that a leader does not know from the commit indexes that its peers report."""
+    for leader in (node for node in nodes if node.role == Role.LEADER and node.cluster_id):
+        commits = {node.node_id: node.commit_index for node in nodes if node.cluster_id == leader.cluster_id}
+        for peer in leader.peers:
+            if peer.lag_unknown and peer.node_id in commits:
+                peer.lag, peer.lag_unknown = max(0, leader.log_end - commits[peer.node_id]), False
 
 
 def _peer_status(peer: PeerState, last_index: int) -> service_pb2.PeerStatus:
+    lag = lag_of(peer, last_index)
+    bound = last_index if peer.state else 0  # older clients must not take the peer for caught up
     return service_pb2.PeerStatus(
         node_id=peer.node_id,
         connected=peer.connected,
         state=peer.state,
         match_index=peer.match_index,
-        lag=lag_of(peer, last_index),
+        lag=bound if lag is None else lag,
+        lag_unknown=lag is None,
         refused=peer.refused,
     )
 

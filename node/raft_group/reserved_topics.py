@@ -34,6 +34,19 @@ def visible_lag(group: Group, topic: Topic) -> list[int]:
     return lags if queue_id_of(topic) is None else [lags[READY]]
 
 
+def partitions_without_lag(group: Group, topic: Topic) -> int:
+    """Count the partitions whose lag is unknown: they have records, but a Kafka group has no offset there."""
+    if not group.is_classic:
+        return 0
+    pairs = zip(topic.partitions, group.topics[topic.topic_id].offsets, strict=True)
+    return sum(not stored and each.start_offset < each.next_offset for each, stored in pairs)
+
+
+def has_topics(group: Group, topics: Topics) -> bool:
+    """Return whether a consumer has told the cluster what the group reads. Until then its lag is unknown."""
+    return any(queue_id_of(topic) is None for topic in filter(None, map(topics.with_id, group.topics)))
+
+
 def unsubscribed_jobs(group: Group, topics: Topics) -> tuple[int, int]:
     """Count the delayed jobs of a queue that no worker has joined yet, as (now due, still waiting).
 

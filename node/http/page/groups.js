@@ -9,9 +9,9 @@ import { command, empty, figures, heading, link, listView, pill, table, topicLin
 
 const state = (group) => pill(group.state, { paused: "warn", rebalancing: "warn", stable: "good" }[group.state]);
 
-/** A Kafka group has no lag where it has not committed, and a queue has no topics before its first worker. */
-function lagOf({ lag, partitions, partitions_without_lag, queue }) {
-  if (!partitions_without_lag && !(queue && !partitions)) return brief(lag);
+/** A Kafka group has no lag where it has not committed, and no group has topics before its first consumer. */
+function lagOf({ lag, partitions, partitions_without_lag }) {
+  if (partitions && !partitions_without_lag) return brief(lag);
   return lag ? "≥ " + brief(lag) : "unknown";
 }
 
@@ -45,7 +45,7 @@ export const groupsView = (at, refreshNow) => listView("groups", "Groups and que
 
 function summary(group) {
   const { members, partitions, queue, dead_letters } = group;
-  const jobs = (name) => name === "ready" && !partitions ? "unknown" : name in queue ? brief(queue[name]) : "–";
+  const jobs = (name) => queue[name] === null ? "unknown" : name in queue ? brief(queue[name]) : "–";
   const rest = !queue ? [["Partitions", count(partitions)]] : Object.entries(JOBS).map(([name, title]) => [title, jobs(name)]);
   return [
     queue?.paused && make("div.notice.warn", "This queue is paused", queue.pause_reason && `: ${queue.pause_reason}`),
@@ -53,7 +53,7 @@ function summary(group) {
     queue && make("p.dim",
       !partitions && "Ready jobs are counted once the first worker has joined and named the queue's topics. ",
       dead_letters && ["Dead letters go to ", topicLink(dead_letters), ". "],
-      !("ready" in queue) && "The leader has not reported how many jobs are ready, in flight or delayed."),
+      !("delayed" in queue) && "The leader has not reported how many jobs are ready, in flight or delayed."),
   ];
 }
 
@@ -66,6 +66,7 @@ export function groupView({ group: name }) {
       const group = await get("group", { name });
       const shown = group.positions.length;
       update(top, summary(group));
+      history.element.hidden = lagOf(group) === "unknown";
       history.show(group.history);
       update(rest,
         heading("Partitions", (shown < group.partitions ? `${shown} of ${count(group.partitions)}, ` : "") + "highest lag first"),

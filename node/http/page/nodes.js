@@ -28,7 +28,7 @@ function role(node, leader) {
 }
 
 function card(node, leader) {
-  const lag = leader?.peers.find((peer) => peer.node_id === node.node_id)?.lag;
+  const peer = leader?.peers.find((each) => each.node_id === node.node_id);
   const name = node.http_address ? make("a", { href: `${location.protocol}//${node.http_address}/` }, node.node_id) : node.node_id;
   const title = make("h3", name, make("small", node.client_address || node.peer_address), role(node, leader));
   if (!node.reachable) return make("div.card.away", title, make("p.dim", node.error));
@@ -38,7 +38,7 @@ function card(node, leader) {
     node.stale && make("p.dim", `Reads here are stale: ${node.stale}`),
     facts([
       ["Applied", `${count(node.applied_index)} of ${count(node.commit_index)}`],
-      ["Replication lag", lag === undefined ? "–" : plural(lag, "entry", "entries")],
+      ["Replication lag", !peer ? "–" : peer.lag_unknown ? "unknown" : plural(peer.lag, "entry", "entries")],
       ["Log", `${bytes(node.log_bytes)} in ${plural(node.segments, "segment")}`],
       node.disk_total_bytes && ["Disk", `${bytes(node.disk_free_bytes)} free of ${bytes(node.disk_total_bytes)}`],
       node.certificate_expires_ms && ["Certificate", span(node.certificate_expires_ms - node.clock_ms) + " left"],

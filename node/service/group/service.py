@@ -15,7 +15,13 @@ from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_all, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import queue_id_of, unsubscribed_jobs, visible_lag
+from quorumlog.node.raft_group.reserved_topics import (
+    has_topics,
+    partitions_without_lag,
+    queue_id_of,
+    unsubscribed_jobs,
+    visible_lag,
+)
 from quorumlog.node.raft_group.session_tokens import raft_index_after, token_at
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.authorization import hiding_names, require_queue_topics, sees_topic
@@ -183,6 +189,8 @@ class GroupService:
                     partitions=sum(len(each.partitions) for each in topics if queue_id_of(each) is None),
                     lag=sum(sum(visible_lag(group, topic)) for topic in topics),
                     kind=group.kind,
+                    lag_unknown=not has_topics(group, self._machine.topics)
+                    or any(partitions_without_lag(group, topic) for topic in topics),
                 )
         return response.SerializeToString()
 
@@ -248,14 +256,15 @@ class GroupService:
         labels = {member.member_id: member.label for member in group.members.values()}
         labels |= {event.member_id: event.reason for event in group.events if event.kind == "joined"}
         for event in group.events:
+            member = labels.get(event.member_id, str(event.member_id or ""))
             yield pb.GroupHappening(
                 time_ms=event.time_ms,
                 kind=event.kind,
-                member=labels.get(event.member_id, str(event.member_id or "")),
+                member=member,
                 topic=self._name_of(event.topic_id),
                 partition=event.partition,
                 partitions=event.partitions,
-                reason="" if event.kind == "joined" else event.reason,
+                reason="" if event.kind == "joined" else event.reason.removeprefix(f"{member}: "),
             )
 
     def _copied_topics(

@@ -177,6 +177,7 @@ class PeerStatus:
     match_index: int
     lag: int
     refused: str
+    has_lag: bool = True  #: False if `lag` is unknown: it is then an upper bound on the leader, else 0.
 
 
 @dataclass(frozen=True, slots=True)
@@ -321,7 +322,15 @@ def members_of(messages: Iterable[entry_pb2.Member]) -> tuple[Member, ...]:
 def node_status(message: service_pb2.NodeStatus) -> NodeStatus:
     """Convert a protobuf message to a NodeStatus."""
     peers = tuple(
-        PeerStatus(each.node_id, each.connected, each.state, each.match_index, each.lag, each.refused)
+        PeerStatus(
+            each.node_id,
+            each.connected,
+            each.state,
+            each.match_index,
+            each.lag,
+            each.refused,
+            not each.lag_unknown,
+        )
         for each in message.peers
     )
     return NodeStatus(

@@ -29,6 +29,7 @@ class GroupSummary:
     partitions: int
     lag: int
     kind: GroupKind = "ordered"
+    has_lag: bool = True  #: False if `lag` is only a lower bound: see `Group.has_lag`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +70,7 @@ class GroupPartition:
     failed: int = 0  #: The number of failed jobs that are being retried.
     stuck: int = 0  #: How many of those have used all attempts, in a queue without a dead-letter topic.
     waiting_since_ms: int = 0  #: The append time of the oldest unprocessed record; 0 if there is none.
-    has_lag: bool = True  #: False if a Kafka group has no offset: only its consumer knows where it began.
+    has_lag: bool = True  #: False if there are records, but a Kafka group has no offset among them.
 
     @property
     def lag(self) -> int:
@@ -112,6 +113,12 @@ class Group:
         return sum(partition.lag for partition in self.partitions)
 
     @property
+    def has_lag(self) -> bool:
+        """False if `lag` is only a lower bound: a partition has none, or no consumer has named a topic."""
+        partitions = [each for each in self.partitions if not (self.queue and each.topic.startswith(PREFIX))]
+        return bool(partitions) and all(each.has_lag for each in partitions)
+
+    @property
     def offsets(self) -> dict[TopicPartition, int]:
         """The committed offsets."""
         return {
@@ -152,7 +159,9 @@ def group_of(message: service_pb2.DescribeGroupResponse) -> Group:
         partitions=tuple(
             replace(
                 _partition_of(each),
-                has_lag=each.HasField("offset") or message.kind != entry_pb2.GROUP_CLASSIC,
+                has_lag=each.HasField("offset")
+                or message.kind != entry_pb2.GROUP_CLASSIC
+                or each.start == each.end,
             )
             for each in message.partitions
             if not _is_lane(each.topic, each.partition)

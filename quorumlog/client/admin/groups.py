@@ -186,4 +186,4 @@ class AsyncGroupAdmin(Surface):
 
 def _summary(each: service_pb2.GroupSummary) -> GroupSummary:
     kind = kind_of(each.kind)
-    return GroupSummary(each.name, each.members, each.partitions, each.lag, kind)
+    return GroupSummary(each.name, each.members, each.partitions, each.lag, kind, not each.lag_unknown)

@@ -112,9 +112,9 @@ def _summary(status: ClusterStatus) -> str:
 
 
 def _lags(status: ClusterStatus) -> dict[str, int]:
-    """Return how many entries each node is behind, as the leader reports it."""
+    """Return how many entries each node is behind, as far as the leader knows."""
     leader = next((node for node in status.nodes if node.node_id == status.leader_id), None)
-    return {} if leader is None else {peer.node_id: peer.lag for peer in leader.peers}
+    return {} if leader is None else {peer.node_id: peer.lag for peer in leader.peers if peer.has_lag}
 
 
 def _role_cell(status: ClusterStatus, node: NodeStatus) -> Styled:

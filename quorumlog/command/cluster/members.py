@@ -121,6 +121,8 @@ def _progress(status: ClusterStatus, node_id: str) -> str:
         return (
             f"{node_id}: learner, copied {format_size(learner.log_bytes)} of {format_size(leader.log_bytes)}"
         )
+    if not peer.has_lag:
+        return f"{node_id}: learner, lag unknown"
     return f"{node_id}: learner, {pluralize(peer.lag, 'entry', 'entries')} behind"
 
 
@@ -248,7 +250,7 @@ def _row(status: ClusterStatus, member: Member) -> tuple[object, ...]:
     node = next((each for each in status.nodes if each.node_id == member.node_id), None)
     state = node.role if node is not None and node.reachable else NO_ANSWER
     peer = status.peer(member.node_id)
-    lag = peer.lag if peer is not None and peer.connected else None
+    lag = peer.lag if peer is not None and peer.connected and peer.has_lag else None
     kind = "learner" if member.learner else "voter"
     styled = Styled(state, ROLE_STYLES.get(state, ""))
     return member.node_id, kind, member.peer_address, styled, lag

@@ -386,6 +386,10 @@ def _replication(status: ClusterStatus, node: NodeStatus) -> Iterator[Check]:
         found = f"the leader {status.leader_id} is not connected to this node, although both are running"
         advice = f"check that both nodes can reach each other's peer ports ({node.peer_address})"
         yield Check("replication", node.node_id, "failed", found, advice)
+    elif not peer.has_lag:
+        yield Check(
+            "replication", node.node_id, "unknown", "the node has acknowledged no entry of the leader"
+        )
     elif peer.lag > LAG_MAX:
         found = f"{pluralize(peer.lag, 'entry', 'entries')} behind"
         advice = "wait; if the lag does not decrease, the node's disk or network is too slow for the load"

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import asdict
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 import click
 
 from quorumlog.command.group.offsets import export, seek
-from quorumlog.command.group.queue import awaits_worker, describe_queue, pause, peek, redrive, resume
+from quorumlog.command.group.queue import describe_queue, pause, peek, redrive, resume
 from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, CONSISTENCY, OUTPUT
 from quorumlog.command.shell.completions import complete_groups, complete_topics
 from quorumlog.command.shell.confirmation import declined
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
     from quorumlog.client.admin.describe_groups import GroupEvent, GroupPartition, GroupSummary
     from quorumlog.client.aio import AsyncClient
 
+Lagging: TypeAlias = "ConsumerGroup | GroupPartition | GroupSummary"
+
 _DESCRIBED_AT_ONCE = 32  # concurrent requests of `group ls`
 _QUEUE_OPTIONS = (
     "max_attempts",
@@ -57,7 +60,7 @@ async def list_groups(options: Options) -> int:
 
     async with client_of(options) as client:
         groups = await client.list_groups(consistency=options.consistency)
-        if print_structured(groups, options.output):
+        if print_structured([asdict(each) | {"lag": _shown_lag(each)} for each in groups], options.output):
             return 0
         rows = []
         for first in range(0, len(groups), _DESCRIBED_AT_ONCE):
@@ -76,14 +79,13 @@ async def _list_row(client: AsyncClient, summary: GroupSummary, options: Options
 
     name, kind = summary.name, summary.kind
     if kind == "ordered" and not summary.members:
-        return [name, kind, "empty", 0, summary.partitions, summary.lag]
+        return [name, kind, "empty", 0, summary.partitions, _lag_cell(summary)]
     try:
         group = await client.describe_group(name, consistency=options.consistency)
     except (PermissionDenied, UnknownGroup):
-        return [name, kind, "-", summary.members, summary.partitions, summary.lag]
+        return [name, kind, "-", summary.members, summary.partitions, _lag_cell(summary)]
     partitions = sum(not each.topic.startswith(PREFIX) for each in group.partitions)
-    lag = "-" if awaits_worker(group) else _lag_text(group.partitions)
-    return [name, kind, _state(group), len(group.members), partitions, lag]
+    return [name, kind, _state(group), len(group.members), partitions, _lag_cell(group)]
 
 
 @command("describe", "", OUTPUT, CONSISTENCY, CONNECTION, example="quorumlog group describe billing")
@@ -106,7 +108,7 @@ async def describe(options: Options) -> int:
             each.partition,
             each.offset,
             each.end,
-            _lag_text([each]),
+            _lag_cell(each),
             _time(each.committed_ms) if each.committed_ms else None,
             names.get(each.member_id),
             each.start,
@@ -155,7 +157,10 @@ async def explain(options: Options) -> int:
 )
 @_several
 @click.option(
-    "--most", type=int, metavar="N", help="exit with code 1 if a group's lag exceeds this many records"
+    "--most",
+    type=int,
+    metavar="N",
+    help="exit with code 1 if a group's lag exceeds this many records, or is unknown",
 )
 async def lag(options: Options) -> int:
     """Show the lag of groups, in records and in time."""
@@ -164,29 +169,20 @@ async def lag(options: Options) -> int:
             await client.describe_group(name, consistency=options.consistency) for name in options.groups
         ]
     now_ms = time.time_ns() // 1_000_000
-    code = 0 if options.most is None or max(group.lag for group in groups) <= options.most else 1
-    found = [
-        {
-            "group": group.name,
-            "topic": topic,
-            "lag": sum(each.lag for each in partitions),
-            "highest": max(each.lag for each in partitions),
-            "seconds": _waiting_s(group, topic, now_ms),
-        }
-        for group in groups
-        for topic, partitions in _by_topic(group).items()
-    ]
+    found = [row for group in groups for row in _lags(group, now_ms)]
     if not print_structured(found, options.output):
-        titles = ["GROUP", "TOPIC", "LAG", "HIGHEST PARTITION", "SECONDS"]
-        print_table(titles, [row for group in groups for row in _lag_rows(group, now_ms)])
+        print_table(["GROUP", "TOPIC", "LAG", "HIGHEST LAG", "SECONDS"], _lag_rows(found))
     for group in groups:
-        if awaits_worker(group):
-            print_stderr(f"warning: lag of {group.name} is unknown: no worker has joined this queue yet")
         if unknown := sum(not each.has_lag for each in group.partitions):
             print_stderr(
                 f"warning: lag of {group.name} is unknown in {pluralize(unknown, 'partition')}: no commit yet"
             )
-    return code
+        elif not group.has_lag:
+            why = "no worker has joined this queue yet" if group.queue else "it has no offsets"
+            print_stderr(f"warning: lag of {group.name} is unknown: {why}")
+    return int(
+        options.most is not None and any(not each.has_lag or each.lag > options.most for each in groups)
+    )
 
 
 def _seconds_or_default(text: str) -> float | str:
@@ -327,25 +323,46 @@ def _by_topic(group: ConsumerGroup) -> dict[str, list[GroupPartition]]:
     return found
 
 
-def _lag_text(partitions: Sequence[GroupPartition]) -> str:
-    """Format the total lag: "-" if it is unknown, and a lower bound if it is partly unknown."""
-    total = sum(each.lag for each in partitions)
-    if all(each.has_lag for each in partitions):
-        return str(total)
-    return f">={total}" if total else "-"
+def _shown_lag(*parts: Lagging) -> int | None:
+    """Return the total lag, which is a lower bound if it is partly unknown; None instead of a bound of 0."""
+    total = sum(each.lag for each in parts)
+    return total if total or all(each.has_lag for each in parts) else None
 
 
-def _lag_rows(group: ConsumerGroup, now_ms: int) -> list[list[object]]:
-    """Return the rows of `group lag`: one per topic, and one for a queue's delayed jobs that are due."""
-    rows: list[list[object]] = []
+def _lag_text(lag: int | None, *, has_lag: bool) -> str:
+    return "-" if lag is None else str(lag) if has_lag else f">={lag}"
+
+
+def _lag_cell(part: Lagging) -> str:
+    return _lag_text(_shown_lag(part), has_lag=part.has_lag)
+
+
+def _lags(group: ConsumerGroup, now_ms: int) -> Iterator[dict[str, Any]]:
+    """Yield the results of `group lag`, one per topic. Unknown values are None."""
+    if not group.has_lag and all(each.has_lag for each in group.partitions):  # its topics are unknown
+        unknown = dict.fromkeys(("topic", "lag", "highest", "seconds"))
+        yield {"group": group.name, **unknown, "has_lag": False}
     for topic, partitions in _by_topic(group).items():
-        total, highest = _lag_text(partitions), max(each.lag for each in partitions)
-        name = "(due jobs)" if topic.startswith(PREFIX) else topic
-        if total == "-":
-            rows.append([group.name, name, "-", "-", "-"])
-        elif highest or name == topic:
-            rows.append([group.name, name, total, highest, _waiting_s(group, topic, now_ms)])
-    return rows
+        total = _shown_lag(*partitions)
+        yield {
+            "group": group.name,
+            "topic": topic,
+            "lag": total,
+            "highest": None if total is None else max(each.lag for each in partitions),
+            "seconds": 0 if total == 0 else _waiting_s(partitions, now_ms),
+            "has_lag": all(each.has_lag for each in partitions),
+        }
+
+
+def _lag_rows(lags: Iterable[dict[str, Any]]) -> Iterator[list[object]]:
+    """Yield the rows of `group lag`. A queue's delayed jobs have one only while some are due."""
+    for each in lags:
+        is_internal = (each["topic"] or "").startswith(PREFIX)
+        if each["lag"] or not is_internal:
+            name = "(due jobs)" if is_internal else each["topic"]
+            lag = _lag_text(each["lag"], has_lag=each["has_lag"])
+            row = [each["group"], name, lag, each["highest"], each["seconds"]]
+            yield ["-" if cell is None else cell for cell in row]
 
 
 def _state(group: ConsumerGroup) -> str:
@@ -395,10 +412,10 @@ def _print_summary(group: ConsumerGroup) -> None:
     print_info(f"settings: {_settings(group)}")
 
 
-def _waiting_s(group: ConsumerGroup, topic: str, now_ms: int) -> int:
-    """Return the age in seconds of the group's oldest unprocessed record in a topic."""
-    since = [each.waiting_since_ms for each in group.partitions if each.topic == topic]
-    return max(0, now_ms - min(filter(None, since), default=now_ms)) // 1000
+def _waiting_s(partitions: Sequence[GroupPartition], now_ms: int) -> int | None:
+    """Return the age in seconds of the oldest unprocessed record; None if the node does not know it."""
+    since = [each.waiting_since_ms for each in partitions if each.waiting_since_ms]
+    return max(0, now_ms - min(since)) // 1000 if since else None
 
 
 def _waits(group: ConsumerGroup) -> list[str]:

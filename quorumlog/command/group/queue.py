@@ -24,6 +24,7 @@ from quorumlog.command.terminal.output import (
     print_structured,
     print_table,
 )
+from quorumlog.command.terminal.progress import activity
 from quorumlog.proto.delays import PREFIX
 
 if TYPE_CHECKING:
@@ -90,7 +91,7 @@ async def peek(options: Options) -> int:
         found = await client.peek_group(options.group, which, max_records=options.count)
         if print_structured(found, options.output):
             return 0
-        is_unknown = not found and awaits_worker(await client.describe_group(options.group))
+        is_unknown = not found and not (await client.describe_group(options.group)).has_lag
     titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "CONSUMER", "SECONDS", "KEY", "VALUE"]
     print_table(titles, [_row(each, which) for each in found])
     if is_unknown:
@@ -98,11 +99,6 @@ async def peek(options: Options) -> int:
     elif not found:
         print_info(f"no jobs are {options.which}")
     return 0
-
-
-def awaits_worker(group: Group) -> bool:
-    """Return whether this is a queue whose topics are still unknown, because no worker has joined it."""
-    return group.queue is not None and all(each.topic.startswith(PREFIX) for each in group.partitions)
 
 
 def _row(each: QueuedRecord, which: str) -> list[Any]:
@@ -141,7 +137,8 @@ def redrive(options: Options) -> int:
 
 async def _redrive(options: Options) -> int:
     async with client_of(options) as client:
-        moved = await client.redrive_group(options.group)
+        with activity("requeuing dead letters"):
+            moved = await client.redrive_group(options.group)
     print_result(f"{options.group}: {pluralize(moved, 'dead letter')} requeued")
     return 0
 

@@ -254,7 +254,7 @@ def _node_row(status: ClusterStatus, node: NodeStatus, rate: float | None) -> No
         node.term,
         node.commit_index,
         node.applied_index,
-        peer.lag if peer is not None else None,
+        peer.lag if peer is not None and peer.has_lag else None,
         node.log_bytes,
         rate,
         notes,

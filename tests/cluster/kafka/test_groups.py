@@ -501,6 +501,30 @@ def test_the_cli_the_web_page_and_the_metrics_show_a_kafka_group(scene):
     assert re.search(rf'group_lag_records{{.*topic="{scene.topic}".*}} 3\b', metrics)
 
 
+def test_lag_is_unknown_only_in_partitions_with_records_and_no_commit(scene):
+    def known():
+        group = scene.client.describe_group(GROUP, consistency="linearizable")
+        (listed,) = scene.client.list_groups()
+        address = scene.cluster.http_address(scene.cluster.wait_leader())
+        view = fetch(address, f"/group?name={GROUP}").json
+        command = [*COMMAND, "group", "lag", GROUP, "--most", "100", "-s", scene.cluster.servers]
+        return {
+            group.has_lag,
+            listed.has_lag,
+            not view["partitions_without_lag"],
+            all(each["has_lag"] for each in view["positions"]),
+            f'group_lag_records{{group="{GROUP}"' in fetch(address, "/metrics").text,
+            subprocess.run(command, capture_output=True, timeout=TIMEOUT_S, check=False).returncode == 0,
+        }
+
+    member = scene.member(subscribes=False)
+    member.commit(5)
+    assert known() == {False}
+    for partition in ALL - {0}:
+        scene.client.trim_topic(scene.topic, 5, partition=partition)
+    assert known() == {True}
+
+
 def test_the_fixture_deletes_a_group_whose_members_have_not_left(quorumlog_kafka):
     with Wire(quorumlog_kafka.bootstrap_servers) as wire:
         join_alone(wire, instance_id="a")

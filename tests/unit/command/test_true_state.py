@@ -6,11 +6,16 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.client.admin.describe_groups import Group, GroupMember, GroupPartition
-from quorumlog.command.doctor import evidence
-from quorumlog.command.group.command import _lag_rows, _state
+from quorumlog.command.cluster import command as cluster_command
+from quorumlog.command.cluster import members
+from quorumlog.command.doctor import checkup, evidence
+from quorumlog.command.group.command import _lag_rows, _lags, _state
 from quorumlog.command.group.queue import _text
 from quorumlog.command.terminal.output import exact_duration, exact_size
+from quorumlog.command.top import view
+from quorumlog.proto.entry_pb2 import Member
 from quorumlog.proto.units import duration_us, size_bytes
+from quorumlog.raft.base.status import PeerState
 from tests.unit.command.test_checkup import node as node_status
 from tests.unit.command.test_main import run
 from tests.unit.node.conftest import node, start_node
@@ -105,8 +110,59 @@ def test_a_group_is_rebalancing_while_a_subscribed_partition_changes_owner() -> 
 
 def test_unknown_lag_is_not_shown_as_zero() -> None:
     unknown = replace(PARTITION, partition=1, offset=None, has_lag=False)
-    assert _lag_rows(group_with(unknown), 0) == [["billing", "orders", "-", "-", "-"]]
-    assert _lag_rows(group_with(PARTITION, unknown), 0) == [["billing", "orders", ">=600", 600, 0]]
+    waiting = replace(PARTITION, waiting_since_ms=1000)
+
+    def rows(*partitions: GroupPartition) -> list[list[object]]:
+        return list(_lag_rows(_lags(group_with(*partitions), 5000)))
+
+    assert rows() == [["billing", "-", "-", "-", "-"]]
+    assert rows(unknown) == [["billing", "orders", "-", "-", "-"]]
+    assert rows(waiting, unknown) == [["billing", "orders", ">=600", 600, 4]]
+    assert rows(PARTITION) == [["billing", "orders", "600", 600, "-"]]
+    assert rows(replace(PARTITION, offset=1000)) == [["billing", "orders", "0", 0, 0]]
+
+
+@pytest.mark.slow
+async def test_the_lag_before_the_first_worker_is_null_and_passes_no_check(node):
+    async def lag() -> tuple[int, object, object]:
+        checked = await run(None, "-s", node.address, "group", "lag", "mailer", "--most", "10", "-o", "json")
+        listed = await run(None, "-s", node.address, "group", "ls", "-o", "json")
+        return checked.code, checked.json[0][-1]["lag"], listed.json[0][0]["lag"]
+
+    async with AsyncClient(node.address) as client:
+        await client.create_topic("mails")
+        queue = client.queue("mails", group="mailer")
+        await queue.send(b"now")
+        await queue.send(b"later", delay="1h")
+        assert await lag() == (1, None, None)
+        async with queue:
+            await anext(aiter(queue))
+        assert await lag() == (0, 1, 1)
+
+
+async def test_an_event_names_its_member_once(node):
+    async with AsyncClient(node.address, client_id="shop") as client:
+        await client.create_topic("mails")
+        queue = client.queue("mails", group="mailer")
+        await queue.send(b"now")
+        async with queue:
+            await anext(aiter(queue))
+        (left,) = [each for each in (await client.describe_group("mailer")).events if each.kind == "left"]
+    assert left.member.startswith("shop@")
+    assert left.member not in left.reason
+
+
+async def test_a_lag_that_the_leader_does_not_know_is_not_shown(node, start_node):
+    follower = await start_node("n2", leads=False)
+    node.engine.members = {name: Member(node_id=name, peer_address="127.0.0.1:1") for name in ("n1", "n2")}
+    node.engine.peers["n2"] = PeerState("n2", "127.0.0.1:1", True, follower.address, "probe", 0)
+    async with AsyncClient(node.address) as client:
+        status = await client.status()
+    assert not status.peer("n2").has_lag
+    assert cluster_command._lags(status) == {}
+    assert members._row(status, status.members[1])[-1] is None
+    assert view._node_row(status, status.nodes[1], None).lag is None
+    assert [each.outcome for each in checkup._replication(status, status.nodes[1])] == ["unknown"]
 
 
 def test_peek_shows_escaped_json_as_text() -> None:

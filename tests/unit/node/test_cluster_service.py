@@ -59,6 +59,28 @@ async def test_all_nodes_are_asked_and_those_that_do_not_answer_are_listed_with_
     assert list(own.alarms) == ["DISK_FULL"]
 
 
+async def test_a_peer_that_has_acknowledged_nothing_has_a_lag_only_if_it_reports_its_commit_index(
+    pair: tuple[LocalNode, LocalNode],
+) -> None:
+    leader, follower = pair
+    await leader.create("orders")
+    leader.engine.peers = {
+        "n2": peer("n2", follower.address, 0, "probe"),
+        "n3": peer("n3", None, 0, "probe"),
+        "n4": peer("n4", None, 0, "snapshot"),
+    }
+
+    async def lags(node: LocalNode, *, local: bool) -> list[int | None]:
+        response = await node.cluster.Status(service_pb2.StatusRequest(local=local), timeout=TIMEOUT_S)
+        return [None if each.lag_unknown else each.lag for each in response.nodes[0].peers]
+
+    end = leader.engine.status().last_index
+    assert await lags(leader, local=True) == [None, None, end]
+    assert await lags(leader, local=False) == [0, None, end]
+    follower.engine.peers = {"n1": peer("n1", leader.address)}
+    assert await lags(follower, local=True) == [None]
+
+
 async def test_settings_of_the_cluster_and_of_the_node_are_listed(node: LocalNode) -> None:
     await change(node, "log.sync", "os")
     response = await node.cluster.DescribeSettings(service_pb2.DescribeSettingsRequest(), timeout=TIMEOUT_S)

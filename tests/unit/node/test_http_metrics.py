@@ -70,7 +70,7 @@ async def test_what_is_documented_is_there_and_nothing_else(start_node: StartNod
         tls__key=str(files.key),
         tls__authority=str(files.authority),
     )
-    node.engine.peers["n2"] = PeerState("n2", "h:1", True, None, "replicate", 0)
+    node.engine.peers["n2"] = PeerState("n2", "h:1", True, None, "replicate", 1)
     await node.create("orders")
     stream = node.log.Consume(service_pb2.ConsumeRequest(topic="orders", until_end=True))
     assert await stream.read() == grpc.aio.EOF
@@ -144,6 +144,16 @@ async def test_gauges_are_of_now(web: LocalNode) -> None:
     assert now.value("quorumlog_alarm", alarm="disk_full") == 1
     assert now.value("quorumlog_peer_connected", peer="n2") == 0
     assert now.labels("quorumlog_replication_lag_entries", "peer") == set(), "a follower does not know"
+
+
+async def test_unknown_values_have_no_series(web: LocalNode) -> None:
+    await web.create("mails")
+    async with AsyncClient(web.address) as client:
+        await client.queue("mails", group="mailer").send(b"later", delay="1h")
+    web.engine.peers["n2"] = PeerState("n2", "h:1", False, None, "probe", 0)
+    now = await scrape(web)
+    assert now.labels("quorumlog_replication_lag_entries", "peer") == set()
+    assert now.labels("quorumlog_queue_records", "state") == {"delayed", "in_flight"}
 
 
 async def test_queues_show_their_jobs_and_what_has_failed(web: LocalNode) -> None:
