@@ -495,7 +495,8 @@ class LogModel(RuleBasedStateMachine):
                     (machine.topics.named(topic.name).topic_id, number)
                 )
                 ranges = [range(each.first, each.end) for own in aborted.values() for each in own]
-                assert all(each.stop > partition.start for each in ranges), f"{ranges} outlast a trim"
+                # A transaction whose records were all trimmed gets a range when it is aborted.
+                assert all(each.stop >= partition.start for each in ranges), f"{ranges} outlast a trim"
                 for record in partition.records[partition.start :]:
                     if record.state == ABORTED and not any(record.offset in each for each in ranges):
                         assert not copies[record.number], f"{record} has no range: {copies[record.number]}"
