@@ -58,9 +58,7 @@ async def _quorum(call: KafkaCall) -> Fields:
     call.caller.admit()
     await call.context.brokers.confirm()
     consensus, view = call.context.raft_group.consensus, call.view
-    ends = {
-        name: peer.match_index + 1 if consensus.is_leader else -1 for name, peer in consensus.peers.items()
-    }
+    ends = {name: peer.match_index + 1 if peer.match_index else -1 for name, peer in consensus.peers.items()}
     replicas: dict[bool, list[Fields]] = {False: [], True: []}
     for name, member in consensus.members.items():
         end = ends.get(name, consensus.commit_index + 1)

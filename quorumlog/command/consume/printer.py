@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import json
 import re
 import sys
@@ -20,6 +19,7 @@ from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.shell.templates import Field, Part, parse_template
 from quorumlog.command.terminal.blocking_output import has_hung_up
 from quorumlog.command.terminal.output import format_time, to_local_time, visible, visible_json
+from quorumlog.command.terminal.record_json import record_json, record_json_without_value
 
 LETTERS = {
     "t": "topic",
@@ -144,13 +144,13 @@ def show_of(format_: str, *, meta_only: bool = False, selection: Selection = Sel
             raise UnknownOption(
                 "--meta-only cannot be combined with a template; omit %v from the template instead"
             )
-        return lambda batch, limit: _show_lines(selection.records(batch)[:limit], _object_without_value)
+        return lambda batch, limit: _show_lines(selection.records(batch)[:limit], record_json_without_value)
     if format_ == "text":
         return lambda batch, limit: _show_text(selection.values(batch)[:limit])
     if format_ == "pretty":
         return lambda batch, limit: _show_pretty(selection.records(batch)[:limit])
     if format_ == "json":
-        return lambda batch, limit: _show_lines(selection.records(batch)[:limit], _object)
+        return lambda batch, limit: _show_lines(selection.records(batch)[:limit], record_json)
     try:
         template = RecordFormat(format_, visible if sys.stdout.isatty() else None)
     except ValueError as error:
@@ -205,38 +205,6 @@ def _text(content: bytes) -> str:
 def _write(data: bytes) -> None:
     sys.stdout.buffer.write(data)
     sys.stdout.buffer.flush()  # so that the reader of a pipe gets each batch at once
-
-
-def _object(record: Record) -> dict[str, Any]:
-    """Return a record for JSON; bytes that are not UTF-8 become *_base64."""
-    return _record(record, _bytes("value", record.value))
-
-
-def _object_without_value(record: Record) -> dict[str, Any]:
-    return _record(record, {"value_size": None if record.value is None else len(record.value)})
-
-
-def _record(record: Record, value: dict[str, Any]) -> dict[str, Any]:
-    return {
-        "topic": record.topic,
-        "partition": record.partition,
-        "offset": record.offset,
-        "timestamp": format_time(record.datetime),
-        "timestamp_ms": record.timestamp_ms,
-        "append_time_ms": record.append_time_ms,
-        **_bytes("key", record.key),
-        **value,
-        "headers": [{"name": name, **_bytes("value", content)} for name, content in record.headers],
-    }
-
-
-def _bytes(name: str, content: bytes | None) -> dict[str, str | None]:
-    if content is None:
-        return {name: None}
-    try:
-        return {name: content.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(content).decode()}
 
 
 @asynccontextmanager

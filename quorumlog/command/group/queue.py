@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from contextlib import suppress
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -25,6 +26,7 @@ from quorumlog.command.terminal.output import (
     print_table,
 )
 from quorumlog.command.terminal.progress import activity
+from quorumlog.command.terminal.record_json import record_json
 from quorumlog.proto.delays import PREFIX
 
 if TYPE_CHECKING:
@@ -89,7 +91,7 @@ async def peek(options: Options) -> int:
     async with client_of(options) as client:
         which = options.which.replace("-", "_")
         found = await client.peek_group(options.group, which, max_records=options.count)
-        if print_structured(found, options.output):
+        if print_structured([asdict(x) | {"record": record_json(x.record)} for x in found], options.output):
             return 0
         is_unknown = not found and not (await client.describe_group(options.group)).has_lag
     titles = ["TOPIC", "PARTITION", "OFFSET", "FAILED", "CONSUMER", "SECONDS", "KEY", "VALUE"]

@@ -1,5 +1,6 @@
 """The CLI shows the true state of groups, queues and topics, and its errors name its own options."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -75,6 +76,7 @@ async def test_a_queue_without_a_worker_shows_its_delayed_jobs_and_no_count_of_r
             await anext(aiter(queue))
     assert "open: 1, delayed: 1," in await cli("group describe mailer")
     delayed = (await cli("group peek mailer --which delayed")).splitlines()[1]
+    assert json.loads(await cli("group peek mailer --which delayed -o json"))[0]["record"]["value"] in delayed
     assert delayed.split()[:3] == ["mails", "-", "-"]
 
 
