@@ -3,6 +3,8 @@
 #
 # Usage: deploy/build_image.sh [TAG [OPTION...]]      (default quorumlog:latest; options go to `docker build`)
 #
+# quorumlog:latest also gets the tag that deploy/compose.yaml runs.
+#
 # BASE     base image with python3 >= 3.11 (default python:3.12-slim; deploy/make_base_image.sh makes another)
 # PYTHON   interpreter with pip, for the wheels (default .venv/bin/python, else python3)
 # WHEEL    a wheel of quorumlog to install (default: build one from this checkout)
@@ -46,6 +48,9 @@ mv "$stage/wheels" "$stage/context/wheels"
 install -m 0644 "$top/deploy/healthcheck.py" "$stage/context/deploy/"
 docker build --quiet --force-rm --build-arg "BASE=$base" --tag "$tag" --file "$top/deploy/Dockerfile" "${@:2}" \
     "$stage/context" >/dev/null
+if [ "$tag" = quorumlog:latest ]; then
+    docker tag "$tag" "$(sed -n 's/.*QUORUMLOG_IMAGE:-\(.*\)}/\1/p' "$top/deploy/compose.yaml")"
+fi
 # The engine refuses this while another build prunes; the next build then removes what is left.
 docker image prune --force --filter label=quorumlog.stage=build >/dev/null || true
 echo "$tag"

@@ -160,6 +160,8 @@ def _listeners(config: Config) -> dict[str, str]:
     }
     if config.external is not None:
         listeners["external"] = str(config.external)
+    if config.external_wire is not None:
+        listeners["wire.external"] = str(config.external_wire.advertised)
     if config.kafka is not None:
         listeners["kafka"] = ",".join(config.kafka.advertised)
         listeners["kafka.rack"] = config.kafka.rack

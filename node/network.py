@@ -9,12 +9,13 @@ import grpc
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.grpc.auth import AuthInterceptor
 from quorumlog.node.grpc.health import SERVICE_NAME as HEALTH_NAME
-from quorumlog.node.grpc.listener import GrpcListener, open_port
+from quorumlog.node.grpc.listener import GrpcListener, open_external_port, open_port
 from quorumlog.node.grpc.login import LoginListener
 from quorumlog.node.node import Listener
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.grants import Grants
+from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.node.wire.listener import WireListener
@@ -32,7 +33,7 @@ class Network:
     """
 
     def __init__(self, config: Config) -> None:
-        """Bind the client port and the login port. Raises ConfigError, OSError."""
+        """Bind the gRPC ports. Raises ConfigError, OSError."""
         self._config = config
         self.certificates: Certificates | None = None
         if config.tls is not None:
@@ -51,6 +52,9 @@ class Network:
         self._port = open_port(config, interceptor, self.certificates)
         self.address = self._port.address
         _reflect(self._port.server)
+        self._external = open_external_port(config, interceptor, self.certificates)
+        if self._external is not None:
+            _reflect(self._external.server)
         self._login: LoginListener | None = None
         if config.login is not None and self.certificates is not None:
             self._login = LoginListener(config, self._grants, self.certificates)
@@ -65,8 +69,11 @@ class Network:
         budget = ResponseBudget(config.limits.write_timeout_s, self._disconnect)
         grpc_listener = GrpcListener(self._port, runner, raft_group, budget)
         listeners: list[Listener] = [grpc_listener]
+        view = ExternalView(raft_group.consensus)
+        if self._external is not None:
+            grpc_listener.add_external(self._external, view)
         if config.wire is not None:
-            self._wire = WireListener(config, runner, budget, statuses, self._grants, self.certificates)
+            self._wire = WireListener(config, runner, budget, statuses, self._grants, self.certificates, view)
             listeners.append(self._wire)
         if self._login is not None:
             grpc_listener.add_to(self._login.port)
@@ -102,9 +109,8 @@ class Network:
         if not any(
             listener.disconnect(peer) for listener in (self._wire, self._kafka) if listener is not None
         ):
-            self._port.disconnect(peer)
-            if self._login is not None:
-                self._login.port.disconnect(peer)
+            for port in filter(None, (self._port, self._external, self._login.port if self._login else None)):
+                port.disconnect(peer)
 
     def _is_member(self, node_id: str) -> bool:
         return self._raft_group is not None and node_id in self._raft_group.consensus.members

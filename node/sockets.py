@@ -116,13 +116,15 @@ class TcpListener(Generic[_C]):
         )
         return Access(method, principal, peer, self._grants, None)
 
-    async def _listen(self, address: Address, connect: Callable[[], asyncio.Protocol]) -> str:
+    async def _listen(
+        self, address: Address, connect: Callable[[], asyncio.Protocol], key: str = "listen"
+    ) -> str:
         """Bind a port and return its address. Raises OSError."""
         self._acceptors.append(acceptor := Acceptor(connect, self._tls, UNAUTHENTICATED_MAX))
         try:
             return await acceptor.start(address.host, address.port)
         except OSError as error:
-            raise OSError(f"{self._section}.listen: {address} cannot be bound: {error}") from error
+            raise OSError(f"{self._section}.{key}: {address} cannot be bound: {error}") from error
 
     async def _stop_listening(self) -> None:
         self._is_open = False

@@ -171,6 +171,8 @@ class Config:
     login: Endpoint | None  # None: every client needs a certificate
     kafka: KafkaConfig | None = None  # None: Kafka clients are not served
     external: Address | None = None  # the client port's address from outside the cluster's network
+    external_client: Endpoint | None = None  # the port for that address, if it has its own
+    external_wire: Endpoint | None = None
     # The settings as they were written, for display.
     settings: tuple[ShownSetting, ...] = field(default=(), compare=False)
 
@@ -367,7 +369,9 @@ class _Builder:
             audit_topic_bytes=self._audit_topic_bytes(),
             login=self._login(client.advertised),
             kafka=self._kafka(),
-            external=self._external(),
+            external=self._external("client.external"),
+            external_client=self._external_port("client"),
+            external_wire=self._external_port("wire", "wire.listen", "client.external_listen"),
             settings=tuple(_shown(self._given, setting) for setting in SETTINGS.values()),
         )
 
@@ -408,11 +412,24 @@ class _Builder:
             raise self._wrong(key, "an address that others can connect to")
         return address
 
-    def _external(self) -> Address | None:
-        address = self._optional("client.external", Address)
+    def _external(self, key: str) -> Address | None:
+        address = self._optional(key, Address)
         if address is not None and (address.is_wildcard or not address.port):
-            raise self._wrong("client.external", "an address that clients can connect to")
+            raise self._wrong(key, "an address that clients can connect to")
         return address
+
+    def _external_port(self, section: str, *needed: str) -> Endpoint | None:
+        key = f"{section}.external_listen"
+        listen, address = self._optional(key, Address), self._external(f"{section}.external")
+        if listen is None:
+            if address is not None and needed:
+                raise self._wrong(f"{section}.external", f"{key} to be set as well")
+            return None
+        for each in (f"{section}.external", *needed):
+            if self._optional(each, Address) is None:
+                raise self._wrong(key, f"{each} to be set as well")
+        assert address is not None
+        return Endpoint(listen, address)
 
     def _beside(self, section: str, client_advertised: Address) -> Endpoint | None:
         """Return the addresses of the optional listener that `section` configures, or None if it is off."""

@@ -63,6 +63,12 @@ _TABLE = (
         None,
         "gRPC address for clients outside the cluster's network, such as a published port",
     ),
+    Setting(
+        "client.external_listen",
+        parse_address,
+        None,
+        "listen address behind client.external; its clients are told only external addresses (default: off)",
+    ),
     Setting("peer.listen", parse_address, "127.0.0.1:9651", "listen address for Raft traffic"),
     Setting(
         "peer.advertised",
@@ -87,6 +93,12 @@ _TABLE = (
         parse_address,
         None,
         "address that clients use for the fast wire (default: the listen address)",
+    ),
+    Setting(
+        "wire.external", parse_address, None, "address of the fast wire for clients of client.external_listen"
+    ),
+    Setting(
+        "wire.external_listen", parse_address, None, "listen address behind wire.external (default: off)"
     ),
     Setting("http.advertised", parse_address, None, "address that browsers and tools use for the HTTP port"),
     Setting("kafka.listen", parse_addresses, None, "addresses of the ports for Kafka clients (default: off)"),

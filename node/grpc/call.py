@@ -16,6 +16,7 @@ from quorumlog.node.machine.result import Refused
 from quorumlog.node.peers.forwarding import NO_FORWARD, OWNER, Metadata
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import ANYONE, Caller, CallerGone, without_margin
+from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method
@@ -40,6 +41,7 @@ class GrpcCall:
         "_runner",
         "_slot",
         "_take",
+        "_view",
         "_writing",
         "caller",
         "cluster",
@@ -48,8 +50,11 @@ class GrpcCall:
         "may_forward",
     )
 
-    def __init__(self, context: Context, budget: ResponseBudget, runner: CallRunner) -> None:
+    def __init__(
+        self, context: Context, budget: ResponseBudget, runner: CallRunner, view: ExternalView | None = None
+    ) -> None:
         self._runner = runner
+        self._view = view
         self.context = context
         self._budget = budget
         self._slot: ResponseSlot | None = None
@@ -117,7 +122,7 @@ class GrpcCall:
         await self.context.abort(code, message, (*metadata, *self._trailers()))
 
     def _trailers(self) -> Metadata:
-        leader = self._runner.leader()
+        leader = self._runner.leader(self._view)
         return ((LEADER, f"{leader[0]} {leader[1]}"),) if leader is not None else ()
 
     def close(self) -> None:

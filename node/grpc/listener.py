@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 import os
@@ -14,7 +15,7 @@ from urllib.parse import unquote
 
 import grpc
 
-from quorumlog.node.config.node_config import Config
+from quorumlog.node.config.node_config import Config, Endpoint
 from quorumlog.node.config.parse import Address
 from quorumlog.node.grpc.auth import AuthInterceptor
 from quorumlog.node.grpc.call import Context, GrpcCall
@@ -22,6 +23,7 @@ from quorumlog.node.grpc.health import Health
 from quorumlog.node.observe.host import open_descriptors
 from quorumlog.node.peers.channels import MESSAGE_BYTES_MAX
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.refusal_table import drop_frames
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.runner import CallRunner
@@ -62,24 +64,44 @@ def open_port(
     config: Config, interceptor: AuthInterceptor | None, certificates: Certificates | None
 ) -> ClientPort:
     """Bind the client port without starting its server. Raises OSError."""
+    listen = config.client.listen
+    port = _bound("client.listen", config.client, config, interceptor, certificates)
+    if certificates is None and not (listen.is_loopback and config.peer.listen.is_loopback):
+        logger.warning(
+            "TLS is off: anyone who can reach %s or %s has full access", listen, config.peer.listen
+        )
+    return port
+
+
+def open_external_port(
+    config: Config, interceptor: AuthInterceptor | None, certificates: Certificates | None
+) -> ClientPort | None:
+    """Bind the external client port, if any. It needs its own server: gRPC does not tell a call's port."""
+    if config.external_client is None:
+        return None
+    return _bound("client.external_listen", config.external_client, config, interceptor, certificates)
+
+
+def _bound(
+    key: str,
+    endpoint: Endpoint,
+    config: Config,
+    interceptor: AuthInterceptor | None,
+    certificates: Certificates | None,
+) -> ClientPort:
     server = grpc.aio.server(
         interceptors=[interceptor] if interceptor is not None else [],
         options=_options(config.limits.connections),
         maximum_concurrent_rpcs=config.limits.concurrent_calls,
     )
-    listen = config.client.listen
+    listen, advertised = endpoint.listen, endpoint.advertised
     try:
         if certificates is None:
             port = server.add_insecure_port(str(listen))
         else:
             port = server.add_secure_port(str(listen), certificates.server_credentials())
     except RuntimeError as error:
-        raise OSError(f"client.listen: {listen} cannot be bound: {error}") from error
-    if certificates is None and not (listen.is_loopback and config.peer.listen.is_loopback):
-        logger.warning(
-            "TLS is off: anyone who can reach %s or %s has full access", listen, config.peer.listen
-        )
-    advertised = config.client.advertised
+        raise OSError(f"{key}: {listen} cannot be bound: {error}") from error
     address = advertised.with_port(port) if advertised.port == 0 else advertised
     return ClientPort(server, address, partial(close_connection, port=port))
 
@@ -184,12 +206,18 @@ class GrpcListener:
         self.health = Health(raft_group.consensus)
         self._supervisor = raft_group.consensus.supervisor
         self._sweeping: Kept | None = None
-        self._handlers = _Handlers(runner, budget)
+        self._runner = runner
+        self._servers = [port.server]
         self.add_to(port)
 
-    def add_to(self, port: ClientPort) -> None:
+    def add_external(self, port: ClientPort, view: ExternalView) -> None:
+        """Also serve the external port."""
+        self._servers.append(port.server)
+        self.add_to(port, view)
+
+    def add_to(self, port: ClientPort, view: ExternalView | None = None) -> None:
         """Register the node's RPC handlers with the gRPC server of this port."""
-        port.server.add_generic_rpc_handlers([self._handlers])
+        port.server.add_generic_rpc_handlers([_Handlers(self._runner, self.budget, view)])
         self.health.add_to(port.server)
 
     async def start(self) -> None:
@@ -197,7 +225,8 @@ class GrpcListener:
         await self.health.start()
 
     async def serve(self) -> None:
-        await self.server.start()
+        for server in self._servers:
+            await server.start()
         self._sweeping = self._supervisor.keep(NodeDuty.RESPONSE_SWEEP, self.budget.sweep)
         await self.health.serving()
 
@@ -206,7 +235,7 @@ class GrpcListener:
 
     async def stop(self, grace_s: float) -> None:
         await self.health.stop()
-        await self.server.stop(grace_s)
+        await asyncio.gather(*(server.stop(grace_s) for server in self._servers))
         if self._sweeping is not None:
             self._sweeping.cancel()
 
@@ -218,20 +247,20 @@ class _Handlers(grpc.GenericRpcHandler):
     instead of INTERNAL, and a follower forwards a request without parsing it.
     """
 
-    def __init__(self, runner: CallRunner, budget: ResponseBudget) -> None:
-        self._handlers = {method.value: _handler(method, runner, budget) for method in Method}
+    def __init__(self, runner: CallRunner, budget: ResponseBudget, view: ExternalView | None) -> None:
+        self._handlers = {method.value: _handler(method, runner, budget, view) for method in Method}
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         return self._handlers.get(handler_call_details.method)
 
 
-def _handler(method: Method, runner: CallRunner, budget: ResponseBudget) -> Any:
+def _handler(method: Method, runner: CallRunner, budget: ResponseBudget, view: ExternalView | None) -> Any:
     reads_requests = method.streaming is Streaming.BOTH
 
     async def handle(request: bytes, context: Context) -> bytes | None:
-        call = GrpcCall(context, budget, runner)
+        call = GrpcCall(context, budget, runner, view)
         try:
-            return await runner.run(method, b"" if reads_requests else request, call)
+            return await runner.run(method, b"" if reads_requests else request, call, view)
         except grpc.aio.AbortError as abort:
             # gRPC keeps this exception in the context, so its frames are in a cycle with the request.
             drop_frames(abort)

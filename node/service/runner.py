@@ -15,6 +15,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
 from quorumlog.node.raft_group.session_tokens import check_cluster_id
 from quorumlog.node.service.call import Call, Handler
+from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.node.service.throttle import ASKING, Throttle
 from quorumlog.proto.methods import Method
@@ -61,8 +62,10 @@ class CallRunner:
         self._cluster = cluster
         self._throttle = throttle
 
-    async def run(self, method: Method, request: bytes, call: ListenerCall) -> bytes | None:
-        """Run a call to its end; return the response of a unary call that succeeded."""
+    async def run(
+        self, method: Method, request: bytes, call: ListenerCall, view: ExternalView | None = None
+    ) -> bytes | None:
+        """Run a call to its end, and return its response if it is unary. `view` is an external port's."""
         began_s, code = perf_counter(), "CANCELLED"  # unless it ends otherwise, the caller disconnected
         if method.is_stream:
             self.calls.open_streams[method.short_name] += 1
@@ -71,12 +74,14 @@ class CallRunner:
             if method.is_throttled and self._machine.quotas:
                 await self._throttle.allow(call.owner, ASKING, 1)
             response = await self.handlers[method](request, call)
+            if view is not None and method is Method.STATUS:
+                response = view.status(response or b"")
             await call.respond(response)
             code = "OK"
         except Exception as error:  # noqa: BLE001 - the boundary: refused_for knows each, or logs it
             refused, response = refused_for(error), None
             code = Status(refused.reason.status).name
-            await call.refuse(refused)
+            await call.refuse(refused if view is None else view.refused(refused))
         finally:
             call.close()
             if method.is_stream:
@@ -109,8 +114,11 @@ class CallRunner:
             must_know = method not in (None, Method.STATUS)  # these serve no data
             check_cluster_id(self._consensus, cluster_id, must_know=must_know, cluster=self._cluster)
 
-    def leader(self) -> tuple[str, str] | None:
+    def leader(self, view: ExternalView | None = None) -> tuple[str, str] | None:
         """Return the leader's id and client address, if this node knows them."""
         consensus = self._consensus
         address = consensus.leader_client_address
-        return (consensus.leader_id or "", address) if address is not None else None
+        if address is None:
+            return None
+        leader_id = consensus.leader_id or ""
+        return leader_id, address if view is None else view.address(leader_id, address)

@@ -11,6 +11,7 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.service.call import ANYONE, Caller
+from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.node.sockets import TcpListener
@@ -34,6 +35,7 @@ class WireListener(TcpListener[NodeConnection]):
         statuses: StatusCollector,
         grants: Grants,
         certificates: Certificates | None,
+        view: ExternalView,
     ) -> None:
         assert config.wire is not None, "the fast wire listener requires wire.listen to be set"
         super().__init__("wire", config, grants, certificates)
@@ -42,6 +44,7 @@ class WireListener(TcpListener[NodeConnection]):
         self.runner = runner
         self.budget = budget
         self._endpoint: Endpoint = config.wire
+        self._external, self._view = config.external_wire, view
         self._statuses = statuses
 
     async def start(self) -> None:
@@ -49,6 +52,10 @@ class WireListener(TcpListener[NodeConnection]):
         self.address = await self._listen(self._endpoint.listen, lambda: NodeConnection(self))
         advertised, port = self._endpoint.advertised, int(self.address.rpartition(":")[2])
         self._statuses.wire_address = str(advertised if advertised.port else advertised.with_port(port))
+        if self._external is not None:
+            await self._listen(
+                self._external.listen, lambda: NodeConnection(self, self._view), "external_listen"
+            )
 
     async def stop(self, grace_s: float) -> None:
         """Stop listening, wait up to `grace_s` for calls in flight, then close all connections."""

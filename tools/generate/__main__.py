@@ -19,6 +19,7 @@ GENERATORS = (
     "cli_help",
     "monitoring",
     "version",
+    "compose",
     "kubernetes",
     "performance",
 )

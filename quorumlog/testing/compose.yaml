@@ -1,0 +1,88 @@
+# Generated from deploy/compose.yaml by `make generate`.
+
+x-node: &node
+  # The tag changes with the version and with the settings below, which an older image would refuse.
+  image: ${QUORUMLOG_IMAGE:-quorumlog:0.4.0-451bdbd4}
+  restart: unless-stopped
+  # To stop, a node transfers leadership, finishes its requests and syncs. That takes less than a second, unless the
+  # disk is slow.
+  stop_grace_period: 30s
+  read_only: true
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  healthcheck:
+    test: [CMD, python3, -I, -S, /opt/quorumlog/healthcheck.py]
+    interval: 5s
+    timeout: 5s
+    retries: 3
+    start_period: 30s
+
+x-environment: &environment
+  QUORUMLOG_CLUSTER: ${QUORUMLOG_CLUSTER:-compose}
+  QUORUMLOG_HTTP__LISTEN: 0.0.0.0:9652
+  QUORUMLOG_WIRE__LISTEN: 0.0.0.0:9653
+  QUORUMLOG_CLIENT__EXTERNAL_LISTEN: 0.0.0.0:19650
+  QUORUMLOG_WIRE__EXTERNAL_LISTEN: 0.0.0.0:19653
+  QUORUMLOG_KAFKA__LISTEN: 0.0.0.0:9092,0.0.0.0:19092
+  QUORUMLOG_KAFKA__AUTO_CREATE_TOPICS: "true"
+  QUORUMLOG_PEERS: n1=n1:9651,n2=n2:9651,n3=n3:9651
+
+services:
+  n1:
+    <<: *node
+    environment:
+      <<: *environment
+      QUORUMLOG_NODE_ID: n1
+      QUORUMLOG_CLIENT__ADVERTISED: n1:9650
+      QUORUMLOG_CLIENT__EXTERNAL: localhost:${QUORUMLOG_PORT_N1:-9650}
+      QUORUMLOG_WIRE__EXTERNAL: localhost:${QUORUMLOG_WIRE_PORT_N1:-9653}
+      QUORUMLOG_HTTP__ADVERTISED: localhost:${QUORUMLOG_HTTP_PORT_N1:-9652}
+      QUORUMLOG_KAFKA__ADVERTISED: n1:9092,localhost:${QUORUMLOG_KAFKA_PORT_N1:-9092}
+    volumes: ["n1:/var/lib/quorumlog"]
+    ports:
+      - "127.0.0.1:${QUORUMLOG_PORT_N1:-9650}:19650"
+      - "127.0.0.1:${QUORUMLOG_WIRE_PORT_N1:-9653}:19653"
+      - "127.0.0.1:${QUORUMLOG_HTTP_PORT_N1:-9652}:9652"
+      - "127.0.0.1:${QUORUMLOG_KAFKA_PORT_N1:-9092}:19092"
+
+  n2:
+    <<: *node
+    pull_policy: never
+    environment:
+      <<: *environment
+      QUORUMLOG_NODE_ID: n2
+      QUORUMLOG_CLIENT__ADVERTISED: n2:9650
+      QUORUMLOG_CLIENT__EXTERNAL: localhost:${QUORUMLOG_PORT_N2:-9660}
+      QUORUMLOG_WIRE__EXTERNAL: localhost:${QUORUMLOG_WIRE_PORT_N2:-9663}
+      QUORUMLOG_HTTP__ADVERTISED: localhost:${QUORUMLOG_HTTP_PORT_N2:-9662}
+      QUORUMLOG_KAFKA__ADVERTISED: n2:9092,localhost:${QUORUMLOG_KAFKA_PORT_N2:-9093}
+    volumes: ["n2:/var/lib/quorumlog"]
+    ports:
+      - "127.0.0.1:${QUORUMLOG_PORT_N2:-9660}:19650"
+      - "127.0.0.1:${QUORUMLOG_WIRE_PORT_N2:-9663}:19653"
+      - "127.0.0.1:${QUORUMLOG_HTTP_PORT_N2:-9662}:9652"
+      - "127.0.0.1:${QUORUMLOG_KAFKA_PORT_N2:-9093}:19092"
+
+  n3:
+    <<: *node
+    pull_policy: never
+    environment:
+      <<: *environment
+      QUORUMLOG_NODE_ID: n3
+      QUORUMLOG_CLIENT__ADVERTISED: n3:9650
+      QUORUMLOG_CLIENT__EXTERNAL: localhost:${QUORUMLOG_PORT_N3:-9670}
+      QUORUMLOG_WIRE__EXTERNAL: localhost:${QUORUMLOG_WIRE_PORT_N3:-9673}
+      QUORUMLOG_HTTP__ADVERTISED: localhost:${QUORUMLOG_HTTP_PORT_N3:-9672}
+      QUORUMLOG_KAFKA__ADVERTISED: n3:9092,localhost:${QUORUMLOG_KAFKA_PORT_N3:-9094}
+    volumes: ["n3:/var/lib/quorumlog"]
+    ports:
+      - "127.0.0.1:${QUORUMLOG_PORT_N3:-9670}:19650"
+      - "127.0.0.1:${QUORUMLOG_WIRE_PORT_N3:-9673}:19653"
+      - "127.0.0.1:${QUORUMLOG_HTTP_PORT_N3:-9672}:9652"
+      - "127.0.0.1:${QUORUMLOG_KAFKA_PORT_N3:-9094}:19092"
+
+volumes:
+  n1:
+  n2:
+  n3:
