@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import OrderedDict, deque
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
+from quorumlog.client.base.records import RecordBatch
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.reverse_cursor import ReverseCursor
 from quorumlog.proto import service_pb2
@@ -26,29 +28,37 @@ def size_of(response: service_pb2.FetchResponse) -> int:
     return size
 
 
+class Fetched(NamedTuple):
+    """The batches of one response, which are decoded as the iterator advances."""
+
+    cursor: AnyCursor
+    batches: Iterator[RecordBatch]
+    size: int
+
+
 @checked
 @dataclass(slots=True)
 class Buffer:
-    """A FIFO queue of undecoded fetch responses. `size` is their total bytes.
+    """A queue of responses for each partition. The partitions take turns. `size` is their total bytes.
 
     The bound is not enforced here: callers add a response only while `has_capacity` is true.
     """
 
     limit: int
     size: int = 0
-    _responses: deque[tuple[AnyCursor, service_pb2.FetchResponse, int]] = field(default_factory=deque)
-    _counts: Counter[AnyCursor] = field(default_factory=Counter)  # of responses
+    _queues: OrderedDict[AnyCursor, deque[Fetched]] = field(default_factory=OrderedDict)  # none is empty
 
     def _check(self) -> None:
-        assert self.size == sum(size for _, _, size in self._responses)
+        assert all(self._queues.values())
+        assert self.size == sum(each.size for queue in self._queues.values() for each in queue)
 
-    def __len__(self) -> int:
-        return len(self._responses)
+    def __bool__(self) -> bool:
+        return bool(self._queues)
 
     @property
-    def cursors(self) -> list[AnyCursor]:
-        """For each buffered response, the read cursor of the partition that it was fetched from."""
-        return [cursor for cursor, _, _ in self._responses]
+    def cursors(self) -> Collection[AnyCursor]:
+        """The read cursors of the partitions that have responses."""
+        return self._queues.keys()
 
     @property
     def has_capacity(self) -> bool:
@@ -57,23 +67,28 @@ class Buffer:
 
     def put(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
         """Buffer a fetch response for the partition that `cursor` reads."""
-        size = size_of(response)
-        self._responses.append((cursor, response, size))
-        self._counts[cursor] += 1
-        self.size += size
+        fetched = Fetched(cursor, cursor.unpack(response), size_of(response))
+        self._queues.setdefault(cursor, deque()).append(fetched)
+        self.size += fetched.size
 
-    def take(self) -> tuple[AnyCursor, service_pb2.FetchResponse] | None:
-        """Remove and return the oldest response, if any."""
-        if not self._responses:
+    def take(self) -> Fetched | None:
+        """Remove and return the oldest response of the partition whose turn it is, if any."""
+        if not self._queues:
             return None
-        cursor, response, size = self._responses.popleft()
-        self._counts[cursor] -= 1
-        self.size -= size
-        return cursor, response
+        cursor, queue = self._queues.popitem(last=False)
+        fetched = queue.popleft()
+        if queue:
+            self._queues[cursor] = queue
+        self.size -= fetched.size
+        return fetched
+
+    def put_back(self, fetched: Fetched) -> None:
+        """Return the rest of a response. It waits until the other partitions have had their turn."""
+        self._queues.setdefault(fetched.cursor, deque()).appendleft(fetched)
+        self._queues.move_to_end(fetched.cursor)
+        self.size += fetched.size
 
     def drop(self, *cursors: AnyCursor) -> None:
         """Discard the buffered responses that were fetched for these partition cursors."""
-        dropped = {cursor for cursor in cursors if self._counts.pop(cursor, 0)}
-        if dropped:
-            self._responses = deque(item for item in self._responses if item[0] not in dropped)
-            self.size = sum(size for _, _, size in self._responses)
+        for cursor in cursors:
+            self.size -= sum(each.size for each in self._queues.pop(cursor, ()))

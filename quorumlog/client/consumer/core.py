@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
-from typing import Generic, NamedTuple, TypeAlias, cast
+from typing import Final, Generic, NamedTuple, TypeAlias, cast
 
 from quorumlog.client.base.errors import (
     DeserializationFailed,
@@ -29,7 +29,7 @@ from quorumlog.client.base.errors import (
 )
 from quorumlog.client.base.records import K, Record, RecordBatch, V, original_batch
 from quorumlog.client.base.topic_partition import TopicPartition
-from quorumlog.client.consumer.buffer import AnyCursor, Buffer
+from quorumlog.client.consumer.buffer import AnyCursor, Buffer, Fetched
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.deserializers import Deserializers
 from quorumlog.client.consumer.handover import Handover
@@ -37,6 +37,9 @@ from quorumlog.client.consumer.staging import Staging
 from quorumlog.proto import service_pb2
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
+
+# A partition's turn ends after the batch that reaches this count, so that a short run sees several.
+TURN_RECORDS: Final = 100
 
 
 class Failures:
@@ -178,8 +181,8 @@ class ConsumerCore(Generic[K, V]):
         self._reading: set[TopicPartition] = set()
         self._failures = Failures()
         self._effects: list[Effect] = []
-        self._batches: Iterator[RecordBatch] = iter(())  # of the response that is being unpacked
-        self._unpacking: AnyCursor | None = None
+        self._unpacking: Fetched | None = None
+        self._turn_records = 0  # that are left of its turn
         self._open: OpenBatch[K, V] | None = None
         self._obstacle: _Obstacle | None = None
         self._is_told = False  # the user has seen the obstacle
@@ -282,6 +285,12 @@ class ConsumerCore(Generic[K, V]):
         """Whether the prefetch buffer has space for more responses."""
         return self._buffer.has_capacity
 
+    def has_undelivered(self, cursor: Cursor) -> bool:
+        """Return whether the application has yet to receive records that were fetched for a cursor."""
+        is_unpacking = self._unpacking is not None and self._unpacking.cursor is cursor
+        is_decoded = self.position(cursor.topic_partition) < cursor.position
+        return is_unpacking or is_decoded or cursor in self._buffer.cursors
+
     def arrived(self, cursor: AnyCursor, response: service_pb2.FetchResponse) -> None:
         """Buffer a response. Raises DataDamaged or MissingExtra with nothing changed."""
         if self.cursors.get(cursor.topic_partition) is cursor and cursor.arrived(response):
@@ -334,10 +343,7 @@ class ConsumerCore(Generic[K, V]):
         """Whether the application has received all records up to the consumer's end offsets."""
         is_waiting = self._obstacle is not None and not self._is_told
         is_open = self._open is not None and self._open.left > 0
-        return (
-            not (self.handover or self.staging or is_waiting or is_open or len(self._buffer))
-            and self.exhausted
-        )
+        return not (self.handover or self.staging or is_waiting or is_open or self._buffer) and self.exhausted
 
     def take(self, max_records: int, max_bytes: int = sys.maxsize) -> list[Record[K, V]]:
         """Return up to `max_records` buffered records, from as many batches as needed.
@@ -445,8 +451,8 @@ class ConsumerCore(Generic[K, V]):
             self._open = None
         cursor = self.cursors[partition]
         self._buffer.drop(cursor)
-        if self._unpacking is cursor:
-            self._batches, self._unpacking = iter(()), None
+        if self._unpacking is not None and self._unpacking.cursor is cursor:
+            self._unpacking = None
 
     def _rewind(self, partition: TopicPartition) -> None:
         """Discard a partition's fetched records, so that reading resumes at the user's position."""
@@ -464,21 +470,24 @@ class ConsumerCore(Generic[K, V]):
     def _open_next(self) -> bool:
         """Decode the next buffered batch, or save its decoding error. Return False if there is none."""
         self._open = None  # its columns are freed before the next ones are made
+        if self._unpacking is not None and self._turn_records <= 0 and self._buffer:
+            self._buffer.put_back(self._unpacking)
+            self._unpacking = None
         while True:
             if self._unpacking is None:
-                found = self._buffer.take()
-                if found is None:
+                self._unpacking, self._turn_records = self._buffer.take(), TURN_RECORDS
+                if self._unpacking is None:
                     return False
-                self._unpacking = found[0]
-                self._batches = found[0].unpack(found[1])
-            before = self._unpacking.next_offset
+            cursor, batches, _ = self._unpacking
+            before = cursor.next_offset
             try:
-                for batch in self._batches:
+                for batch in batches:
                     self._open = OpenBatch(batch, self._deserializers)
+                    self._turn_records -= self._open.left
                     return True
             except UnreadableBatch as error:
                 offset = min(max(before, error.offset), error.next_offset - 1)
-                self._meet(_Obstacle(error, self._unpacking.topic_partition, offset))
+                self._meet(_Obstacle(error, cursor.topic_partition, offset))
                 return True
             self._unpacking = None
 

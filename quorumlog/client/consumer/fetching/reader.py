@@ -42,6 +42,7 @@ _WORKED_S = 1.0
 # The delay between attempts at a topic that the group is about to lose. Each denial is written to the audit
 # log.
 _TOLERATED_S = 2.0
+_DELIVERED_S = 0.02
 
 
 class Admission:
@@ -104,6 +105,11 @@ class Admission:
             return False
         return self._core.has_capacity
 
+    async def delivered(self, cursor: Cursor) -> None:
+        """Wait until the application has received all that was fetched for a cursor."""
+        while self._core.has_undelivered(cursor):  # noqa: ASYNC110 - other threads take records silently
+            await asyncio.sleep(_DELIVERED_S)
+
     async def _wait(self) -> None:
         self._freed.clear()
         await self._freed.wait()
@@ -165,6 +171,8 @@ class Reader:
                     and not isinstance(cursor, Cursor)
                 ):
                     raise  # a backward reader would take the gap for the partition's start
+                if isinstance(error, errors.OffsetOutOfRange) and isinstance(cursor, Cursor):
+                    await self._fetching.admission.delivered(cursor)  # the gap is reported in its place
                 if isinstance(error, errors.OffsetOutOfRange) and cursor.begin_later(error.earliest):
                     cursor.token = cursor.token.merged(error.token)
                     if error.is_lost:  # the position must pass the gap even if no record follows

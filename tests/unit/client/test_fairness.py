@@ -1,0 +1,55 @@
+"""The order in which a consumer delivers its partitions' records and gaps."""
+
+import asyncio
+from collections import Counter
+
+import pytest
+
+import quorumlog
+from tests.support.waiting import UNIT_S
+
+
+@pytest.fixture
+async def log(tmp_path):
+    async with quorumlog.open_async(tmp_path) as opened:
+        yield opened
+
+
+async def fill(log, partitions, batches, size):
+    await log.create_topic("t", partitions)
+    async with log.producer() as producer:
+        for partition in list(range(partitions)) * batches:
+            await producer.send_many("t", [b"x"] * size, partition)
+
+
+async def test_buffered_partitions_take_turns(log):
+    await fill(log, 4, 8, 50)
+    async with log.consumer("t") as consumer:
+        async with asyncio.timeout(10 * UNIT_S):
+            while len(consumer._core._buffer.cursors) < 4:  # noqa: ASYNC110 - no event reports it
+                await asyncio.sleep(0.01)
+        records = await consumer.getmany(max_records=400)
+    assert Counter(each.partition for each in records) == dict.fromkeys(range(4), 100)
+
+
+async def test_runs_shorter_than_a_batch_reach_every_partition(log):
+    await fill(log, 3, 1, 100)
+    reached = set()
+    for _ in range(20):
+        async with log.consumer("t", group="g") as consumer:
+            reached.add((await consumer.getone()).partition)
+    assert reached == {0, 1, 2}
+
+
+async def test_a_gap_is_reported_after_the_records_before_it(log):
+    await fill(log, 1, 10, 2)
+    events = []
+    options = {"max_buffered_bytes": 1, "max_fetch_bytes": 1, "on_gap": lambda *gap: events.append(gap[1:])}
+    async with log.consumer("t", group="g", **options) as consumer:
+        events.append((await consumer.getone()).offset)
+        await log.trim_topic("t", 18)
+        while events[-1] != 19:
+            await asyncio.sleep(0.02)  # the reader is ahead of the application
+            events.append((await consumer.getone()).offset)
+    ((first, after),) = (each for each in events if isinstance(each, tuple))
+    assert events == [*range(first), (first, after), 18, 19]
