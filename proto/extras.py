@@ -12,6 +12,7 @@ EXTRAS = {
     "compression": ("cramjam", "lz4", "zstandard"),
     "cli": ("rich", "yaml"),
     "s3": ("boto3",),
+    "docker": ("docker",),
     "otel": ("opentelemetry",),
     "server": (
         "cramjam",

@@ -8,7 +8,6 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
-from threading import RLock
 from types import TracebackType
 from typing import Any, TypeVar
 
@@ -78,6 +77,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         require_leader: bool = True,
         cluster: str | None = None,
         fast_wire: bool = True,
+        concurrent_serializers: bool = False,
         config: Mapping[str, Any] | None = None,
     ) -> None:
         """Create a client. It connects when its `with` block is entered, or in connect().
@@ -93,6 +93,8 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         `require_leader`: if False, connect() accepts a node that knows no leader and can only serve reads.
         `cluster`: the expected cluster name; None accepts that of the first node that responds.
         `fast_wire`: if False, use only gRPC, even with nodes that offer the fast wire.
+        `concurrent_serializers`: if True, a blocking client's serializers and partitioners may run beside
+        those of other clients. By default, only one runs at a time in a process.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
         Raises UnknownOption, which suggests the closest valid name.
         """
@@ -107,18 +109,24 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
             require_leader,
             cluster,
             fast_wire,
+            concurrent_serializers,
         )
         given = with_overrides(options, config or {}, CLIENT_NAMES)
-        link = WireLink if given.fast_wire else GrpcLink
-        self._connection = Connection(given, link(given.client_id, given.tls))
-        forking.keep_in_children(self._connection)
+        new_link = partial(WireLink if given.fast_wire else GrpcLink, given.client_id, given.tls)
+        self._connection = Connection(given, new_link(), new_link)
+        forking.renew_in_children(self)
+
+    def _after_fork(self) -> None:
+        if (connection := self._connection.in_child()) is not None:
+            self._connection = connection
+            forking.leak(vars(self).pop("_transactors", None))
 
     @cached_property  # an embedded log makes its connection itself
     def _transactors(self) -> TransactorPool:
         return TransactorPool(self._connection)
 
     _shared_producer = cached_property(lambda self: self.producer())  # of all queues and tables
-    _callback_lock: RLock | None = None  # set by a blocking client, whose callbacks run in several threads
+    _serializer_scope: object = None  # set by a blocking client, whose callbacks run in several threads
     _process = 0  # pid that connected; the copy in a forked child is not connected
 
     def __repr__(self) -> str:
@@ -501,10 +509,10 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         `store`: a file that persists the table across restarts. None keeps the table in memory.
         """
         serdes = Serdes(
-            exclusive(key_serializer, self._callback_lock),
-            exclusive(value_serializer, self._callback_lock),
-            exclusive(key_deserializer, self._callback_lock),
-            exclusive(value_deserializer, self._callback_lock),
+            exclusive(key_serializer, self._serializer_scope),
+            exclusive(value_serializer, self._serializer_scope),
+            exclusive(key_deserializer, self._serializer_scope),
+            exclusive(value_deserializer, self._serializer_scope),
         )
         return AsyncTable(self, topic, MemoryStore() if store is None else FileStore(store), serdes)
 
@@ -526,7 +534,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
 
         `timeout_ms`: the time limit for the commit; None uses the client's `request_timeout_ms`.
         """
-        partitioner = exclusive(partitioner, self._callback_lock)
+        partitioner = exclusive(partitioner, self._serializer_scope)
         options = TransactionOptions(compression_type, partitioner, key_serializer, value_serializer)
         return AsyncTransaction(self._connection, self._transactors, options, timeout_ms)
 
@@ -551,9 +559,9 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
     def _with_locks(self, options: _Options) -> _Options:
         return replace(
             options,
-            partitioner=exclusive(options.partitioner, self._callback_lock),
-            key_serializer=exclusive(options.key_serializer, self._callback_lock),
-            value_serializer=exclusive(options.value_serializer, self._callback_lock),
+            partitioner=exclusive(options.partitioner, self._serializer_scope),
+            key_serializer=exclusive(options.key_serializer, self._serializer_scope),
+            value_serializer=exclusive(options.value_serializer, self._serializer_scope),
         )
 
 

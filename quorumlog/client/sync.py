@@ -44,7 +44,7 @@ from quorumlog.client.admin.describe_groups import (
 from quorumlog.client.admin.tiering import OffsetRange, TieringStatus
 from quorumlog.client.admin.topic_limits import Cleanup
 from quorumlog.client.aio import AsyncClient, connection_of
-from quorumlog.client.base import arguments
+from quorumlog.client.base import arguments, forking
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User
 from quorumlog.client.base.arguments import (
     Duration,
@@ -52,11 +52,11 @@ from quorumlog.client.base.arguments import (
     Timestamp,
     function,
 )
-from quorumlog.client.base.callback_lock import callback_lock
+from quorumlog.client.base.callback_lock import serializer_scope
 from quorumlog.client.base.callback_thread import CallbackThread
 from quorumlog.client.base.errors import ClientClosed, GuardFailed, QuorumlogError
 from quorumlog.client.base.log_relay import log_relay
-from quorumlog.client.base.loop_thread import LoopThread
+from quorumlog.client.base.loop_thread import LoopThread, NextThread
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.surface import Surface, shorten
@@ -113,6 +113,12 @@ async def _delivered(
     return [await delivery for delivery in await submit(*given)]
 
 
+def _is_renewed(twin: AsyncClient | AsyncProducer[Any, Any] | AsyncQueue[Any, Any]) -> bool:
+    """Return whether an object works in this forked child."""
+    twin._after_fork()
+    return not twin._connection.is_beyond_closing
+
+
 class Producer(Surface, Generic[K, V], written_out=("submit",)):
     """Sends records. Create it with Client.producer(); leaving its `with` block flushes it.
 
@@ -128,6 +134,11 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         self._producer = producer
         self._inbox = Inbox(thread, producer)
         self._callbacks = producer._callbacks = CallbackThread("quorumlog-on-delivery")
+        forking.renew_in_children(self)
+
+    def _after_fork(self) -> None:
+        if _is_renewed(self._producer):
+            self._thread, self._inbox = NextThread.of(self), Inbox(None, self._producer)
 
     def __repr__(self) -> str:
         return repr(self._producer).replace(AsyncProducer.__name__, type(self).__name__, 1)
@@ -332,6 +343,10 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         self._consumer = consumer
         self._handover = consumer._core.handover
         weakref.finalize(self, _let_go, thread, consumer).atexit = False
+        forking.renew_in_children(self)
+
+    def _after_fork(self) -> None:
+        self._handover.records.clear()  # they are the parent's; a read then raises ForkedClient
 
     def __repr__(self) -> str:
         return repr(self._consumer).replace(AsyncConsumer.__name__, type(self).__name__, 1)
@@ -523,7 +538,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
 def _let_go(thread: LoopThread, consumer: AsyncConsumer[Any, Any] | AsyncQueue[Any, Any]) -> None:
     """Close a consumer that was garbage-collected. Its last record does not count as processed."""
-    if consumer._needs_closing:
+    if consumer._needs_closing and not thread.is_inherited:
         thread.begin(consumer._end())
 
 
@@ -859,7 +874,16 @@ class Queue(Surface, Generic[K, V]):
     def __init__(self, thread: LoopThread, queue: AsyncQueue[K, V]) -> None:
         self._thread = thread
         self._queue = queue
-        weakref.finalize(self, _let_go, thread, queue).atexit = False
+        self._finalizer = weakref.finalize(self, _let_go, thread, queue)
+        self._finalizer.atexit = False
+        forking.renew_in_children(self)
+
+    def _after_fork(self) -> None:
+        if _is_renewed(self._queue):
+            self._thread = NextThread.of(self)
+            self._finalizer.detach()
+            self._finalizer = weakref.finalize(self, _let_go, self._thread, self._queue)
+            self._finalizer.atexit = False
 
     def __repr__(self) -> str:
         return repr(self._queue).replace(AsyncQueue.__name__, type(self).__name__, 1)
@@ -902,11 +926,13 @@ class Queue(Surface, Generic[K, V]):
         Coroutines run on the event loop, and plain functions in threads. At the handler timeout, a coroutine
         is cancelled, but a thread is left running. If a handler calls sys.exit(), its job fails, the queue is
         closed, and this call raises the SystemExit.
+
+        After Ctrl-C, a cancellation or an error, it takes no more jobs, and waits for the running handlers to
+        settle theirs. A second Ctrl-C or cancellation ends it at once. Cancelled under asyncio, it gives
+        coroutines only a second.
         """
         function("handler", handler)
-        ending = self._thread.run(self._queue._run(lambda job: handler(Job(self._thread, job, self))))
-        if ending is not None:
-            raise ending
+        self._thread.run_to_end(self._queue.run(lambda job: handler(Job(self._thread, job, self))))
 
     def send(
         self,
@@ -1060,6 +1086,10 @@ class Client(Surface):
     Methods with a `consistency` argument accept the same levels as consumer().
     """
 
+    def _after_fork(self) -> None:
+        if _is_renewed(self._client):
+            self._thread = NextThread.of(self)
+
     def __repr__(self) -> str:
         return repr(self._client).replace(type(self._client).__name__, type(self).__name__, 1)
 
@@ -1086,6 +1116,7 @@ class Client(Surface):
         require_leader: bool = True,
         cluster: str | None = None,
         fast_wire: bool = True,
+        concurrent_serializers: bool = False,
         config: Mapping[str, Any] | None = None,
     ) -> None:
         """Create a client. It connects when its `with` block is entered, or in connect().
@@ -1101,6 +1132,8 @@ class Client(Surface):
         `require_leader`: if False, connect() accepts a node that knows no leader and can only serve reads.
         `cluster`: the expected cluster name; None accepts that of the first node that responds.
         `fast_wire`: if False, use only gRPC, even with nodes that offer the fast wire.
+        `concurrent_serializers`: if True, a blocking client's serializers and partitioners may run beside
+        those of other clients. By default, only one runs at a time in a process.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
         Raises UnknownOption, which suggests the closest valid name.
         """
@@ -1115,11 +1148,14 @@ class Client(Surface):
             require_leader=require_leader,
             cluster=cluster,
             fast_wire=fast_wire,
+            concurrent_serializers=concurrent_serializers,
             config=config,
         )
         self._thread = LoopThread.shared()
-        self._client._callback_lock = callback_lock()
+        is_concurrent = connection_of(self._client).options.concurrent_serializers
+        self._client._serializer_scope = serializer_scope(is_concurrent=is_concurrent)
         log_relay.install()
+        forking.renew_in_children(self)
 
     def connect(self) -> None:
         """Connect to a node that knows the leader, or to any node if `require_leader` is False.

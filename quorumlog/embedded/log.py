@@ -12,10 +12,10 @@ from typing import Final, Self
 
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.arguments import shown
-from quorumlog.client.base.callback_lock import callback_lock
+from quorumlog.client.base.callback_lock import serializer_scope
 from quorumlog.client.base.errors import DirectoryRefused, LogFailed, QuorumlogError, WrongType
 from quorumlog.client.base.log_relay import log_relay
-from quorumlog.client.base.loop_thread import LoopThread
+from quorumlog.client.base.loop_thread import LoopThread, refuse_gevent
 from quorumlog.client.base.surface import shorten
 from quorumlog.client.connection.connection import Connection, ConnectionOptions
 from quorumlog.client.sync import Client
@@ -168,9 +168,10 @@ class EmbeddedLog(Client):
         cluster: str | None,
         settings: Mapping[str, object] | None,
     ) -> None:
+        refuse_gevent("an embedded log")
         self._thread = LoopThread.shared()
         self._client = self._thread.run(_made(path, node_id, cluster, settings))
-        self._client._callback_lock = callback_lock()
+        self._client._serializer_scope = serializer_scope(is_concurrent=False)
         log_relay.install()
 
     def __enter__(self) -> Self:

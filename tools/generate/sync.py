@@ -88,7 +88,7 @@ def files() -> Files:
 
 def _class(template: Source, node: ast.ClassDef, twins: list[Source]) -> str:
     written = {method.name: method for method in node.body if isinstance(method, Method)}
-    own = [each for name, each in written.items() if name.startswith("__") and name != "__init__"]
+    own = [each for name, each in written.items() if name.startswith("_") and name != "__init__"]
     source, described = (template, node) if ast.get_docstring(node) else (twins[0], twins[0].twin)
     docstring = source.lines(described.body[0].lineno, described.body[0].end_lineno or 0)
     docstring = docstring if source is template else _blocking(docstring)

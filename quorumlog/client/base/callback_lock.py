@@ -1,8 +1,9 @@
 """Locks that let a blocking client use serializers and other callbacks that are not thread-safe.
 
-A thread that runs a callback takes a per-client lock and then a per-callback lock, since clients may share a
-callback. The event loop takes neither. While a callback waits for a client method, both locks are released,
-because that method may need to run another callback in a worker thread.
+A thread that runs a callback takes the lock of all serializers, or with `concurrent_serializers` that of its
+client. It then takes a per-callback lock, since clients may share a callback. The event loop takes neither.
+While a callback waits for a client method, both locks are released, because that method may need to run
+another callback in a worker thread.
 """
 
 from __future__ import annotations
@@ -13,29 +14,30 @@ import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from threading import RLock
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, TypeAlias, TypeVar, cast
+
+from quorumlog.client.base import forking
 
 _Callback = TypeVar("_Callback", bound=Callable[..., Any] | None)
 
 _STANDARD: Final = (None, str.encode, bytes.decode, json.loads)
 
 # Not weak containers, whose iteration and setdefault() are not thread-safe.
-_client_locks: set[weakref.ref[RLock]] = set()
-_function_locks: dict[object, weakref.ref[RLock]] = {}
+_Locks: TypeAlias = "dict[object, weakref.ref[RLock]]"
+_scope_locks: _Locks = {}
+_function_locks: _Locks = {}
+_EVERY_CLIENT: Final = object()
 
 
-def callback_lock() -> RLock:
-    """Return a new lock for the serializers and partitioners of one client."""
-    lock = RLock()
-    _client_locks.add(weakref.ref(lock, _client_locks.discard))
-    return lock
+def serializer_scope(*, is_concurrent: bool) -> object:
+    """Return the owner of the lock that a blocking client's serializers and partitioners take."""
+    return object() if is_concurrent else _EVERY_CLIENT
 
 
-def lock_of(function: object) -> RLock:
+def lock_of(function: object, locks: _Locks = _function_locks) -> RLock:
     """Return the lock that serializes calls to `function`. The function must outlive the lock."""
     owner = getattr(function, "__self__", None)  # each access to a method creates a new object
     key = id(function) if owner is None else (id(owner), getattr(function, "__name__", ""))
-    locks = _function_locks
 
     def discard(reference: weakref.ref[RLock]) -> None:
         if key in locks and locks[key] is reference:
@@ -56,14 +58,18 @@ def is_user_code(function: object) -> bool:
     return function not in _STANDARD
 
 
-def exclusive(function: _Callback, client_lock: RLock | None) -> _Callback:
-    """Wrap a callback so that one thread runs it at a time. Without `client_lock`, return it unchanged."""
-    if client_lock is None or not callable(function) or not is_user_code(function):
+def exclusive(function: _Callback, scope: object) -> _Callback:
+    """Wrap a callback so that no other of its scope runs beside it. Without a scope, return it unchanged."""
+    if scope is None or not callable(function) or not is_user_code(function):
         return function
-    own_lock = lock_of(function)
+    generation, locks = forking.generation(), (lock_of(scope, _scope_locks), lock_of(function))
 
     def call(*arguments: object) -> object:
-        with client_lock, own_lock:
+        nonlocal generation, locks
+        if generation != forking.generation():  # a thread of the parent may have held them
+            locks = lock_of(scope, _scope_locks), lock_of(function)
+            generation = forking.generation()
+        with locks[0], locks[1]:
             return function(*arguments)
 
     return cast("_Callback", call)
@@ -74,7 +80,7 @@ def callback_locks_released() -> Iterator[None]:
     """Release the callback locks that this thread holds, for the duration of the `with` block."""
     held = []
     try:
-        for reference in (*_client_locks.copy(), *_function_locks.copy().values()):
+        for reference in (*_scope_locks.copy().values(), *_function_locks.copy().values()):
             with suppress(RuntimeError):  # this thread does not hold it, or no longer
                 while (lock := reference()) is not None:
                     lock.release()
@@ -86,4 +92,5 @@ def callback_locks_released() -> Iterator[None]:
 
 
 if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_scope_locks.clear)
     os.register_at_fork(after_in_child=_function_locks.clear)

@@ -11,12 +11,14 @@ import threading
 import time
 import traceback
 import weakref
+from _queue import Empty, SimpleQueue  # gevent replaces that of `queue`
 from collections.abc import Callable
 from contextlib import suppress
-from queue import Empty, SimpleQueue
+from functools import partial
 from typing import Final
 
 from quorumlog.client.base.callback_lock import callback_locks_released
+from quorumlog.client.base.threads import start_thread
 
 _IDLE_S: Final = 1.0  # an idle thread exits after this time, so its owner need not stop it
 _POLL_S: Final = 0.5  # Python handles signals only when the main thread wakes up
@@ -85,7 +87,7 @@ class CallbackThread:
         if self._serving.locked():
             return
         try:
-            threading.Thread(target=self._serve, args=(_IDLE_S,), name=self._name, daemon=True).start()
+            start_thread(partial(self._serve, _IDLE_S), self._name)
         except RuntimeError:  # Python 3.12 starts no threads at exit, so the caller of wait() does the work
             if _may_wait():
                 self._serve(0.0)

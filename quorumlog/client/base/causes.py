@@ -6,35 +6,38 @@ CLOSED_BY_PEER = "connection closed by peer"
 TLS_FAILED = "TLS handshake failed"
 NOT_GRPC = "not a gRPC server"
 NO_PONG = "keepalive timeout"
-_SLOW_CONNECT = "connection timed out"
+SLOW_CONNECT = "connection timed out"
+NO_ADDRESS = "the name does not resolve"
+NO_FAST_WIRE = "the fast wire is unreachable, and gRPC cannot run in this process"
 
 # The request was never sent, so a write that failed this way was not applied.
 NEVER_SENT = (
     "connection refused",
-    "the name does not resolve",
+    NO_ADDRESS,
+    NO_FAST_WIRE,
     "no route to host",
     "network is unreachable",
     TLS_FAILED,
     NOT_GRPC,
     "no response to the handshake",
-    _SLOW_CONNECT,
+    SLOW_CONNECT,
 )
 # The attempt failed within a round trip, so retrying the same node is cheap.
-SEEN_AT_ONCE = (*(each for each in NEVER_SENT if each != _SLOW_CONNECT), CLOSED_BY_PEER, "connection reset")
+SEEN_AT_ONCE = (*(each for each in NEVER_SENT if each != SLOW_CONNECT), CLOSED_BY_PEER, "connection reset")
 # The node's machine or process did not respond at all.
 SILENT = (
     "no route to host",
     "network is unreachable",
     "no response to the handshake",
     "request timed out",
-    _SLOW_CONNECT,
+    SLOW_CONNECT,
     NO_PONG,
 )
 
 # gRPC distinguishes causes only in its message text. These phrases have been stable for years.
 _CAUSES = (
-    ("DNS resolution failed", "the name does not resolve"),
-    ("errors resolving", "the name does not resolve"),
+    ("DNS resolution failed", NO_ADDRESS),
+    ("errors resolving", NO_ADDRESS),
     ("Connection refused", "connection refused"),
     ("No route to host", "no route to host"),
     ("Network is unreachable", "network is unreachable"),
@@ -45,15 +48,15 @@ _CAUSES = (
     ("WRONG_VERSION_NUMBER", f"{TLS_FAILED}: the server uses plaintext"),
     ("CERTIFICATE_VERIFY_FAILED", f"{TLS_FAILED}: the server's certificate is not signed by the given CA"),
     ("Handshake read failed", "connection closed during the handshake"),  # a node that starts or stops, too
-    ("Handshake timed out", _SLOW_CONNECT),
-    ("handshaker shutdown", _SLOW_CONNECT),
+    ("Handshake timed out", SLOW_CONNECT),
+    ("handshaker shutdown", SLOW_CONNECT),
     ("handshake", TLS_FAILED),
     ("Trying to connect an http1.x server", f"{NOT_GRPC} (it speaks HTTP/1)"),
     ("Failed parsing HTTP/2", NOT_GRPC),
     ("before receiving SETTINGS", "no response to the handshake"),
     ("Method not found", "unknown method: not a quorumlog node, or an incompatible version"),
     ("Connect Failed", "cannot connect"),
-    ("Timeout occurred", _SLOW_CONNECT),
+    ("Timeout occurred", SLOW_CONNECT),
     ("Deadline Exceeded", "request timed out"),
     ("ping timeout", NO_PONG),
 )

@@ -617,13 +617,13 @@ class ClientClosed(QuorumlogError):
 
 
 class ForkedClient(ClientClosed):
-    """The client was created before the process forked, or gRPC cannot restart in the child."""
+    """The object belongs to the process before a fork, or a child that cannot use gRPC has no fast wire."""
 
     code = "FORKED_CLIENT"
 
 
 class WrongEventLoop(ClientClosed):
-    """An AsyncClient was used from a second event loop, or gevent prevents the client's loop from running."""
+    """An AsyncClient was used from a second event loop, or a feature cannot run under gevent."""
 
     code = "WRONG_EVENT_LOOP"
     default_hint = "create one AsyncClient per event loop, or use Client, which runs its own loop"

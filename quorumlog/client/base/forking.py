@@ -1,7 +1,8 @@
-"""Fork detection: raises ForkedClient where a forked child process would otherwise hang.
+"""What a forked child does with its parent's clients.
 
-A child inherits neither the event loop thread nor gRPC's threads, so it cannot use its parent's clients. If
-the parent has used gRPC, the child cannot use gRPC at all, even if every channel was closed before the fork.
+A child inherits neither the event loop thread nor gRPC's threads. Clients and producers therefore begin anew
+in it, with their options and without their records. Other objects raise ForkedClient where they would hang.
+If the parent has used grpcio, the child cannot, even if every channel was closed; see wire/link.py.
 
 gRPC's own fork handlers are disabled, unless the environment enables them. They can crash the child if a
 thread is inside gRPC during the fork, which is always the case with grpc.aio.
@@ -14,17 +15,36 @@ from __future__ import annotations
 
 import ctypes
 import os
-from weakref import WeakSet
+import time
+from typing import Final, Protocol
+from weakref import WeakSet, ref
 
 from quorumlog.client.base.errors import ForkedClient
 
-_HINT = "create clients after forking, or start processes with the spawn method of multiprocessing"
+_DISCOVERY_S: Final = 1.0
+_POLL_S: Final = 0.002
+
+
+class Owner(Protocol):
+    """A connection, which holds gRPC channels and calls."""
+
+    @property
+    def is_finding_nodes(self) -> bool:
+        """Whether another thread is about to learn the cluster's nodes."""
+
+
+class Renewable(Protocol):
+    """An object that keeps working in a forked child."""
+
+    def _after_fork(self) -> None:
+        """Drop the parent's state. It runs in the child's only thread, and must start nothing."""
 
 
 _generation = 0  # forks between the first process and this one
 _is_grpc_used = False  # this process has opened a channel
 _is_grpc_inherited = False  # an ancestor process has opened one
-_owners: WeakSet[object] = WeakSet()  # of channels and calls
+_owners: set[ref[Owner]] = set()  # not a WeakSet, whose iteration is not thread-safe
+_renewables: WeakSet[Renewable] = WeakSet()
 
 
 def generation() -> int:
@@ -35,33 +55,60 @@ def generation() -> int:
 def check_made_here(made_in: int, what: str) -> None:
     """Raise ForkedClient if the process has forked since `what` was created, at fork count `made_in`."""
     if made_in != _generation:
-        raise ForkedClient(f"the {what} was created before this process was forked", hint=_HINT)
+        hint = (
+            "only clients, producers and queues without a worker survive a fork; create others in the child"
+        )
+        raise ForkedClient(f"the {what} was created before this process was forked", hint=hint)
 
 
-def keep_in_children(owner: object) -> None:
-    """Prevent forked children from destroying `owner`, which holds gRPC channels or calls."""
-    _owners.add(owner)
+def keep_in_children(owner: Owner) -> None:
+    """Prevent forked children from destroying a connection."""
+    _owners.add(ref(owner, _owners.discard))
+
+
+def renew_in_children(renewable: Renewable) -> None:
+    """Have an object renewed in each forked child."""
+    _renewables.add(renewable)
+
+
+def leak(inherited: object) -> None:
+    """Keep an object of the parent alive, even while the interpreter ends, when a variable would not."""
+    ctypes.pythonapi.Py_IncRef(ctypes.py_object(inherited))
+
+
+def is_grpc_inherited() -> bool:
+    """Return whether an ancestor process has used grpcio, which then cannot work in this one."""
+    return _is_grpc_inherited
 
 
 def use_grpc() -> None:
-    """Record that this process uses gRPC. Raises ForkedClient if gRPC cannot work in it."""
+    """Record that this process uses grpcio. Raises ForkedClient if it cannot work here."""
     global _is_grpc_used
     if _is_grpc_inherited:
         raise ForkedClient(
             "this process was forked from one that had used a client, and gRPC cannot restart after a fork",
-            hint=_HINT,
+            hint="use the fast wire (`wire.listen` on the nodes), or use no client before the fork",
         )
     _is_grpc_used = True
+
+
+def wait_for_discovery() -> None:
+    """Let the child inherit all nodes, since its bootstrap servers may be gone when it first needs one."""
+    until_s = time.monotonic() + _DISCOVERY_S
+    for reference in _owners.copy():
+        while (owner := reference()) is not None and owner.is_finding_nodes and time.monotonic() < until_s:
+            time.sleep(_POLL_S)
 
 
 def _in_child() -> None:
     global _generation, _is_grpc_inherited
     _generation += 1
     _is_grpc_inherited = _is_grpc_inherited or _is_grpc_used
-    for owner in list(_owners):
-        # One reference that is never released. A variable would lose its own when the interpreter ends.
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(owner))
+    for reference in _owners.copy():
+        leak(reference())
     _owners.clear()
+    for renewable in list(_renewables):
+        renewable._after_fork()
 
 
 if hasattr(os, "register_at_fork"):

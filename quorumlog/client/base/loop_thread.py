@@ -7,12 +7,15 @@ import concurrent.futures
 import os
 import sys
 import threading
+import weakref
+from _queue import Empty, SimpleQueue  # gevent replaces that of `queue`
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context
+from functools import partial
 from io import FileIO
-from typing import Any, ClassVar, Final, Generic, TypeVar
+from typing import Any, ClassVar, Final, Generic, TypeVar, cast
 
 from quorumlog.client.base import forking
 from quorumlog.client.base.callback_lock import callback_locks_released
@@ -20,9 +23,8 @@ from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError, WrongEventLoop
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.surface import shorten
+from quorumlog.client.base.threads import patched_by_gevent, start_thread
 from quorumlog.proto.tasks import spawn
-
-_NEEDED = ("threading", "selectors", "queue")
 
 _ONE: Final = (1).to_bytes(8, sys.byteorder)
 
@@ -30,19 +32,16 @@ _Result = TypeVar("_Result")
 
 # Python handles signals only when the main thread wakes up.
 _RECHECK_S = 0.5
+_PARKING_S: Final = 1.0  # how long a fork waits for the loop
+_PARKED_S: Final = 10.0  # and the loop for a fork
 
 
-def refuse_gevent() -> None:
-    """Raise WrongEventLoop if gevent has replaced modules that the client needs."""
-    monkey = sys.modules.get("gevent.monkey")
-    replaced = [name for name in _NEEDED if monkey is not None and monkey.is_module_patched(name)]
-    if replaced:
+def refuse_gevent(what: str, alternative: str = "use a Client") -> None:
+    """Raise WrongEventLoop if gevent has replaced modules that `what` needs."""
+    if replaced := patched_by_gevent():
         raise WrongEventLoop(
-            f"gevent has monkey-patched {', '.join(replaced)}, which the client needs unpatched",
-            hint=(
-                "call gevent.monkey.patch_all(thread=False, select=False, queue=False), or use the client "
-                "in a separate process"
-            ),
+            f"gevent has monkey-patched {', '.join(replaced)}, which {what} needs unpatched",
+            hint=f"call gevent.monkey.patch_all(thread=False, select=False, queue=False), or {alternative}",
         )
 
 
@@ -82,6 +81,11 @@ def _acquired(ended: threading.Lock) -> bool:
         return True
     with callback_locks_released():  # the call may be waiting for one of them
         return ended.acquire(timeout=_RECHECK_S)
+
+
+def _wait(lock: threading.Lock) -> None:
+    while not lock.acquire(timeout=_RECHECK_S):
+        pass
 
 
 class _Call(Generic[_Result]):
@@ -140,39 +144,52 @@ class LoopThread:
 
     It is shared because grpc.aio works best with one loop per process. It starts with the first client and
     never stops: an idle loop costs nothing, and stopping it during a late callback could hang. A forked child
-    does not inherit the thread: older objects raise ForkedClient there, and new clients share a new thread.
+    does not inherit the thread: its clients and producers share a new one, and other objects raise
+    ForkedClient.
     """
 
     _shared: ClassVar[dict[int, LoopThread]] = {}  # by number, from 0 on; the last one is in use
+    _for_handlers: ClassVar[dict[int, LoopThread]] = {}
+    _forks: ClassVar[dict[int, SimpleQueue[None]]] = {}  # for which the loop is parked, by forking thread
 
-    def __init__(self) -> None:
-        refuse_gevent()
+    def __init__(self, *, is_for_handlers: bool = False) -> None:
         self._generation = forking.generation()
         # Not Thread.is_alive(): if a signal interrupts that call, a live thread appears to have ended.
         self._has_ended = False
-        self._loop = asyncio.new_event_loop()
-        self.waker = Waker(self._loop)
         self._interrupted: set[_Call[Any]] = set()  # calls that the loop has yet to cancel
-        self._thread = threading.Thread(target=self._run, name="quorumlog-client", daemon=True)
+        self._failure: OSError | None = None
+        self._started, self._ended = threading.Lock(), threading.Lock()
+        self._started.acquire()
+        self._ended.acquire()
+        log_relay.install()  # a new loop logs, and the caller may hold the logging lock
         try:
-            self._thread.start()
+            start_thread(partial(self._run, is_for_handlers), "quorumlog-client")
         except RuntimeError as error:  # Python 3.12 and later
             raise ClientClosed("cannot start a thread: the interpreter is shutting down") from error
-        self._ident = self._thread.ident
+        _wait(self._started)
+        if self._failure is not None:
+            raise self._failure
 
     @classmethod
     def shared(cls) -> LoopThread:
-        """Return this process's shared thread, starting it if necessary.
+        """Return this process's shared thread, starting it if necessary."""
+        return cls._running_in(cls._shared, is_for_handlers=False)
 
-        This takes no lock: Python 3.14 may raise KeyboardInterrupt after `with` has acquired a lock but
-        before its block begins, which would leak the lock.
-        """
+    @classmethod
+    def for_handlers(cls) -> LoopThread:
+        """Return the thread for the application's coroutines, which may share objects bound to one loop."""
+        return cls._running_in(cls._for_handlers, is_for_handlers=True)
+
+    @classmethod
+    def _running_in(cls, threads: dict[int, LoopThread], *, is_for_handlers: bool) -> LoopThread:
+        # No lock: Python 3.14 may raise KeyboardInterrupt after `with` has acquired one but before its block
+        # begins, which would leak the lock.
         while True:
-            number = len(cls._shared)
-            if number and not cls._shared[number - 1]._has_ended:
-                return cls._shared[number - 1]
-            made = cls()
-            if cls._shared.setdefault(number, made) is made:
+            number = len(threads)
+            if number and not threads[number - 1]._has_ended:
+                return threads[number - 1]
+            made = cls(is_for_handlers=is_for_handlers)
+            if threads.setdefault(number, made) is made:
                 return made
             made.stop()  # another thread was faster
 
@@ -183,7 +200,7 @@ class LoopThread:
 
     def check_process(self) -> None:
         """Raise ForkedClient in a forked child. Call this before taking a lock that may be inherited."""
-        forking.check_made_here(self._generation, "client")
+        forking.check_made_here(self._generation, "object")
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
@@ -236,6 +253,7 @@ class LoopThread:
     def run_to_end(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Run a coroutine that calls application code. After Ctrl-C, cancel it and wait for its cleanup.
 
+        A second Ctrl-C cancels it again, and does not wait.
         SystemExit from the coroutine is re-raised in the calling thread, so it cannot stop the shared loop.
         """
         tasks: list[asyncio.Task[Any]] = []
@@ -254,7 +272,10 @@ class LoopThread:
             if not tasks:
                 coroutine.close()
             elif not tasks[0].done():
-                self.call(asyncio.wait, tasks)
+                try:
+                    self.call(asyncio.wait, tasks)
+                finally:
+                    self.call_soon(tasks[0].cancel)
             raise
         finally:
             log_relay.flush()
@@ -273,7 +294,7 @@ class LoopThread:
 
     def _check_usable(self) -> None:
         """Raise ForkedClient or ClientClosed if the loop's thread is not running."""
-        forking.check_made_here(self._generation, "client")
+        forking.check_made_here(self._generation, "object")
         if sys.is_finalizing() or self._has_ended:
             raise ClientClosed("the interpreter is shutting down; close clients before the program exits")
         if threading.get_ident() == self._ident:
@@ -307,22 +328,56 @@ class LoopThread:
         """Start a coroutine on the loop without waiting for it."""
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
 
-    def call_soon(self, function: Callable[[], None]) -> None:
+    def call_soon(self, function: Callable[[], object]) -> None:
         """Schedule a function on the loop without waiting for it."""
         self._loop.call_soon_threadsafe(function)
 
     @classmethod
+    def _park(cls) -> None:
+        """Hold the loop during a fork. The child would inherit its locks, such as that of a lazy import."""
+        thread = cls._shared.get(len(cls._shared) - 1)
+        if thread is None or not thread.may_block:
+            return
+        forking.wait_for_discovery()
+        parked, forked = SimpleQueue[None](), SimpleQueue[None]()
+        cls._forks[threading.get_ident()] = forked
+
+        def park() -> None:
+            parked.put(None)
+            with suppress(Empty):
+                forked.get(timeout=_PARKED_S)
+
+        thread.call_soon(park)
+        with suppress(Empty):
+            parked.get(timeout=_PARKING_S)
+
+    @classmethod
+    def _unpark(cls) -> None:
+        if (forked := cls._forks.pop(threading.get_ident(), None)) is not None:
+            forked.put(None)
+
+    @classmethod
     def _forget_parent(cls) -> None:
         """Reset the shared thread in a forked child."""
-        cls._shared = {}
+        cls._shared, cls._for_handlers, cls._forks = {}, {}, {}
 
     def stop(self) -> None:
         """Stop the event loop and join its thread. Never call this on the instance from shared()."""
         self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join()
+        _wait(self._ended)
 
-    def _run(self) -> None:
+    def _run(self, is_for_handlers: bool) -> None:
         this_thread.is_shared_loop = True
+        try:
+            self._loop = asyncio.new_event_loop()  # here: gevent binds a selector to its thread
+            self.waker = Waker(self._loop)
+            self._ident = threading.get_ident()
+        except OSError as error:  # no free descriptor
+            self._failure = error
+            return
+        finally:
+            self._started.release()
+        this_thread.is_shared_loop = not is_for_handlers
         asyncio.set_event_loop(self._loop)
         try:
             self._loop.run_forever()
@@ -335,7 +390,28 @@ class LoopThread:
             self._loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
             self._loop.close()
             self.waker.close()
+            self._ended.release()
+
+
+class NextThread:
+    """Stands in for the `_thread` of a blocking object in a forked child, until the child first uses it."""
+
+    def __init__(self, owner: object) -> None:
+        self._owner = weakref.ref(owner)
+
+    def __getattr__(self, name: str) -> Any:
+        thread = LoopThread.shared()
+        if (owner := self._owner()) is not None:
+            setattr(owner, "_thread", thread)  # noqa: B010 - owners have no common type
+        return getattr(thread, name)
+
+    @classmethod
+    def of(cls, owner: object) -> LoopThread:
+        """Return a stand-in. A child that uses no client thus gets no thread and no descriptors."""
+        return cast("LoopThread", cls(owner))
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=LoopThread._forget_parent)
+    os.register_at_fork(
+        before=LoopThread._park, after_in_parent=LoopThread._unpark, after_in_child=LoopThread._forget_parent
+    )

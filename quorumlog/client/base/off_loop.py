@@ -5,12 +5,15 @@ asyncio.to_thread() is not used: a few slow calls would fill its executor, which
 
 from __future__ import annotations
 
+import asyncio
 import os
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar, cast
 
 from quorumlog.client.base.callback_thread import this_thread
-from quorumlog.client.base.handler_thread import HandlerThread
+from quorumlog.client.base.handler_thread import HandlerThread, Outcome, resolve
+from quorumlog.client.base.loop_thread import LoopThread
+from quorumlog.proto.tasks import spawn
 
 _Result = TypeVar("_Result")
 
@@ -36,11 +39,43 @@ async def off_loop(function: Callable[..., _Result], *arguments: object) -> _Res
         if outcome.done() and not outcome.cancelled() and len(_idle) < _IDLE_MAX:
             _idle.append(thread)
         else:
-            thread.stop(0.0)
+            thread.stop()
     if isinstance(error, Exception):
         raise error
     if error is not None:  # SystemExit or KeyboardInterrupt would stop the loop
         raise RuntimeError(f"a callback raised {error!r}") from error
+    return cast("_Result", result)
+
+
+async def awaited_off_loop(awaitable: Awaitable[_Result]) -> _Result:
+    """Await the application's coroutine: on the handlers' loop if this is the shared one, else directly.
+
+    A cancellation is passed on, and waits for the coroutine's cleanup. A second one does not wait.
+    """
+    if not this_thread.is_shared_loop:
+        return await awaitable
+    home, other = asyncio.get_running_loop(), LoopThread.for_handlers()
+    outcome: asyncio.Future[Outcome] = home.create_future()
+    tasks: list[asyncio.Task[None]] = []
+
+    async def run() -> None:
+        ended: Outcome
+        try:
+            ended = await awaitable, None
+        except BaseException as error:  # noqa: BLE001 - SystemExit would stop that loop
+            ended = None, error
+        home.call_soon_threadsafe(resolve, outcome, ended)
+
+    other.call_soon(lambda: tasks.append(spawn(run())))
+    try:
+        result, error = await asyncio.shield(outcome)
+    except asyncio.CancelledError:
+        other.call_soon(lambda: other.loop.call_soon(tasks[0].cancel))  # after the task's first step
+        result, error = await outcome
+        if error is None:
+            raise
+    if error is not None:
+        raise error
     return cast("_Result", result)
 
 

@@ -27,6 +27,11 @@ class Discovery:
         self._fetch_status = fetch_status
         self._externals: dict[str, str] = {}  # by node id
 
+    @property
+    def knows_any(self) -> bool:
+        """Whether a node has listed the members. Thread-safe."""
+        return bool(self._externals)
+
     def learn(self, status: service_pb2.StatusResponse, address: str = "") -> None:
         """Update the known nodes from a status response. `address` is the responder's, if it is known."""
         endpoints, is_trusted = self._endpoints, is_current(status)

@@ -14,6 +14,8 @@ import grpc.aio
 
 from quorumlog.client.base import forking
 from quorumlog.client.base.errors import UnknownOption
+from quorumlog.client.base.loop_thread import refuse_gevent
+from quorumlog.client.base.threads import patched_by_gevent
 from quorumlog.client.connection.tls import Stamp, Tls
 from quorumlog.client.grpc.credentials import credentials
 from quorumlog.client.grpc.methods import Methods
@@ -62,6 +64,17 @@ _RETIRING_S = 3600.0
 _RECHECK_S = 1.0
 
 FOR_CALLS: Final = 0  # the connection without streams: calls never wait behind them
+
+
+def can_use_grpc() -> bool:
+    """Return whether grpcio can run in this process."""
+    return not (forking.is_grpc_inherited() or patched_by_gevent())
+
+
+def use_grpc() -> None:
+    """Record that this process uses grpcio. Raises ForkedClient or WrongEventLoop if it cannot."""
+    refuse_gevent("gRPC", "use the fast wire (`wire.listen` on the nodes)")
+    forking.use_grpc()
 
 
 class StreamSlots:
@@ -156,7 +169,7 @@ class Channels:
     def _opened(self, address: str, number: int) -> Any:
         if self._open_channel is not None:
             return self._open_channel(address)
-        forking.use_grpc()
+        use_grpc()
         options = [*self._options, *(_CALL_OPTIONS if number == FOR_CALLS else _STREAM_OPTIONS)]
         if self._credentials is None:
             return grpc.aio.insecure_channel(address, options=options)

@@ -74,7 +74,7 @@ class GrpcLink:
         self, client_id: str, tls: Tls | None = None, open_channel: OpenChannel | None = None
     ) -> None:
         """Load the TLS credentials, if any. Raises UnknownOption if their files cannot be read."""
-        self._has_tls = tls is not None
+        self._tls = tls
         self._channels = Channels(f"{client_id} quorumlog-python", tls, open_channel)
         self._slots = StreamSlots()
         self._watch = SilenceWatch(self._channels, self._is_silent)
@@ -119,6 +119,12 @@ class GrpcLink:
         if isinstance(message, service_pb2.StatusResponse):
             self.learn(message)
         return Response(message, leader_of(await call.trailing_metadata()))
+
+    async def plain_status(self, target: Target, timeout_s: float) -> service_pb2.StatusResponse:
+        """Return a node's own status without using grpcio."""
+        from quorumlog.client.grpc.plain_status import plain_status  # few processes need h2
+
+        return await plain_status(self._dialled(target), self._tls, self._common, timeout_s)
 
     def learn(self, status: service_pb2.StatusResponse) -> None:
         """Record, from a status response, where each node accepts password and token logins."""
@@ -189,7 +195,7 @@ class GrpcLink:
         translated = from_rpc(error, address)
         if self._has_renewed(translated):
             return lost(address, translated.message)
-        if accepted and self._has_tls and isinstance(translated, errors.Unauthenticated):
+        if accepted and self._tls is not None and isinstance(translated, errors.Unauthenticated):
             self._channels.recheck_tls()  # it was good when the stream began
             return lost(address, translated.message)
         return translated

@@ -31,7 +31,9 @@ OnDelivery: TypeAlias = Callable[[QuorumlogError | None, RecordMetadata], None]
 class Undrained(Protocol):
     """Records that threads have submitted to a synchronous producer, but that are not yet in a batch."""
 
-    home: asyncio.AbstractEventLoop
+    @property
+    def home(self) -> asyncio.AbstractEventLoop:
+        """The loop that takes the records."""
 
     def __len__(self) -> int:
         """Return how many submitted records are not yet in a batch."""

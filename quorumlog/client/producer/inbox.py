@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias, cast, get_args
 
 from quorumlog.client.base.arguments import Headers
 from quorumlog.client.base.errors import ClientClosed
-from quorumlog.client.base.loop_thread import LoopThread
+from quorumlog.client.base.loop_thread import LoopThread, NextThread
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.connection.layout import PartitionCount
 from quorumlog.client.producer.batch import Batch
@@ -79,9 +79,8 @@ class Inbox:
     - A record is removed only after the producer has taken it over, so it always counts as pending.
     """
 
-    def __init__(self, thread: LoopThread, producer: AsyncProducer[Any, Any]) -> None:
-        self.home = thread.loop
-        self._thread = thread
+    def __init__(self, thread: LoopThread | None, producer: AsyncProducer[Any, Any]) -> None:
+        self._thread = thread or NextThread.of(self)
         self._producer = producer
         # The entries' fields, flattened. Tuples waiting here would add a quarter to submit()'s time in
         # garbage collection.
@@ -90,6 +89,11 @@ class Inbox:
         self._is_polled = False  # _poll() is scheduled
         self._tickets = itertools.count()
         self._receipts: Receipts | None = None  # made by a caller, dropped by drain()
+
+    @property
+    def home(self) -> asyncio.AbstractEventLoop:
+        """The loop that takes the records."""
+        return self._thread.loop
 
     def __len__(self) -> int:
         return len(self._entries) // _FIELDS

@@ -11,7 +11,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Generic
 
-from quorumlog.client.base import errors
+from quorumlog.client.base import errors, forking
 from quorumlog.client.base.arguments import HeadersArgument, function
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.metadata import RecordMetadata
@@ -49,8 +49,18 @@ class AsyncQueue(Surface, Generic[K, V]):
         options: QueueOptions,
         producer: Callable[[], AsyncProducer[bytes, bytes]],
     ) -> None:
-        self._connection = connection
         self._options = options
+        self._producer = producer
+        self._begin(connection)
+        forking.renew_in_children(self)
+
+    def _after_fork(self) -> None:
+        is_idle = self._membership is None and not (self._is_closed or self._starting.locked())
+        if is_idle and (connection := self._connection.in_child()):
+            self._begin(connection)
+
+    def _begin(self, connection: Connection) -> None:
+        self._connection, options = connection, self._options
         self._changed = asyncio.Event()
         deserializers: Deserializers[Any, Any] = Deserializers(
             options.key_deserializer, options.value_deserializer
@@ -61,7 +71,7 @@ class AsyncQueue(Surface, Generic[K, V]):
             Membership[QueueJobs], connection, options.in_group, options.join, jobs, wake
         )
         self._membership: Membership[QueueJobs] | None = None
-        self._sender = JobSender(connection, options, producer)
+        self._sender = JobSender(connection, options, self._producer)
         self._tracing = connection.tracing
         self._workers = Workers(self._next_job, self.close, options.concurrency, self._process)
         self._is_closed = False
@@ -82,6 +92,14 @@ class AsyncQueue(Surface, Generic[K, V]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self._is_closed = True
+        self._changed.set()
+        try:
+            await self._workers.stop()  # of a run() in another task or thread
+        finally:
+            await self._leave_block(error)
+
+    async def _leave_block(self, error: BaseException | None) -> None:
         jobs = None if self._membership is None else self._membership.holdings
         if isinstance(error, Exception) and jobs is not None:
             for place, offset in jobs.with_user:
@@ -163,10 +181,22 @@ class AsyncQueue(Surface, Generic[K, V]):
         Coroutines run on the event loop, and plain functions in threads. At the handler timeout, a coroutine
         is cancelled, but a thread is left running. If a handler calls sys.exit(), its job fails, the queue is
         closed, and this call raises the SystemExit.
+
+        After Ctrl-C, a cancellation or an error, it takes no more jobs, and waits for the running handlers to
+        settle theirs. A second Ctrl-C or cancellation ends it at once. Cancelled under asyncio, it gives
+        coroutines only a second.
         """
-        ending = await self._run(handler)
+        function("handler", handler)
+        self._check_open()
+        try:
+            ending = await self._workers.run(handler)
+        finally:
+            if self._is_closed:  # by a handler, or while they ran
+                await self._end()
         if ending is not None:
             raise ending
+        if not self._is_close_called:
+            self._check_open()
 
     async def send(
         self,
@@ -205,16 +235,6 @@ class AsyncQueue(Surface, Generic[K, V]):
             await self._end()
 
     # Internal.
-
-    async def _run(self, handler: Callable[[AsyncJob[K, V]], Any]) -> BaseException | None:
-        """Like run(), but return a SystemExit instead of raising it, which would stop the shared loop."""
-        function("handler", handler)
-        self._check_open()
-        try:
-            return await self._workers.run(handler)
-        finally:
-            if self._is_closed:  # by a handler, or while they ran
-                await self._end()
 
     def _ends_iteration(self, error: QuorumlogError) -> bool:
         """Return whether close() caused this error, so that the loop over jobs should end normally."""

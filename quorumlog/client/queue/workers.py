@@ -10,12 +10,16 @@ import asyncio
 import contextvars
 import inspect
 import logging
+import math
+import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError, background_failure
-from quorumlog.client.base.handler_thread import HandlerThread
+from quorumlog.client.base.handler_thread import GRACE_S, HandlerThread
+from quorumlog.client.base.off_loop import awaited_off_loop
 from quorumlog.client.connection.link import being_cancelled
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.proto.tasks import spawn
@@ -43,7 +47,8 @@ class _Slot:
     thread: HandlerThread = field(default_factory=HandlerThread)
     job: _AnyJob | None = None  # from the call of its handler until it is settled
     is_in_thread: bool = False
-    is_replaced: bool = False
+    is_last: bool = False  # it takes no further job
+    is_abandoned: bool = False  # a cancellation does not wait for its thread
 
 
 _Slots: TypeAlias = dict[asyncio.Task[None], _Slot]
@@ -85,13 +90,31 @@ class Workers:
                         raise background_failure("the queue", asyncio.CancelledError())
                     task.result()
                 self._replace_overdue(handler, slots, replaced)
+        except (Exception, asyncio.CancelledError) as error:
+            # A blocking client is cancelled only by Ctrl-C. Under asyncio, a timeout may be waiting.
+            is_hurried = isinstance(error, asyncio.CancelledError) and not this_thread.is_shared_loop
+            await self._finish(handler, slots, replaced, GRACE_S if is_hurried else math.inf)
+            raise
         finally:
-            try:
-                await _cancel(slots, replaced)
-            finally:
-                del self._runs[ended]
-                ended.set_result(None)
+            del self._runs[ended]
+            ended.set_result(None)
+            await _cancel(slots | replaced)
         return self._exit
+
+    async def _finish(self, handler: _Handler, slots: _Slots, replaced: _Slots, grace_s: float) -> None:
+        """Take no more jobs, and wait for the running handlers; for coroutines, at most `grace_s`."""
+        until_s = time.monotonic() + grace_s
+        while slots:
+            for task, slot in slots.items():
+                slot.is_last = True
+                is_late = not slot.is_in_thread and time.monotonic() >= until_s
+                if (slot.job is None or is_late) and not task.cancelling():
+                    task.cancel()
+            done, _ = await asyncio.wait(slots, timeout=_LOOK_S)
+            for task in done:
+                del slots[task]
+                _ = task.cancelled() or task.exception()  # the first error is already being raised
+            self._replace_overdue(handler, slots, replaced)
 
     async def stop(self) -> bool:
         """Stop taking jobs, and wait for running handlers. If a handler calls this, return False at once."""
@@ -114,7 +137,7 @@ class Workers:
             fate = "the handler's thread is left running" if slot.is_in_thread else "it was cancelled"
             log.warning("%r failed: the handler timed out, and %s", slot.job, fate)
             slot.job._time_out()
-            slot.is_replaced = True
+            slot.is_last = slot.is_abandoned = True
             if not slot.is_in_thread:
                 task.cancel()
             replaced[task] = slots.pop(task)
@@ -128,7 +151,7 @@ class Workers:
     async def _work(self, handler: _Handler, slot: _Slot) -> None:
         _works_for.set(self)
         try:
-            while not self._is_stopping and not slot.is_replaced:
+            while not self._is_stopping and not slot.is_last:
                 job = slot.job = await self._next_job()
                 if job is None:
                     if not any(each.job for slots in self._runs.values() for each in slots.values()):
@@ -143,12 +166,12 @@ class Workers:
             if not self._is_stopping:
                 raise
         finally:
-            slot.thread.stop(slot.job._left_s if slot.job is not None and slot.is_in_thread else 0.0)
+            slot.thread.stop()
 
     async def _do(self, handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException | None:
         """Run the handler, and ack or reject the job if the handler has not. Return its exception, if any."""
         raised = await _call(handler, job, slot)
-        if being_cancelled() and (raised is not None or slot.is_replaced):
+        if being_cancelled() and (raised is not None or slot.is_abandoned):
             raise asyncio.CancelledError
         if raised is not None:
             log.warning("%r failed: %r", job, raised)
@@ -169,11 +192,17 @@ async def _call(handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException |
         if inspect.iscoroutinefunction(handler):
             await handler(job)
             return None
-        slot.is_in_thread = True
-        result, raised = await slot.thread.call(handler, job)
+        slot.is_in_thread, outcome = True, slot.thread.call(handler, job)
+        try:
+            result, raised = await asyncio.shield(outcome)
+        except asyncio.CancelledError:  # such as of all tasks: the thread would run on, and die at exit
+            if slot.is_abandoned:
+                raise
+            slot.is_last = True
+            result, raised = await outcome
         slot.is_in_thread = False
-        if inspect.isawaitable(result):  # a partial, or an object that can be called
-            await result
+        if inspect.isawaitable(result):  # of a blocking queue, a partial, or an object that can be called
+            await awaited_off_loop(result)
     except GeneratorExit:  # this coroutine is being destroyed
         raise
     except BaseException as error:  # noqa: BLE001 - the caller decides
@@ -181,11 +210,12 @@ async def _call(handler: _Handler, job: _AnyJob, slot: _Slot) -> BaseException |
     return raised
 
 
-async def _cancel(slots: _Slots, replaced: _Slots) -> None:
-    """Cancel all worker tasks and wait for them, but only briefly for the timed-out ones in `replaced`."""
-    for task in [*slots, *replaced]:
-        if not task.cancelling():
+async def _cancel(slots: _Slots) -> None:
+    """Cancel worker tasks, and wait briefly for them."""
+    for task, slot in slots.items():
+        slot.is_last = slot.is_abandoned = True
+        if slot.is_in_thread or not task.cancelling():
             task.cancel()
-    await asyncio.gather(*slots, return_exceptions=True)
-    if replaced:
-        await asyncio.wait(replaced, timeout=_CLEAN_UP_S)
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())
+    if slots:
+        await asyncio.wait(slots, timeout=_CLEAN_UP_S)

@@ -18,6 +18,7 @@ from typing import Any, Final, Protocol
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import INT64_MAX
 from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.handler_thread import GRACE_S
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.transaction.content import Content
@@ -28,7 +29,6 @@ log = logging.getLogger("quorumlog.client")
 
 STEP_S: Final = 1.0  # between two commits: about this much work is repeated after a crash
 _LOOK_S: Final = 0.01  # between two checks for due work, so that fast handlers do not each pay for one
-_GRACE_S: Final = 1.0  # for the handlers in flight at a shutdown
 _LAST_STEP_S: Final = 5.0  # for the commit at a shutdown
 _REFUSALS: Final = errors.InvalidRequest, errors.PermissionDenied, errors.EncodingFailed
 
@@ -162,7 +162,7 @@ class BatchRun:
         await asyncio.wait([self._stopping])
 
     async def _last_step(self) -> None:
-        await asyncio.wait(self._workers, timeout=_GRACE_S)
+        await asyncio.wait(self._workers, timeout=GRACE_S)
         try:
             async with asyncio.timeout(_LAST_STEP_S):
                 await self._commit()

@@ -12,8 +12,10 @@ from dataclasses import dataclass
 from typing import Any, Final, Protocol, TypeAlias
 
 from quorumlog.client.base.arguments import HeadersArgument, Timestamp, callback, topic_name, whole_number
+from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.errors import EncodingFailed, QuorumlogError, RecordTooLarge
 from quorumlog.client.base.handler_thread import HandlerThread
+from quorumlog.client.base.off_loop import awaited_off_loop
 from quorumlog.client.base.records import Record
 from quorumlog.client.base.retries import Backoff
 from quorumlog.client.connection.link import being_cancelled
@@ -89,7 +91,7 @@ class Handling:
                 await BatchRun(processor, records, calls).run(self.concurrency)
         finally:
             for thread in calls.threads:
-                thread.stop(0.0)
+                thread.stop()
 
 
 class _Calls:
@@ -106,7 +108,8 @@ class _Calls:
         self._processing = _spans_of(processor)
         is_async = inspect.iscoroutinefunction
         is_awaited = is_async(how.handler) or is_async(type(how.handler).__call__)
-        self._call: Handler = how.handler if is_awaited else self._call_in_thread
+        awaited = self._call_off_loop if this_thread.is_shared_loop else how.handler
+        self._call: Handler = awaited if is_awaited else self._call_in_thread
 
     async def handle(self, record: _AnyRecord, is_over: Callable[[], bool]) -> Outcome | None:
         attempts = self._how.attempts
@@ -173,6 +176,9 @@ class _Calls:
             results.send(topic, record.value, record.key, [*record.headers, *headers])
         return Outcome(results._content, attempts, reason or "unknown", has_record=not unread)
 
+    async def _call_off_loop(self, record: _AnyRecord, results: Results) -> None:
+        await awaited_off_loop(self._how.handler(record, results))
+
     async def _call_in_thread(self, record: _AnyRecord, results: Results) -> None:
         if not self._idle:
             self._idle.append(HandlerThread())
@@ -185,7 +191,7 @@ class _Calls:
         if error is not None:
             raise error
         if inspect.isawaitable(returned):  # such as of a lambda that calls a coroutine function
-            await returned
+            await awaited_off_loop(returned)
 
 
 def _place(record: _AnyRecord) -> str:

@@ -3,6 +3,9 @@
 The first request to a node uses gRPC. A node advertises its fast wire address in its status, and the link
 connects to it in the background. Requests use gRPC until that succeeds, which may be never if a firewall
 allows only one port. Once it succeeds, gRPC streams report that they are superseded, and are reopened.
+
+In a forked child or under gevent, grpcio may be unusable. Then only that first request uses gRPC's protocol,
+without grpcio, and all others wait for the fast wire.
 """
 
 from __future__ import annotations
@@ -14,19 +17,24 @@ import time
 import weakref
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from copy import copy
 from functools import partial
 from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from quorumlog.client.base import errors, forking
+from quorumlog.client.base import causes, errors, forking
+from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.connection.dialling import dial, ssl_context
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Abandon, ProduceStream, Response, ResponseStream, lost
 from quorumlog.client.connection.tls import Tls, authorization_of
+from quorumlog.client.grpc.channels import can_use_grpc, use_grpc
 from quorumlog.client.grpc.link import GrpcLink, GrpcStream
 from quorumlog.client.grpc.methods import CALLS, STREAMS
 from quorumlog.client.wire.connection import ClientConnection
 from quorumlog.proto import service_pb2
+from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import BY_PATH, Method
 from quorumlog.proto.tasks import spawn
 from quorumlog.proto.wire.frames import VERSION
@@ -35,6 +43,7 @@ log = logging.getLogger("quorumlog.client")
 
 _DIAL_S: Final = 5.0  # with TLS four round trips, while records may fill the link
 _AGAIN_S: Final = 5.0  # the delay after a failed connection attempt
+_STARTING_S: Final = 1.0  # before a process without gRPC concludes that a node has no fast wire
 _LATE_S: Final = 0.2  # how long calls wait for the first connection that is being made
 
 
@@ -51,7 +60,8 @@ class WireLink:
         self._connections: dict[str, ClientConnection] = {}  # by address of the node
         self._dialling: dict[str, asyncio.Task[None]] = {}
         self._not_before_s: dict[str, float] = {}
-        self._is_closed = False
+        self._is_closed = self._has_connected = False
+        self._finding: dict[str, asyncio.Task[QuorumlogError | None]] = {}  # without grpcio
         self._suspect: Callable[[str, Abandon], None] = lambda address, abandon: None
         # The event loop keeps open sockets alive, so they would outlive a client that is never closed.
         weakref.finalize(self, _abort_all, self._connections, forking.generation()).atexit = False
@@ -69,7 +79,11 @@ class WireLink:
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         path, decode = CALLS[request.DESCRIPTOR.full_name]
         connection = self._connected(target.address)
-        if connection is None and (dialling := self._first_dial(target.address)) is not None:
+        if connection is None and not can_use_grpc():
+            deadline = Deadline.after(timeout_s)
+            connection = await self._without_grpc(target.address, timeout_s)
+            timeout_s = max(deadline.left_s, 0.001)
+        elif connection is None and (dialling := self._first_dial(target.address)) is not None:
             await asyncio.wait([dialling], timeout=min(timeout_s, _LATE_S))
             connection = self._connected(target.address)
         if connection is None or path not in BY_PATH:
@@ -79,6 +93,8 @@ class WireLink:
                 BY_PATH[path].number, request.SerializeToString(), timeout_s, no_forward=target.no_forward
             )
         except errors.Unauthenticated:  # the certificate has expired: gRPC looks for a newer one
+            if not can_use_grpc():
+                raise
             return await self._slow_call(target, request, timeout_s)
         return Response(self._read(target, decode(raw)), connection.leader)
 
@@ -110,7 +126,7 @@ class WireLink:
         """Open a group member's stream. It cannot move later, so it first tries to reach the fast wire."""
         decode = service_pb2.GroupMessage.FromString
         join = partial(self._open_both_ways, target, Method.JOIN_GROUP, decode, self._slow.open_join)
-        if not self._wires or self._connected(target.address) is not None:
+        if not self._wires or self._connected(target.address) is not None or not can_use_grpc():
             return join()
 
         async def join_after_dial() -> ProduceStream:
@@ -121,7 +137,7 @@ class WireLink:
 
     async def close(self) -> None:
         self._is_closed = True
-        for task in self._dialling.values():
+        for task in (*self._dialling.values(), *self._finding.values()):
             task.cancel()
         for connection in list(self._connections.values()):
             connection.close(errors.ClientClosed("the client was closed"))
@@ -191,19 +207,13 @@ class WireLink:
 
     async def _dial(self, address: str) -> None:
         wire, _ = self._wires[address]
-        host, _, port = wire.rpartition(":")
         connection = ClientConnection(address, self._hello(address), partial(_forget, self._connections))
         connection.on_silence = partial(_suspect, weakref.ref(self))
         try:
             async with asyncio.timeout(_DIAL_S):
-                await asyncio.get_running_loop().create_connection(
-                    lambda: connection,
-                    host.strip("[]"),
-                    int(port),
-                    ssl=_context(self._tls) if self._tls is not None else None,
-                )
+                await dial(lambda: connection, wire, ssl_context(self._tls))
                 await connection.wait_for_hello()
-            self._connections[address] = connection
+            self._connections[address], self._has_connected = connection, True
         except (OSError, ssl.SSLError, TimeoutError, errors.UnknownOption) as error:
             log.debug("%s: cannot connect to the fast wire at %s: %s", address, wire, error)
             self._not_before_s[address] = time.monotonic() + _AGAIN_S
@@ -212,6 +222,40 @@ class WireLink:
             # A cancelled dial may have connected. Its orderly TLS shutdown could outlast the event loop.
             if hasattr(connection, "transport") and self._connections.get(address) is not connection:
                 connection.transport.abort()
+
+    async def _without_grpc(self, address: str, timeout_s: float) -> ClientConnection:
+        """Wait for a node's fast wire. Raises QuorumlogError."""
+        if address not in self._finding:
+            self._finding[address] = task = spawn(self._find(address))
+            task.add_done_callback(lambda _: self._finding.pop(address))
+        finding = self._finding[address]
+        await asyncio.wait([finding], timeout=timeout_s)
+        if self._is_closed:
+            raise errors.ClientClosed("the client was closed")
+        if (connection := self._connections.get(address)) is not None and connection.is_open:
+            return connection
+        if finding.done() and not finding.cancelled() and (error := finding.result()) is not None:
+            raise copy(error)
+        raise _unreachable(address, causes.SLOW_CONNECT)
+
+    async def _find(self, address: str) -> QuorumlogError | None:
+        """Ask a node for its fast wire, and connect to that. Return the error, if any."""
+        try:
+            # A node that is starting or stopping may serve only one of its ports.
+            for delay_s in (0.0,) if self._has_connected else (0.0, _STARTING_S):
+                await asyncio.sleep(delay_s)
+                status = await self._slow.plain_status(Target(address), _DIAL_S)
+                self._not_before_s.pop(address, None)
+                self._learn(address, status)
+                if address in self._dialling:
+                    await asyncio.wait([self._dialling[address]])
+                if address in self._connections:
+                    return None
+            if not self._has_connected:
+                use_grpc()  # raises
+        except QuorumlogError as error:
+            return error
+        return _unreachable(address, causes.NO_FAST_WIRE)
 
     # Streams.
 
@@ -242,6 +286,12 @@ class WireLink:
         connection = self._connected(target.address)
         if connection is not None:
             return fast(connection)
+
+        async def wait_for_wire() -> ProduceStream:
+            return fast(await self._without_grpc(target.address, _DIAL_S))
+
+        if not can_use_grpc():
+            return LazyStream(target.address, wait_for_wire())
         dialling = self._first_dial(target.address)
         if dialling is None:
             return fall_back()
@@ -263,7 +313,9 @@ class LazyStream(ProduceStream):
         self._choosing: asyncio.Task[ProduceStream] = spawn(choosing)
 
     async def accepted(self) -> bool:
-        return await (await self._chosen()).accepted()
+        with suppress(QuorumlogError):  # read() raises it
+            return await (await self._chosen()).accepted()
+        return False
 
     async def read(self) -> Any | None:
         return await (await self._chosen()).read()
@@ -277,7 +329,9 @@ class LazyStream(ProduceStream):
         return chosen is not None and chosen.is_superseded()
 
     async def write(self, request: bytes) -> bool:
-        return await (await self._chosen()).write(request)
+        with suppress(QuorumlogError):  # read() raises it
+            return await (await self._chosen()).write(request)
+        return False
 
     @property
     def is_free(self) -> bool:
@@ -329,14 +383,5 @@ def _abort_all(connections: dict[str, ClientConnection], generation: int) -> Non
             connection.abort_threadsafe()
 
 
-def _context(tls: Tls) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the authority may be an intermediate
-    try:
-        context.load_verify_locations(tls.ca)
-        if tls.cert:
-            context.load_cert_chain(tls.cert, tls.key)
-    except OSError as error:  # the files are being replaced
-        raise errors.UnknownOption(f"tls: {error}") from error
-    return context
+def _unreachable(address: str, cause: str) -> QuorumlogError:
+    return errors.ConnectionFailed(cause, attempts=[errors.Attempt(address, cause)])

@@ -12,6 +12,7 @@ from importlib import metadata
 from quorumlog.client.admin.describe import ClusterStatus, NodeStatus, cluster_status, node_status
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.connection.dialling import dial
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Link
 from quorumlog.client.connection.tls import Tls
@@ -140,14 +141,11 @@ async def _closed(addresses: list[str]) -> frozenset[str]:
     """Return the addresses that accept no TCP connection from this machine."""
 
     async def is_open(address: str) -> bool:
-        host, _, port = address.rpartition(":")
         try:
-            _, writer = await asyncio.wait_for(
-                asyncio.open_connection(host.strip("[]"), int(port)), _ANSWER_S
-            )
+            transport = await asyncio.wait_for(dial(asyncio.Protocol, address), _ANSWER_S)
         except (OSError, ValueError):  # TimeoutError is an OSError
             return False
-        writer.transport.abort()
+        transport.abort()
         return True
 
     found = await asyncio.gather(*map(is_open, addresses))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from quorumlog.client import Client, UnknownGroup
+from tests.support.celery_broker import use_directory_broker
 from tests.support.docs.pages import DOCS, blocks
 from tests.support.nodes import NodeCluster, free_ports
 from tests.support.waiting import UNIT_S, eventually
@@ -22,27 +24,6 @@ from tests.support.waiting import UNIT_S, eventually
 UNITS = 90
 ORDERS = [b"order %02d" % number for number in range(12)]
 RECEIPTS = [b"paid: " + order for order in ORDERS]
-
-# Celery's own broker in a directory. Each child is replaced after three tasks: the parent forks again.
-CELERY_CONFIG = """
-import fcntl
-from kombu.transport.filesystem import Channel
-
-def locked(method):  # this broker may read a message's file before it is written
-    def call(*arguments, **named):
-        with open("broker.lock", "w") as lock:
-            fcntl.lockf(lock, fcntl.LOCK_EX)
-            return method(*arguments, **named)
-    return call
-
-Channel._put, Channel._get = locked(Channel._put), locked(Channel._get)
-broker_url = "filesystem://"
-broker_transport_options = {"data_folder_in": "broker", "data_folder_out": "broker", "polling_interval": 0.05}
-worker_max_tasks_per_child = 3
-worker_prefetch_multiplier = 100
-worker_proc_alive_timeout = 120
-worker_lost_wait = 120
-"""
 
 
 @pytest.fixture
@@ -93,6 +74,23 @@ def post(port: int, customer: int, order: bytes) -> tuple[int, int]:
     return answer["partition"], answer["offset"]
 
 
+def test_preloaded_gunicorn_workers_write(client: Client, tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+
+    def is_listening() -> bool:
+        with socket.socket() as probe:
+            return not probe.connect_ex(("127.0.0.1", port))
+
+    with running(
+        tmp_path, f"gunicorn --preload --workers 2 web:app --no-control-socket --bind 127.0.0.1:{port}"
+    ):
+        eventually(is_listening, "gunicorn listens", UNITS)
+        places = {post(port, 0, order): order for order in ORDERS}
+    assert {
+        (each.partition, each.offset): each.value for each in client.consumer("orders", end="latest")
+    } == places
+
+
 def test_fastapi_workers_share_a_group_and_leave_it(
     client: Client, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -120,8 +118,7 @@ def test_fastapi_ends_if_its_consumer_fails(
 
 
 def test_celery_children_share_a_group_while_they_are_replaced(client: Client, tmp_path: Path) -> None:
-    (tmp_path / "celeryconfig.py").write_text(CELERY_CONFIG)
-    (tmp_path / "broker").mkdir()
+    use_directory_broker(tmp_path)
     with running(tmp_path, "celery --app tasks --config celeryconfig worker --concurrency 2") as worker:
         eventually(lambda: len(readers(client)) == 2, "both children read", UNITS)
         first = readers(client)

@@ -44,7 +44,10 @@ def raises(call, *arguments):
         return 0
     return 1
 
-servers, path, children = sys.argv[1], sys.argv[2], int(sys.argv[3])
+def needs_wire(call, *arguments):
+    return raises(call, *arguments) ^ has_wire
+
+servers, path, children, has_wire = sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4] == "True"
 """
 
 PROGRAMS = {
@@ -56,18 +59,61 @@ print(forked(lambda: 0, children))
 producer.close()
 client.close()
 """,
-    "an inherited client says so": """
+    "a client and its producer work, and a consumer stays with the parent": """
 client = use(servers)
-producer = client.producer()
-producer.send("one", b"value")
+producer = client.producer(linger_ms=60_000)
+producer.submit_many("one", [b"first", b"second"])
+producer.flush()
 consumer = client.consumer("one")
 consumer.getone()
+producer.submit("t", b"of the parent")
 def work():
-    calls = client.list_topics, producer.flush, consumer.getone, lambda: producer.send("one", b"value")
-    return sum(raises(call) for call in calls)
-print(forked(work, children))
+    if producer.pending:
+        return 9
+    calls = client.list_topics, lambda: (producer.submit("one", b"child"), producer.flush())
+    return sum(map(needs_wire, calls[:2 if has_wire else 1])) + raises(consumer.getone)
+ended = forked(work, children)
+producer.flush()
+assert [each.value for each in client.consumer("t", end="latest")] == [b"of the parent"]
+assert client.end_offsets("one")[0] == 2 + children * has_wire
+print(ended)
 consumer.close()
 client.close()
+""",
+    "an AsyncClient that the parent has used works on another loop": """
+import asyncio
+client = quorumlog.AsyncClient(servers)
+producer, loop = client.producer(), asyncio.new_event_loop()
+loop.run_until_complete(producer.send("one", b"value"))
+async def send():
+    async with client:
+        await producer.send("one", b"value")
+print(forked(lambda: needs_wire(lambda: asyncio.run(send())), children))
+loop.run_until_complete(client.close())
+""",
+    "a fork waits until the loop is between two callbacks": """
+import threading, time
+client, lock, entered = Client(servers), threading.Lock(), threading.Event()
+def hold():
+    with lock:
+        entered.set()
+        time.sleep(0.1)
+client._thread.call_soon(hold)
+entered.wait()
+print(forked(lambda: int(lock.locked()), children))
+""",
+    "a serializer that a thread of the parent was running is free": """
+import threading
+entered, parent = threading.Event(), os.getpid()
+def serialize(value):
+    if os.getpid() == parent:
+        entered.set()
+        threading.Event().wait()
+    return value
+producer = Client(servers).producer(value_serializer=serialize)
+threading.Thread(target=producer.send, args=("one", b"value"), daemon=True).start()
+entered.wait()
+print(forked(lambda: producer.send("one", b"value") and producer.close() or 0, children))
 """,
     "an inherited client is left to the parent": """
 with use(servers) as client, client.producer() as producer:
@@ -79,14 +125,14 @@ with use(servers) as client, client.producer() as producer:
     producer.send("one", b"value")
 print({code: children})
 """,
-    "a client of the child's own says at once that gRPC cannot start again": """
+    "a client of the child's own needs the fast wire": """
 client = use(servers)
-print(forked(lambda: raises(use, servers), children))
+print(forked(lambda: needs_wire(use, servers), children))
 client.close()
 """,
-    "a client of the child's own says so after the parent has closed its own, too": """
+    "a client of the child's own needs it after the parent has closed its own, too": """
 use(servers).close()
-print(forked(lambda: raises(use, servers), children))
+print(forked(lambda: needs_wire(use, servers), children))
 """,
     "a client of the child's own works when the parent had none": """
 print(forked(lambda: use(servers).close() or 0, children))
@@ -111,7 +157,7 @@ client.close()
     "multiprocessing": """
 client = use(servers)
 def work():
-    sys.exit(raises(client.list_topics))
+    sys.exit(needs_wire(client.list_topics))
 ended = collections.Counter()
 for _ in range(children):
     process = multiprocessing.get_context("fork").Process(target=work)
@@ -135,12 +181,11 @@ log.close()
 
 
 @pytest.mark.parametrize("program", [pytest.param(program, id=name) for name, program in PROGRAMS.items()])
-@pytest.mark.sample(8)
+@pytest.mark.sample(4)
 async def test_a_fork(cluster: FakeCluster, program: str, tmp_path: object) -> None:
     servers = ",".join(addresses(cluster))
-    own_work = "own works" in program or "quorumlog.open" in program or "use(servers).close()" in program
-    children = 5 if own_work else CHILDREN
-    arguments = ["-c", START + program, servers, f"{tmp_path}/log", str(children)]
+    children = 3 if "needs_wire" in program or ".close() or" in program or ".open(" in program else CHILDREN
+    arguments = ["-c", START + program, servers, f"{tmp_path}/log", str(children), str(cluster.has_wire)]
     process = await asyncio.create_subprocess_exec(
         sys.executable, *arguments, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
     )

@@ -5,7 +5,7 @@ import logging
 import subprocess
 import sys
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -113,16 +113,50 @@ def test_the_loop_serves_requests_during_a_callback(log, use, option):
     assert entered == returned != []
 
 
-def test_a_blocked_serializer_does_not_delay_another_client(log, tmp_path):
+@pytest.mark.parametrize("is_concurrent", [False, True])
+def test_a_blocked_serializer_delays_only_other_serializers(log, distant, is_concurrent):
     gate = Gate()
-    with quorumlog.open(tmp_path / "other") as other, ThreadPoolExecutor() as pool:
-        other.create_topic("t")
+    other = quorumlog.Client(addresses(distant), concurrent_serializers=is_concurrent)
+    with other, ThreadPoolExecutor() as pool:
         blocked = pool.submit(log.producer(value_serializer=gate).send, "t", b"v")
         assert gate.reached.wait(10 * UNIT_S)
-        other.producer(value_serializer=lambda value: value).send_many("t", [b"v"])
+        other.producer().send_many("t", [b"v"])
         log.producer().send_many("t", [b"v"])
+        second = pool.submit(other.producer(value_serializer=lambda value: value).send, "t", b"v")
+        assert bool(wait([second], 10 * UNIT_S if is_concurrent else 0.1).done) == is_concurrent
         gate.opened.set()
         assert blocked.result().offset == 5
+        assert second.result().topic == "t"
+
+
+def run_queue(log, callback):
+    with log.queue("t", group="g", idle_ms=50) as queue:
+        queue.run(callback)
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        run_queue,
+        lambda log, callback: log.process("t", group="g", handler=callback, idle_ms=50),
+        lambda log, callback: log.process("t", group="g", handler=lambda *x: callback(*x), idle_ms=50),
+        lambda log, callback: consume(log, on_assigned=callback),
+    ],
+)
+def test_the_loop_serves_requests_while_a_coroutine_blocks(log, use):
+    gate = Gate()
+
+    async def callback(*given):
+        gate(*given)
+
+    with ThreadPoolExecutor() as pool:
+        using = pool.submit(use, log, callback)
+        assert gate.reached.wait(10 * UNIT_S)
+        try:
+            assert pool.submit(log.describe_topic, "t").result(5 * UNIT_S).records == 4
+        finally:
+            gate.opened.set()
+        using.result()
 
 
 @pytest.mark.parametrize("call", ["result", "flush", "close", "close_client"])

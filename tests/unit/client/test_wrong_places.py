@@ -7,7 +7,6 @@ import gc
 import subprocess
 import sys
 import threading
-import types
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -17,7 +16,6 @@ import pytest
 import quorumlog
 from quorumlog.client import AsyncClient, Client
 from quorumlog.client.base import errors
-from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.node.observe.host import open_descriptors
 from quorumlog.storage import descriptor_reserve
 from tests.support.fake_node import FakeCluster
@@ -76,16 +74,23 @@ async def test_a_client_whose_loop_has_ended_can_be_closed_on_another(distant: F
         await made[0].list_topics()
 
 
-@pytest.mark.parametrize("replaced", ["threading", "selectors", "queue"])
-async def test_gevent_is_refused_at_once(monkeypatch: pytest.MonkeyPatch, replaced: str) -> None:
-    """A stand-in for gevent.monkey: what matters is that it is asked."""
-    monkey = types.ModuleType("gevent.monkey")
-    monkey.is_module_patched = lambda name: name == replaced  # type: ignore[attr-defined]
-    monkeypatch.setitem(sys.modules, "gevent.monkey", monkey)
-    with pytest.raises(errors.WrongEventLoop, match=f"gevent has monkey-patched {replaced}"):
-        LoopThread()
-    with pytest.raises(errors.WrongEventLoop, match=f"gevent has monkey-patched {replaced}"):
-        await AsyncClient("127.0.0.1:1").connect()
+@pytest.mark.slow
+def test_under_gevent_only_a_client_with_the_fast_wire_works(distant: FakeCluster, tmp_path) -> None:
+    program = """
+from gevent import monkey; monkey.patch_all()
+import asyncio, sys, pytest, quorumlog
+servers, path = sys.argv[1:]
+with quorumlog.Client(servers) as client:
+    client.list_topics()
+for refused in (
+    quorumlog.Client(servers, fast_wire=False).list_topics,
+    lambda: asyncio.run(quorumlog.AsyncClient(servers).connect()),
+    lambda: quorumlog.open(path),
+):
+    pytest.raises(quorumlog.WrongEventLoop, refused)
+"""
+    command = [sys.executable, "-c", program, addresses(distant)[0], tmp_path / "log"]
+    subprocess.run(command, check=True, timeout=30 * UNIT_S)
 
 
 def test_after_the_interpreter_began_to_end_it_says_so(distant: FakeCluster) -> None:

@@ -9,12 +9,13 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
+from random import Random
 from typing import Any, Final, TypeVar
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.client.base.off_loop import off_loop
+from quorumlog.client.base.off_loop import awaited_off_loop, off_loop
 from quorumlog.client.base.retries import Backoff, Retry
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
@@ -182,7 +183,7 @@ class MemberPartitions:
         self._committed |= {partition: assignment.offset for partition, assignment in assignments.items()}
         await self._call(self.options.on_assigned, assignments)
         # The callback may have been slow: some partitions may have been lost or reassigned since.
-        self._reading.start(_kept(assignments, self._assignments))
+        self._reading.start(_in_turn(_kept(assignments, self._assignments), assignments))
         self._wake()
 
     async def _claim(self, store: OffsetStore, assignments: Mapping[TopicPartition, _Assignment]) -> bool:
@@ -195,7 +196,7 @@ class MemberPartitions:
         while True:
             try:
                 if inspect.iscoroutinefunction(store.claim):
-                    stored = await store.claim(self.options.group, claims)
+                    stored = await awaited_off_loop(store.claim(self.options.group, claims))
                 elif this_thread.is_shared_loop:
                     stored = await off_loop(store.claim, self.options.group, claims)
                 else:
@@ -294,7 +295,7 @@ class MemberPartitions:
             try:
                 called = await off_loop(callback, chosen)
                 if inspect.isawaitable(called):
-                    await called
+                    await awaited_off_loop(called)
             except Exception:
                 log.exception("a rebalance callback of group %s failed", self.options.group)
 
@@ -556,6 +557,16 @@ class MemberPartitions:
 def places(given: service_pb2.PartitionsGiven) -> list[TopicPartition]:
     """Return the topic partitions that an assignment or revocation message lists."""
     return [TopicPartition(each.topic, each.partition) for each in given.partitions]
+
+
+def _in_turn(
+    partitions: Iterable[TopicPartition], assignments: Mapping[TopicPartition, _Assignment]
+) -> list[TopicPartition]:
+    """Return an order that changes with the group's progress, so that short runs begin at each partition."""
+    ordered = list(partitions)
+    if progress := sum(each.offset for each in assignments.values()):
+        Random(progress).shuffle(ordered)
+    return ordered
 
 
 def _kept(

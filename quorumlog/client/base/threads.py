@@ -1,0 +1,28 @@
+"""Starts the client's threads. They are threads of the operating system even under gevent.
+
+An event loop in a greenlet would count as running in all other greenlets, and a blocked one would stop them.
+Callers wait on a `threading.Lock()`, so under gevent only their own greenlet waits.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable
+from typing import Final
+
+_NEEDED: Final = ("threading", "selectors", "queue")  # by grpcio and by the embedded log
+
+
+def patched_by_gevent() -> list[str]:
+    """Return the modules that gevent has replaced and without which grpcio cannot run."""
+    monkey = sys.modules.get("gevent.monkey")
+    return [name for name in _NEEDED if monkey is not None and monkey.is_module_patched(name)]
+
+
+def start_thread(run: Callable[[], object], name: str) -> None:
+    """Start a daemon thread. Raises RuntimeError at exit, in Python 3.12 and later."""
+    if "threading" in patched_by_gevent():
+        sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(run, ())
+    else:
+        threading.Thread(target=run, name=name, daemon=True).start()
