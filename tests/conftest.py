@@ -20,7 +20,8 @@ from quorumlog.client.base.log_relay import log_relay
 from quorumlog.proto.invariants import enforce
 from quorumlog.raft import loop_guard
 from quorumlog.storage.files import SYNC_CHECKS
-from tests.support.compose import build_image, compose_command
+from quorumlog.testing.compose import compose_command
+from tests.support.compose import build_image
 from tests.support.nodes import NodeCluster
 from tests.support.object_store import WEED, Seaweed
 

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 from quorumlog.client.admin.describe import NodeStatus
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.local.cluster import ProcessCluster
-from quorumlog.local.process import NodeProcess
+from quorumlog.client.connection.tls import Tls
 
 SETTLED_S = 30.0  # an election takes less than a second if the machine is not busy
 _POLL_S = 0.02
@@ -22,6 +21,34 @@ Statuses = dict[str, NodeStatus]
 _Result = TypeVar("_Result")
 
 
+class Node(Protocol):
+    """A node's process or container."""
+
+    @property
+    def node_id(self) -> str: ...
+    @property
+    def client_address(self) -> str: ...
+    @property
+    def is_running(self) -> bool: ...
+    @property
+    def is_paused(self) -> bool: ...
+
+    def check(self) -> None:
+        """Raise an error if the node has exited unexpectedly."""
+
+
+class Nodes(Protocol):
+    """All nodes of a cluster."""
+
+    @property
+    def servers(self) -> Sequence[str]: ...
+    @property
+    def tls(self) -> Tls | None: ...
+    def __iter__(self) -> Iterator[Node]: ...
+    def __len__(self) -> int: ...
+    def __getitem__(self, node_id: str, /) -> Node: ...
+
+
 class ClusterObserver:
     """Requests each node's status from the node itself. Use it with `async with`.
 
@@ -29,7 +56,7 @@ class ClusterObserver:
     with the statuses seen last, and NodeEnded if a node has exited unexpectedly.
     """
 
-    def __init__(self, cluster: ProcessCluster) -> None:
+    def __init__(self, cluster: Nodes) -> None:
         self._cluster = cluster
         self.removed: set[str] = set()  # the ids of nodes that are no longer members
         self.client = AsyncClient(
@@ -75,11 +102,11 @@ class ClusterObserver:
         seen = await asyncio.gather(*(self._status(node) for node in self._responsive()))
         return {status.node_id: status for status in seen if status is not None}
 
-    def _responsive(self) -> list[NodeProcess]:
+    def _responsive(self) -> list[Node]:
         members = (node for node in self._cluster if node.node_id not in self.removed)
         return [node for node in members if node.is_running and not node.is_paused]
 
-    async def _status(self, node: NodeProcess) -> NodeStatus | None:
+    async def _status(self, node: Node) -> NodeStatus | None:
         with suppress(QuorumlogError, TimeoutError):
             async with asyncio.timeout(_ATTEMPT_MS / 1000):
                 status = await self.client.status(local=True, node=node.client_address)

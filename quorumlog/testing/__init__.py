@@ -8,7 +8,9 @@ They are installed with quorumlog, and pytest finds them without an import:
     quorumlog_kafka       one node process for Kafka clients; quorumlog_kafka_cluster: three, with the faults
 
     plugin.py       the fixtures
+    base.py         Cluster: the clients, topics and waits of both back ends
     cluster.py      LocalCluster: node processes with fault injection
+    compose.py      ComposeCluster: the same on containers, which containers.py controls
     kafka.py        KafkaCluster: a LocalCluster with Kafka listeners
     relay.py        Relay: a TCP proxy that injects network faults between the nodes
     disk.py         DiskFaults: the simulated faults of one node's disk

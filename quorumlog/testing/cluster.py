@@ -2,27 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
-import itertools
 import math
 import os
-import secrets
 import shutil
 import sys
-from collections.abc import Coroutine, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
-from quorumlog.client import AsyncClient, Client, QuorumlogError, Tls, Unavailable, UnknownTopic
-from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.local.addresses import free_addresses, with_kafka
 from quorumlog.local.cluster import STOP_TIMEOUT_S, ProcessCluster
-from quorumlog.local.observer import SETTLED_S, ClusterObserver
 from quorumlog.local.process import NodeEnded
+from quorumlog.testing.base import Cluster
 from quorumlog.testing.disk import DiskFaults
 from quorumlog.testing.relay import Relay
 
@@ -33,10 +26,8 @@ _OWN_SETTINGS: Final = (
     *(f"tls.{file}" for file in ("certificate", "key", "authority")),
 )
 
-_Result = TypeVar("_Result")
 
-
-class LocalCluster:
+class LocalCluster(Cluster):
     """A cluster of local node processes with fault injection. Leaving its `with` block ends them all.
 
         def test_failover(quorumlog_cluster):
@@ -55,6 +46,8 @@ class LocalCluster:
     - leader() and caught_up() are coroutines, and their wait_* versions block. Any thread may call either. On
       a timeout, they raise TimeoutError with the last status of the nodes.
     """
+
+    _nodes: ProcessCluster
 
     def __init__(
         self,
@@ -80,12 +73,8 @@ class LocalCluster:
             for key, value in (settings or {}).items()
         }
         self._nodes = self._new_nodes()
-        self._thread = LoopThread()  # its own: a test that blocks its event loop must not stop the relay
+        super().__init__()
         self._relay: Relay | None = None
-        self._observer: ClusterObserver | None = None
-        self._clients: list[Client] = []
-        self._topics: list[str] = []
-        self._numbers = itertools.count(1)
 
     def __enter__(self) -> Self:
         try:
@@ -97,91 +86,22 @@ class LocalCluster:
             raise
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._end()
-
-    def reset(self) -> None:
-        """Undo all faults, close the clients and delete the topics. The fixture does so after each test."""
+    def _repair(self) -> None:
         self.heal()
         for node in self._nodes:
             self.repair_disk(node.node_id)
             if node.is_paused:
                 self.resume(node.node_id)
-        clients, self._clients = self._clients, []
-        for client in clients:
-            with suppress(QuorumlogError):  # checking deliveries is the test's task
-                client.close()
+        self._close_clients()
         if ended := [node.node_id for node in self._nodes if not node.is_running]:
             self.start(*ended)
         self.wait_leader()
         for node_id in sorted(self._observing().removed):
             self.rejoin(node_id)
-        topics, self._topics = self._topics, []
-        self._thread.run(self._delete(topics))
-
-    # Clients and topics.
-
-    @property
-    def node_ids(self) -> Sequence[str]:
-        """The ids of all nodes, running or not."""
-        return tuple(node.node_id for node in self._nodes)
-
-    @property
-    def servers(self) -> str:
-        """The client addresses of all nodes, in the form of `bootstrap_servers`."""
-        return ",".join(self._nodes.servers)
-
-    @property
-    def tls(self) -> Tls | None:
-        """The `ca`, `cert` and `key` files of a client named `local`, with all roles; None without TLS."""
-        return self._nodes.tls
-
-    def address(self, node_id: str) -> str:
-        """Return the client address of one node."""
-        return self._nodes[node_id].client_address
 
     def http_address(self, node_id: str) -> str:
         """Return the address of one node's web page and metrics."""
         return self._nodes[node_id].addresses.http
-
-    def client(self) -> Client:
-        """Return a connected client. The fixture closes it after the test, if the test does not."""
-        client = Client(self.servers, tls=self.tls)
-        client.connect()
-        self._clients.append(client)
-        return client
-
-    def async_client(self) -> AsyncClient:
-        """Return an AsyncClient that is not yet connected; use it with `async with`."""
-        return AsyncClient(self.servers, tls=self.tls)
-
-    def topic(self, name: str = "topic", partitions: int = 1) -> str:
-        """Create a topic for this test, and return its name: `name` with a unique suffix."""
-        # Not from `random`, which a test suite may seed.
-        unique = f"{name}-{next(self._numbers)}-{secrets.token_hex(4)}"
-        self._thread.run(self._observing().client.create_topic(unique, partitions))
-        self._topics.append(unique)
-        return unique
-
-    # Waiting.
-
-    async def leader(self, timeout_s: float = SETTLED_S) -> str:
-        """Wait until a majority follows one leader, and return its node id."""
-        return await self._awaited(self._leader(timeout_s))
-
-    def wait_leader(self, timeout_s: float = SETTLED_S) -> str:
-        """Block until a majority follows one leader, and return its node id."""
-        return self._thread.run(self._leader(timeout_s))
-
-    async def caught_up(self, timeout_s: float = SETTLED_S) -> None:
-        """Wait until every running, unpaused node has applied all entries that are committed now."""
-        await self._awaited(self._caught_up(timeout_s))
-
-    def wait_caught_up(self, timeout_s: float = SETTLED_S) -> None:
-        """Block until every running, unpaused node has applied all entries that are committed now."""
-        self._thread.run(self._caught_up(timeout_s))
 
     # Faults.
 
@@ -214,13 +134,7 @@ class LocalCluster:
 
         Nodes that are in none of the groups form one more group. This call clears earlier network faults.
         """
-        sides = [set(group) for group in groups]
-        named = set().union(*sides)
-        self._check_nodes(*named)
-        sides.append(set(self.node_ids) - named)
-        links = [
-            (one, other) for side in sides for one in side for other in self.node_ids if other not in side
-        ]
+        links = self._links_between(groups)
         self._obey({"heal": True, "links": links, "shape": {"hold": True}})
 
     def isolate(self, node_id: str) -> None:
@@ -299,16 +213,6 @@ class LocalCluster:
         node = self._nodes["n1"]
         build(known(node.own_settings() | self._nodes.settings_of(node.node_id), "settings"))
 
-    def _check_nodes(self, *node_ids: str) -> None:
-        if unknown := set(node_ids) - set(self.node_ids):
-            raise ValueError(
-                f"unknown nodes: {', '.join(sorted(unknown))}; expected {', '.join(self.node_ids)}"
-            )
-
-    def _links_of(self, node_id: str) -> list[tuple[str, ...]]:
-        self._check_nodes(node_id)
-        return [link for link in itertools.permutations(self.node_ids, 2) if node_id in link]
-
     def _disk_faults(self, node_id: str) -> Path:
         self._check_nodes(node_id)
         return self._directory.absolute() / f"{node_id}.disk.json"
@@ -339,9 +243,6 @@ class LocalCluster:
         assert self._relay is not None, "the cluster is not running: use it in a `with` block"
         self._thread.run(self._relay.obey(command))
 
-    async def _awaited(self, coroutine: Coroutine[Any, Any, _Result]) -> _Result:
-        return await asyncio.wrap_future(self._thread.begin(coroutine))
-
     async def _start(self, *node_ids: str) -> None:
         # On this thread, since the kernel kills a node when the thread that started it ends.
         self._nodes.start(*node_ids)
@@ -353,34 +254,10 @@ class LocalCluster:
         for node in self._nodes:
             await self._relay.serve(node.node_id, node.addresses.relay, node.peer_address)
 
-    def _observing(self) -> ClusterObserver:
-        self._observer = self._observer or ClusterObserver(self._nodes)
-        return self._observer
-
-    async def _leader(self, timeout_s: float) -> str:
-        return (await self._observing().leader(timeout_s)).node_id
-
-    async def _caught_up(self, timeout_s: float) -> None:
-        await self._observing().caught_up(timeout_s)
-
-    async def _delete(self, topics: Sequence[str]) -> None:
-        for topic in topics:
-            with suppress(UnknownTopic, Unavailable):  # already deleted, or harmless to leave
-                await self._observing().client.delete_topic(topic)
-
-    def _end(self) -> None:
-        for client in self._clients:
-            with suppress(QuorumlogError):
-                client.close()
-        self._thread.run(self._close())
-        self._thread.stop()
-
     async def _close(self) -> None:
         await self._nodes.kill()
-        observer, self._observer = self._observer, None
+        await super()._close()
         relay, self._relay = self._relay, None
-        if observer is not None:
-            await observer.client.close()
         if relay is not None:
             await relay.close()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,7 +12,33 @@ import pytest
 if TYPE_CHECKING:
     from quorumlog.embedded import EmbeddedLog
     from quorumlog.testing.cluster import LocalCluster
+    from quorumlog.testing.compose import ComposeCluster
     from quorumlog.testing.kafka import KafkaCluster
+
+_CONTAINER_OPTIONS = "quorumlog_compose", "quorumlog_project", "quorumlog_image"
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the options that run `quorumlog_cluster` on containers."""
+    add = parser.getgroup("quorumlog").addoption
+    add("--quorumlog-compose", action="store_true", help="run quorumlog_cluster on a new compose project")
+    add("--quorumlog-image", metavar="TAG", help="the same, with this image")
+    add("--quorumlog-project", metavar="NAME", help="run quorumlog_cluster on this existing compose project")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Refuse options that cannot work, before any test runs."""
+    if config.getoption("quorumlog_project") and config.getoption("quorumlog_image"):
+        raise pytest.UsageError("--quorumlog-project takes no --quorumlog-image: the project has its own")
+    if config.getoption("quorumlog_project") and config.getoption("numprocesses", None) not in (None, 0, 1):
+        raise pytest.UsageError("--quorumlog-project: parallel tests would inject faults into one cluster")
+    if any(map(config.getoption, _CONTAINER_OPTIONS)):
+        from quorumlog.proto.extras import MissingExtra, require
+
+        try:
+            require("docker", "testing on containers")
+        except MissingExtra as error:
+            raise pytest.UsageError(str(error)) from None
 
 
 @pytest.fixture
@@ -31,17 +58,35 @@ def _quorumlog_processes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[L
         yield cluster
 
 
+@pytest.fixture(scope="session")
+def _quorumlog_containers(pytestconfig: pytest.Config) -> Iterator[ComposeCluster]:
+    from quorumlog.testing.compose import ComposeCluster, ComposeError
+
+    project, image = pytestconfig.getoption("quorumlog_project"), pytestconfig.getoption("quorumlog_image")
+    with ExitStack() as stack:
+        problem = ""
+        try:
+            cluster = stack.enter_context(ComposeCluster(project, image=image))
+        except ComposeError as error:
+            problem = str(error)
+        if problem:
+            pytest.fail(problem, pytrace=False)
+        yield cluster
+
+
 @pytest.fixture
-def quorumlog_cluster(_quorumlog_processes: LocalCluster) -> Iterator[LocalCluster]:
+def quorumlog_cluster(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
     """Three real node processes that a test can kill, pause and cut off: see testing.cluster.LocalCluster.
 
     They start once per session. After each test, the fixture repairs them, deletes the test's topics and
-    closes its clients.
+    closes its clients. With --quorumlog-compose they are containers: see testing.compose.ComposeCluster.
     """
+    on_containers = any(map(request.config.getoption, _CONTAINER_OPTIONS))
+    cluster = request.getfixturevalue("_quorumlog_containers" if on_containers else "_quorumlog_processes")
     try:
-        yield _quorumlog_processes
+        yield cluster
     finally:
-        _quorumlog_processes.reset()
+        cluster.reset()
 
 
 @pytest.fixture(scope="session")

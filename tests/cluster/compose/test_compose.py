@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import zipfile
@@ -11,12 +12,17 @@ from ipaddress import ip_address
 from pathlib import Path
 
 import docker
+import grpc
 import pytest
 from confluent_kafka import Producer
 
 from quorumlog.client import Client
+from quorumlog.client.grpc.link import error_info
+from quorumlog.proto import service_pb2, service_pb2_grpc
+from quorumlog.testing.compose import UnsupportedFault
 from tests.conftest import SHOWN_ON_FAILURE
-from tests.support.compose import NODES, ComposeCluster
+from tests.support.compose import NODES, Project, left_of
+from tests.support.docs.pages import DOCS, blocks
 from tests.support.load import Load, check_replica
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import eventually
@@ -28,19 +34,18 @@ TOPIC = "events"
 
 
 @pytest.fixture(scope="module")
-def project(docker_engine: docker.DockerClient, compose: list[str], image: str) -> Iterator[ComposeCluster]:
+def project(image: str) -> Iterator[Project]:
     """The cluster, started once for all tests here: each leaves it whole."""
-    with ComposeCluster(docker_engine, compose, image) as project:
-        project.up()
+    with Project(image) as project:
         yield project
 
 
 @pytest.fixture
-def nodes(project: ComposeCluster, request: pytest.FixtureRequest) -> ComposeCluster:
+def nodes(project: Project, request: pytest.FixtureRequest) -> Project:
     """The started cluster, with all its nodes healthy and agreed."""
     request.node.stash[SHOWN_ON_FAILURE] = [project]
-    project.wait_until_healthy(NODES)
-    project.wait_for_leader()
+    project.reset()
+    project.observer.wait_for_leader(NODES)
     for address in project.addresses.values():  # a new IP address breaks a node's connections for seconds
         eventually(partial(reaches_all, address), f"the node at {address} reaches the others")
     return project
@@ -57,23 +62,20 @@ def test_up_ends_with_healthy_nodes_and_down_leaves_nothing(
     image: str,
     request: pytest.FixtureRequest,
 ) -> None:
-    with ComposeCluster(docker_engine, compose, image) as project:
+    with Project(image) as project:
         request.node.stash[SHOWN_ON_FAILURE] = [project]
-        project.up()
-        assert project.wait_for_leader() in NODES
+        project.wait_until_healthy()
+        assert project.observer.wait_for_leader(NODES) in NODES
         for name in NODES:
-            container = project.container(name)
-            assert container.exec_run(["id", "--user"]).output.strip() == b"9650"
-            container.stop()
-            container.reload()
-            assert container.attrs["State"]["ExitCode"] == 0, "SIGTERM is a graceful stop"
-        project.down()
-        assert project.left() == []
+            assert project.container(name).exec_run(["id", "--user"]).output.strip() == b"9650"
+            project.stop(name)
+            assert project.container(name).attrs["State"]["ExitCode"] == 0, "SIGTERM is a graceful stop"
+    assert left_of(docker_engine, project.project) == []
 
 
 @pytest.mark.sample(3)
-def test_a_client_that_knows_one_published_port_writes_and_reads(nodes: ComposeCluster) -> None:
-    leader = nodes.wait_for_leader()
+def test_a_client_that_knows_one_published_port_writes_and_reads(nodes: Project) -> None:
+    leader = nodes.observer.wait_for_leader(NODES)
     follower = next(name for name in NODES if name != leader)
     with Client(nodes.addresses[follower]) as client:
         client.create_topic("one-port")
@@ -81,7 +83,7 @@ def test_a_client_that_knows_one_published_port_writes_and_reads(nodes: ComposeC
             sent = [producer.send("one-port", b"value-%d" % number) for number in range(20)]
     assert [metadata.offset for metadata in sent] == list(range(20))
     for name in NODES:
-        values = nodes.replica(name).values("one-port", at_least_index=raft_index_of(sent[-1].token))
+        values = nodes.observer.replica(name).values("one-port", at_least_index=raft_index_of(sent[-1].token))
         assert values == [b"value-%d" % number for number in range(20)]
 
 
@@ -93,7 +95,7 @@ def cli(address: str, *words: str) -> str:
 
 
 @pytest.mark.sample(2)
-def test_doctor_is_clean_on_the_host(nodes: ComposeCluster) -> None:
+def test_doctor_is_clean_on_the_host(nodes: Project) -> None:
     checks = [line.split() for line in cli(nodes.addresses["n1"], "doctor").splitlines()]
     assert [each[2] for each in checks if each[:2] == ["ok", "address"]] == list(NODES)
     failing = [each for each in checks if each and each[0] in ("warning", "unknown", "failed")]
@@ -104,30 +106,30 @@ def test_doctor_is_clean_on_the_host(nodes: ComposeCluster) -> None:
 
 @pytest.mark.sample(4)
 @pytest.mark.parametrize("host", ["localhost", "127.0.0.1"])
-def test_a_client_on_the_host_survives_the_loss_of_its_only_address(nodes: ComposeCluster, host: str) -> None:
+def test_a_client_on_the_host_survives_the_loss_of_its_only_address(nodes: Project, host: str) -> None:
     address, topic = nodes.addresses["n1"].replace("127.0.0.1", host), f"from-{host}"
     cli(address, "cluster", "transfer", "n1")
     cli(address, "topic", "create", topic)
     with Client(address) as client, client.producer() as producer, client.consumer(topic) as consumer:
-        nodes.wait_until_applied(raft_index_of(producer.send(topic, b"before").token))
+        nodes.observer.wait_until_applied(raft_index_of(producer.send(topic, b"before").token), NODES)
         assert consumer.getone().value == b"before"
         assert cli(address, "consume", topic, "--from", "n2", "--exit") == "before\n"
-        nodes.container("n1").kill()
+        nodes.kill("n1")
         try:
             producer.send(topic, b"after")
             assert consumer.getone().value == b"after"
         finally:
-            nodes.container("n1").start()
+            nodes.start("n1")
 
 
 @pytest.mark.sample(2)
-def test_kafka_clients_work_from_the_host_and_from_a_container(nodes: ComposeCluster) -> None:
+def test_kafka_clients_work_from_the_host_and_from_a_container(nodes: Project) -> None:
     producer = Producer({"bootstrap.servers": nodes.kafka_addresses["n2"]})
     producer.produce("from-kafka", b"one")
     assert producer.flush(30) == 0
     brokers = producer.list_topics(timeout=30).brokers.values()
     assert {f"{each.host}:{each.port}" for each in brokers} == set(nodes.kafka_addresses.values())
-    with Client(nodes.addresses[nodes.wait_for_leader()]) as client:
+    with Client(nodes.addresses[nodes.observer.wait_for_leader(NODES)]) as client:
         assert [record.value for record in client.consumer("from-kafka", end="latest")] == [b"one"]
     # The image has no Kafka client: this is a Metadata request of version 1, for no topics.
     program = """
@@ -144,58 +146,57 @@ def is_ready(address: str) -> bool:
     return fetch(address, "/readyz").status == 200
 
 
-def names_published(address: str, nodes: ComposeCluster) -> bool:
+def names_published(address: str, nodes: Project) -> bool:
     named = {node["node_id"]: node["http_address"] for node in fetch(address, "/status").json["nodes"]}
     return named == {name: at.replace("127.0.0.1", "localhost") for name, at in nodes.http_addresses.items()}
 
 
-def test_the_status_page_is_published_on_loopback(nodes: ComposeCluster) -> None:
-    nodes.wait_for_leader()
+def test_the_status_page_is_published_on_loopback(nodes: Project) -> None:
+    nodes.observer.wait_for_leader(NODES)
     for address in nodes.http_addresses.values():
         eventually(partial(is_ready, address), f"{address} is ready")
         # A node that is slow to answer has no address there for a moment.
         eventually(partial(names_published, address, nodes), "links that a browser outside can follow")
 
 
-def test_what_was_acknowledged_survives_the_death_of_the_leaders_container(nodes: ComposeCluster) -> None:
-    nodes.replica("n1").create_topic("killed")
-    leader = nodes.wait_for_leader()
+def test_what_was_acknowledged_survives_the_death_of_the_leaders_container(nodes: Project) -> None:
+    nodes.observer.replica("n1").create_topic("killed")
+    leader = nodes.observer.wait_for_leader(NODES)
     others = [name for name in NODES if name != leader]
     with Load("load", [nodes.addresses[name] for name in others], "killed") as load:
         load.wait_for_more()
-        nodes.container(leader).kill()
-        assert nodes.wait_for_leader(others) in others
+        nodes.kill(leader)
+        assert nodes.observer.wait_for_leader(others) in others
         load.wait_for_more()
-        nodes.container(leader).start()
-        nodes.wait_until_healthy(NODES)
+        nodes.start(leader)
         promised = load.finish()
     for name in NODES:
-        check_replica(nodes.replica(name), "killed", promised)
+        check_replica(nodes.observer.replica(name), "killed", promised)
 
 
-def test_a_node_that_loses_its_network_catches_up_when_it_is_back(nodes: ComposeCluster) -> None:
-    nodes.replica("n1").create_topic("cut-off")
-    leader = nodes.wait_for_leader()
+def test_a_node_that_loses_its_network_catches_up_when_it_is_back(nodes: Project) -> None:
+    nodes.observer.replica("n1").create_topic("cut-off")
+    leader = nodes.observer.wait_for_leader(NODES)
     others = [name for name in NODES if name != leader]
     with Load("load", [nodes.addresses[name] for name in others], "cut-off") as load:
         load.wait_for_more()
         nodes.cut_off(leader)
-        assert nodes.wait_for_leader(others) in others
+        assert nodes.observer.wait_for_leader(others) in others
         load.wait_for_more()
         nodes.connect_again(leader)
-        nodes.wait_for_leader()
+        nodes.observer.wait_for_leader(NODES)
         promised = load.finish()
     for name in NODES:
-        check_replica(nodes.replica(name), "cut-off", promised)
+        check_replica(nodes.observer.replica(name), "cut-off", promised)
 
 
 @pytest.mark.sample(2)
-def test_nodes_that_come_back_with_other_addresses_are_found_again(nodes: ComposeCluster) -> None:
+def test_nodes_that_come_back_with_other_addresses_are_found_again(nodes: Project) -> None:
     """Two nodes swap addresses but keep their names; the others soon resolve the names again."""
-    nodes.replica("n1").create_topic("moved")
-    leader = nodes.wait_for_leader()
+    nodes.observer.replica("n1").create_topic("moved")
+    leader = nodes.observer.wait_for_leader(NODES)
     moved = [name for name in NODES if name != leader]
-    before = {name: nodes.address(name) for name in moved}
+    before = {name: nodes.ip(name) for name in moved}
     with Load("load", [nodes.addresses[name] for name in NODES], "moved") as load:
         load.wait_for_more()
         for name in moved:
@@ -203,17 +204,17 @@ def test_nodes_that_come_back_with_other_addresses_are_found_again(nodes: Compos
         # The engine gives the lowest free address: the node with the highest one comes first.
         for name in sorted(moved, key=lambda name: ip_address(before[name]), reverse=True):
             nodes.connect_again(name)
-        assert {name: nodes.address(name) for name in moved} != before, "the engine gave the same again"
-        nodes.wait_for_leader()
+        assert {name: nodes.ip(name) for name in moved} != before, "the engine gave the same again"
+        nodes.observer.wait_for_leader(NODES)
         load.wait_for_more()
         promised = load.finish()
     for name in NODES:
-        check_replica(nodes.replica(name), "moved", promised)
+        check_replica(nodes.observer.replica(name), "moved", promised)
 
 
 @pytest.mark.sample(4)
-def test_commands_reach_every_node_through_a_follower(nodes: ComposeCluster, tmp_path: Path) -> None:
-    leader = nodes.wait_for_leader()
+def test_commands_reach_every_node_through_a_follower(nodes: Project, tmp_path: Path) -> None:
+    leader = nodes.observer.wait_for_leader(NODES)
     address = next(nodes.addresses[name] for name in NODES if name != leader)
     run = partial(cli, address)
     with Client(address) as client:
@@ -225,3 +226,87 @@ def test_commands_reach_every_node_through_a_follower(nodes: ComposeCluster, tmp
     with zipfile.ZipFile(tmp_path / "bundle.zip") as bundle:
         assert {f"{name}/log.txt" for name in NODES} <= set(bundle.namelist())
     assert nodes.container(leader).exec_run(["python3", "-c", "import boto3"]).exit_code == 0
+
+
+HOST_PROGRAM = """
+import os, socket, sys
+from quorumlog import Client
+looked_up = set()
+sys.addaudithook(lambda event, given: event == "socket.getaddrinfo" and looked_up.add(given[0]))
+with Client(sys.argv[1]) as client, client.producer() as producer:
+    client.ensure_topic("forked")
+    producer.send("forked", b"parent")
+    if not os.fork():  # without gRPC
+        for node in client.status().nodes:
+            assert client.consumer("forked", from_node=node.node_id, end="latest").getone().value == b"parent"
+        producer.send("forked", b"child")
+        assert looked_up <= {"localhost", "127.0.0.1"}, looked_up
+        os._exit(0)
+    sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
+"""
+
+
+def test_clients_on_the_host_get_only_published_addresses(nodes: Project) -> None:
+    leader = nodes.wait_leader()
+    follower = nodes.address(next(name for name in NODES if name != leader))
+    request = service_pb2.CreateTopicRequest(name="refused", partitions=1)
+    with grpc.insecure_channel(follower) as channel, pytest.raises(grpc.RpcError) as refused:
+        service_pb2_grpc.TopicsStub(channel).CreateTopic(request, metadata=[("x-no-forward", "1")])
+    assert dict(refused.value.trailing_metadata())["x-leader"] == f"{leader} {nodes.address(leader)}"
+    assert error_info(refused.value).metadata["leader_address"] == nodes.address(leader)
+    for fast_wire in (False, True):
+        with Client(follower, fast_wire=fast_wire) as client:
+            assert [each.client_address for each in client.status().nodes] == nodes.servers.split(",")
+    done = subprocess.run([sys.executable, "-c", HOST_PROGRAM, follower], capture_output=True, check=False)
+    assert (done.returncode, done.stderr) == (0, b"")
+    inside = nodes.container("n1").exec_run("quorumlog cluster status -s n2:9650").output.decode()
+    assert all(f"{name}:9650" in inside for name in NODES)
+
+
+def test_the_how_to_passes_on_an_existing_project_and_leaves_it_healed(
+    nodes: Project, tmp_path: Path
+) -> None:
+    for block in blocks(DOCS / "how-to" / "test-compose.md"):
+        if block.kind == "file":
+            (tmp_path / block.argument).write_text(block.text)
+    nodes.isolate("n2")  # as a test run that was killed leaves it
+    nodes.kill("n3")
+    with Client(nodes.address("n1"), require_leader=False) as client:
+        topics = client.list_topics(consistency="committed")
+    command = [sys.executable, "-m", "pytest", f"--quorumlog-project={nodes.project}"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    eventually(partial(reaches_all, nodes.address("n2")), "the project is whole")
+    assert nodes.client().list_topics(consistency="linearizable") == topics
+
+
+@pytest.mark.sample(2)
+def test_a_partition_outlasts_a_restart_and_a_pause(nodes: Project) -> None:
+    topic, old = nodes.topic(), nodes.wait_leader()
+    nodes.pause(old)
+    nodes.isolate(old)
+    nodes.resume(old)
+    nodes.kill(old)
+    nodes.start(old)
+    with nodes.client().producer() as producer:
+        producer.send(topic, b"without it")
+    with pytest.raises(TimeoutError):
+        nodes.wait_caught_up(timeout_s=3)
+    nodes.heal()
+    nodes.wait_caught_up()
+    with pytest.raises(UnsupportedFault):
+        nodes.slow_disk(old)
+
+
+@pytest.mark.parametrize("missing", ["engine", "image", "project"])
+def test_what_is_missing_is_named(compose: list[str], missing: str, tmp_path: Path) -> None:
+    (tmp_path / "test_it.py").write_text("def test_it(quorumlog_cluster): pass")
+    option = "--quorumlog-compose" if missing == "engine" else f"--quorumlog-{missing}=no-such-{missing}"
+    variables = {"DOCKER_HOST": f"unix://{tmp_path}/no-such-engine"} if missing == "engine" else {}
+    command = [sys.executable, "-m", "pytest", option]
+    done = subprocess.run(
+        command, cwd=tmp_path, env=os.environ | variables, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 1
+    assert ("DOCKER_HOST" if missing == "engine" else f"no-such-{missing}") in done.stdout
+    assert "Traceback" not in done.stdout

@@ -9,6 +9,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,7 +17,9 @@ import docker
 import pytest
 import yaml
 
-from tests.support.compose import DEPLOY, NODES, ComposeCluster, ensure_base
+from quorumlog import Client
+from tests.support.compose import DEPLOY, NODES, ensure_base
+from tests.support.nodes import free_ports
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -74,31 +77,34 @@ def base_with_pip(docker_engine: docker.DockerClient, clone: Path, tmp_path: Pat
     docker_engine.images.remove(tag)
 
 
-def check_readme(project: ComposeCluster, compose: list[str], clone: Path) -> None:
+def check_readme(image: str, compose: list[str], clone: Path, **variables: str) -> None:
     """Run the lines unchanged. Only variables differ: the project's name, its ports and its image."""
     (lines,) = re.findall(r"```sh\n(docker compose up.*?)```", (clone / "README.md").read_text(), re.DOTALL)
     script = f'docker() {{ shift; command {shlex.join(compose)} "$@"; }}\n{lines}'
-    printed = run(["bash", "-ec", script], clone, COMPOSE_PROJECT_NAME=project.project, **project.variables)
-    assert printed.splitlines()[-1] == "espresso"
-    assert [project.health(name) for name in NODES] == ["", "healthy", "healthy"]
-    assert project.wait_for_leader(["n2", "n3"]) == "n2"
+    names = set(re.findall(r"\$\{(\w+PORT_N\d)", (DEPLOY / "compose.yaml").read_text()))
+    variables |= dict(zip(names, map(str, free_ports(len(names))), strict=True))
+    variables |= {"COMPOSE_PROJECT_NAME": f"quorumlog-test-{uuid.uuid4().hex[:8]}", "QUORUMLOG_IMAGE": image}
+    try:
+        assert run(["bash", "-ec", script], clone, **variables).splitlines()[-1] == "espresso"
+        running = run([*compose, "ps", "--services", "--status=running"], clone, **variables)
+        assert running.split() == ["n2", "n3"]
+        with Client(f"localhost:{variables['QUORUMLOG_PORT_N3']}") as client:
+            assert client.status().leader_id == "n2"
+    finally:
+        run([*compose, "down", "--volumes"], clone, **variables)
 
 
-def test_the_readme_fails_over(
-    docker_engine: docker.DockerClient, compose_v2: list[str], image: str, clone: Path
-) -> None:
-    with ComposeCluster(docker_engine, compose_v2, image) as project:
-        check_readme(project, compose_v2, clone)
+def test_the_readme_fails_over(compose_v2: list[str], image: str, clone: Path) -> None:
+    check_readme(image, compose_v2, clone)
 
 
 @pytest.mark.long
 def test_the_readme_builds_a_missing_image(
     docker_engine: docker.DockerClient, compose_v2: list[str], base_with_pip: str, clone: Path
 ) -> None:
-    tag, variables = f"{base_with_pip}-built", {"QUORUMLOG_BASE": base_with_pip}
+    tag = f"{base_with_pip}-built"
     try:
-        with ComposeCluster(docker_engine, compose_v2, tag, variables=variables) as project:
-            check_readme(project, compose_v2, clone)
+        check_readme(tag, compose_v2, clone, QUORUMLOG_BASE=base_with_pip)
     finally:
         if docker_engine.images.list(tag):
             docker_engine.images.remove(tag)
@@ -130,5 +136,6 @@ def test_both_files_define_the_same_cluster_with_one_build(compose: list[str], c
         )
         for service in (*root.values(), *deploy.values()):
             service.pop("pull_policy", None)
+            service["ports"].sort(key=str)
         assert root == deploy
         assert [name for name in root if "build" in root[name]] == ["n1"]

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import io
 import os
-import signal
 import tarfile
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -19,12 +18,11 @@ from typing import Any, TypeVar
 import docker
 from docker.models.containers import Container
 
+from quorumlog.testing.compose import compose_command
 from tests.explore.chaos import netns, plan
 from tests.explore.chaos.target import Link, Target, possible
-from tests.support.compose import NODES, ComposeCluster, build_image, compose_command
-from tests.support.observer import Observer
+from tests.support.compose import NODES, Project, build_image
 from tests.support.smalldisk import SmallDisk
-from tests.support.waiting import UNIT_S, eventually
 
 _HERE = Path(__file__).resolve().parent
 _USER = 9650  # as in deploy/Dockerfile
@@ -42,8 +40,6 @@ class Containers(Target):
     def __init__(
         self, directory: Path, engine: docker.DockerClient, image: str, *, disk_bytes: int = 512 << 20
     ) -> None:
-        command = compose_command()
-        assert command is not None, "neither `docker compose` nor docker-compose is installed"
         self._directory = directory.resolve()
         self._engine = engine
         overrides, variables = [_HERE / "compose.override.yaml"], {}
@@ -57,11 +53,11 @@ class Containers(Target):
         else:
             self.missing |= dict.fromkeys(plan.DISKS, "mounting a small file system needs root")
             self.missing |= dict.fromkeys((*plan.WIPES, *plan.BIT_FLIPS), "volumes belong to root")
-        self._project = ComposeCluster(engine, command, image, overrides=overrides, variables=variables)
+        self._project = Project(image, overrides=overrides, variables=variables)
         self.servers = self._project.addresses
         self.kafka = self._project.kafka_addresses
         self.peers = {node: f"{node}:9651" for node in NODES}
-        self.observer = Observer(self.servers)
+        self.observer = self._project.observer
         self._limited: list[str] = []
         self._away: set[str] = set()
         self._last_logs: dict[str, str] = {}
@@ -72,9 +68,6 @@ class Containers(Target):
             if self._disk is not None:
                 starting.enter_context(self._disk)
             starting.enter_context(self._project)
-            starting.callback(self.observer.close)
-            self._project.launch()
-            self._wait_until_serving(NODES)
             self.missing = {**self.missing, **netns.missing(self._pid(NODES[0]))}
             self.kinds = possible(self.missing)
             self._running = starting.pop_all()
@@ -101,45 +94,26 @@ class Containers(Target):
         with ThreadPoolExecutor(max_workers=max(len(names), 1)) as pool:
             return list(pool.map(work, names))
 
-    def _signal(self, nodes: Iterable[str], number: signal.Signals) -> None:
-        names = [node for node in nodes if self._runs(node)]
-        if os.geteuid() == 0:  # at once; a call of the engine takes a tenth of a second
-            for pid in [self._pid(node) for node in names]:
-                os.kill(pid, number)
-        else:
-            self._all_at_once(names, lambda node: self._container(node).kill(number.name))
-
     def kill(self, nodes: Iterable[str]) -> None:
-        names = list(nodes)
-        self._signal(names, signal.SIGKILL)
-        self._all_at_once(names, lambda node: self._container(node).wait(timeout=20 * UNIT_S))
+        self._all_at_once(nodes, self._project.kill)
 
     def stop(self, nodes: Iterable[str]) -> None:
         names = [node for node in nodes if self._runs(node)]
-        self._all_at_once(names, lambda node: self._container(node).stop(timeout=30))
+        self._all_at_once(names, self._project.stop)
         for node in names:
             code = self._container(node).attrs["State"]["ExitCode"]
             assert code == 0, f"{node} ended with {code} after SIGTERM\n{self.log_text(node)[-3000:]}"
 
     def start(self, nodes: Iterable[str]) -> None:
         names = [node for node in nodes if not self._runs(node)]
-        self._all_at_once(names, lambda node: self._container(node).start())
-        self._wait_until_serving(names)
-
-    def _wait_until_serving(self, nodes: Iterable[str]) -> None:
-        for node in nodes:
-
-            def serves(node: str = node) -> bool:
-                assert self._runs(node), f"{node} has ended\n{self.log_text(node)[-3000:]}"
-                return self.observer.status_soon(node) is not None
-
-            eventually(serves, f"{node} serves", units=60)
+        if names:
+            self._project.start(*names)
 
     def pause(self, nodes: Iterable[str]) -> None:
-        self._signal(nodes, signal.SIGSTOP)
+        self._all_at_once(filter(self._runs, nodes), self._project.pause)
 
     def resume(self, nodes: Iterable[str]) -> None:
-        self._signal(nodes, signal.SIGCONT)
+        self._all_at_once(nodes, self._project.resume)
 
     def ended(self) -> dict[str, int]:
         states = {node: self._container(node).attrs["State"] for node in NODES}
@@ -157,14 +131,14 @@ class Containers(Target):
 
     def drop(self, links: Iterable[Link]) -> None:
         for source, target in links:
-            netns.drop(self._pid(target), [self._project.address(source)])
+            netns.drop(self._pid(target), [self._project.ip(source)])
 
     def degrade(self, kind: str, strength: float, links: Iterable[Link]) -> str:
         shape: Any = netns.shape_of(kind, strength)
         pairs = list(links)
         if "share" in shape:
             for source, target in pairs:
-                netns.lose(self._pid(target), [self._project.address(source)], shape["share"])
+                netns.lose(self._pid(target), [self._project.ip(source)], shape["share"])
         elif "rate" in shape:
             for target in sorted({target for _, target in pairs}):
                 self._limited.append(netns.limit_arriving(self._pid(target), shape["rate"]))

@@ -19,8 +19,8 @@ import pytest
 import yaml
 
 from quorumlog.client import AsyncClient, Client, UnknownOption
+from quorumlog.testing.compose import compose_command
 from tests.conftest import SHOWN_ON_FAILURE
-from tests.support.compose import compose_command
 from tests.support.docs.page_run import SHELL, PageRun
 from tests.support.docs.pages import DOCS, blocks, name_of, pages
 from tests.support.docs.shell import Shell

@@ -1,0 +1,236 @@
+"""ComposeCluster: the containers of a compose project, with process and network faults."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import secrets
+import shutil
+import subprocess
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, Final, NoReturn, Self
+
+from quorumlog.local.addresses import free_ports
+from quorumlog.local.cluster import STOP_TIMEOUT_S
+from quorumlog.local.observer import SETTLED_S
+from quorumlog.proto.extras import require
+from quorumlog.testing.base import Cluster
+
+require("docker", "testing on containers")
+
+from quorumlog.testing.containers import ComposeError, NodeContainers, connect_to_engine  # noqa: E402
+
+__all__ = ["ComposeCluster", "ComposeError", "UnsupportedFault"]
+
+COMPOSE_FILE: Final = Path(__file__).with_name("compose.yaml")
+_COMMAND_S: Final = 180.0
+_POLL_S: Final = 0.05
+
+
+class UnsupportedFault(NotImplementedError):
+    """A fault that only LocalCluster can inject."""
+
+
+def _unsupported(name: str) -> Callable[..., NoReturn]:
+    def refuse(self: object, *arguments: object, **named: object) -> NoReturn:
+        raise UnsupportedFault(f"{name}() is not supported on containers; run this test on local processes")
+
+    return refuse
+
+
+def compose_command() -> list[str] | None:
+    """Return `docker compose` or `docker-compose`, whichever is installed."""
+    if shutil.which("docker"):
+        probe = subprocess.run(["docker", "compose", "version"], capture_output=True, check=False)
+        if probe.returncode == 0:
+            return ["docker", "compose"]
+    return ["docker-compose"] if shutil.which("docker-compose") else None
+
+
+class ComposeCluster(Cluster):
+    """A cluster of containers, with the clients, topics and waits of LocalCluster. Use it in a `with` block.
+
+    - Without `project`, it starts the shipped compose file under a new project name, on free ports, and at
+      the end removes it with its volumes. `image` must exist; the default is the one that compose builds.
+      `overrides` are more compose files, and `variables` more variables for them.
+    - With `project`, it uses that existing project. At the end, all its nodes run again, without faults, and
+      the topics of topic() are deleted.
+    - Faults other than kill, stop, pause, isolate and partition raise UnsupportedFault.
+    - It raises ComposeError if the engine, compose, the image or the project is missing.
+    """
+
+    _nodes: NodeContainers
+
+    def __init__(
+        self,
+        project: str | None = None,
+        *,
+        image: str | None = None,
+        overrides: Iterable[Path | str] = (),
+        variables: Mapping[str, str] | None = None,
+    ) -> None:
+        self._files = [COMPOSE_FILE, *map(Path, overrides)]
+        if project is not None and (image or variables or len(self._files) > 1):
+            raise ValueError("an existing project takes no image, overrides or variables")
+        self.project = f"quorumlog-test-{secrets.token_hex(4)}" if project is None else project
+        self._is_own = project is None
+        text = COMPOSE_FILE.read_text()
+        names = sorted(set(re.findall(r"\$\{(\w+PORT_N\d)", text)))
+        image = image or os.getenv("QUORUMLOG_IMAGE") or re.findall(r"QUORUMLOG_IMAGE:-([^}]+)", text)[0]
+        self._variables = dict(zip(names, map(str, free_ports(len(names))), strict=True))
+        self._variables |= {"QUORUMLOG_IMAGE": image, **(variables or {})}
+        self._nodes = NodeContainers()
+        self._engine: Any = None
+        self._cut: set[tuple[str, ...]] = set()  # links
+        self._routes: dict[str, list[str]] = {}  # by node id, if they are known
+        self._ending = ExitStack()
+        super().__init__()
+
+    def __enter__(self) -> Self:
+        try:
+            self._engine = connect_to_engine()
+            self._ending.callback(self._engine.close)
+            if self._is_own:
+                self._up()
+            self._nodes = NodeContainers.of(self._engine, self.project)
+            self._routes = {node_id: [] for node_id in self.node_ids if self._is_own}
+            self._repair()
+        except BaseException:
+            self._end()
+            raise
+        return self
+
+    def http_address(self, node_id: str) -> str:
+        """Return the address of one node's web page and metrics."""
+        return str(self._nodes[node_id].variables.get("QUORUMLOG_HTTP__ADVERTISED", ""))
+
+    def container(self, node_id: str) -> Any:
+        """Return one node's container, as an object of the `docker` package."""
+        self._nodes[node_id].refresh()
+        return self._nodes[node_id].container
+
+    def logs(self) -> str:
+        """Return the end of every node's log."""
+        return "\n".join(f"--- {node.node_id} ---\n{node.log()}" for node in self._nodes)
+
+    # Faults.
+
+    def kill(self, node_id: str) -> None:
+        """Kill a node with SIGKILL, and wait until its container has stopped."""
+        container, self._nodes[node_id].is_stopped = self.container(node_id), True
+        if self._nodes[node_id].is_running:
+            container.kill()
+            container.wait(timeout=STOP_TIMEOUT_S)
+
+    def stop(self, node_id: str) -> None:
+        """Stop a node with SIGTERM, and wait for it to exit. A leader transfers leadership first."""
+        self._nodes[node_id].is_stopped = True
+        self.container(node_id).stop(timeout=int(STOP_TIMEOUT_S))
+
+    def start(self, *node_ids: str) -> None:
+        """Restart nodes that were killed or stopped, and wait until they respond. Network faults remain."""
+        self._check_nodes(*node_ids)
+        for node in (self._nodes[each] for each in node_ids or self.node_ids):
+            node.refresh()
+            if not node.is_running:
+                node.container.start()
+                self._routes[node.node_id] = []
+            node.is_stopped = False
+        self._route()
+        self._thread.run(self._responding(node_ids or self.node_ids))
+
+    def pause(self, node_id: str) -> None:
+        """Freeze a node's container. Its connections stay open, but it does not respond."""
+        container = self.container(node_id)
+        if not self._nodes[node_id].is_paused:
+            container.pause()
+
+    def resume(self, node_id: str) -> None:
+        """Resume a paused node."""
+        container = self.container(node_id)
+        if self._nodes[node_id].is_paused:
+            container.unpause()
+            self._route()
+
+    def partition(self, *groups: Iterable[str]) -> None:
+        """Partition the network: block all traffic between nodes of different groups until heal().
+
+        Nodes that are in none of the groups form one more group. This call clears earlier network faults.
+        """
+        self._cut = set(self._links_between(groups))
+        self._route()
+
+    def isolate(self, node_id: str) -> None:
+        """Cut a node off from its peers until heal(). Clients still reach it."""
+        self._cut.update(self._links_of(node_id))
+        self._route()
+
+    def heal(self) -> None:
+        """Undo all network faults."""
+        self.partition()
+
+    block_link, slow_link = _unsupported("block_link"), _unsupported("slow_link")
+    fill_disk, slow_disk = _unsupported("fill_disk"), _unsupported("slow_disk")
+    repair_disk, remove, rejoin = _unsupported("repair_disk"), _unsupported("remove"), _unsupported("rejoin")
+
+    # Internal.
+
+    def _route(self) -> None:
+        """Apply the network faults. A restart clears a container's routes, and may change its address."""
+        for node in self._nodes:
+            node.refresh()
+        for node in (each for each in self._nodes if each.is_running and not each.is_paused):
+            ips = sorted(
+                ip for one, other in self._cut if one == node.node_id for ip in self._nodes[other].ips
+            )
+            if self._routes.get(node.node_id) != ips:
+                node.drop_packets_to(ips)
+                self._routes[node.node_id] = ips
+
+    def _repair(self) -> None:
+        self._cut.clear()
+        for node_id in self.node_ids:
+            self.resume(node_id)
+        self.start()
+        self._close_clients()
+        self.wait_leader()
+
+    async def _responding(self, node_ids: Sequence[str]) -> None:
+        waiting, until_s = set(node_ids), asyncio.get_running_loop().time() + 2 * SETTLED_S
+        while waiting := waiting - (await self._observing().statuses()).keys():
+            for node_id in waiting:
+                self._nodes[node_id].check()
+            if asyncio.get_running_loop().time() > until_s:
+                raise TimeoutError(f"no response from {', '.join(sorted(waiting))}\n{self.logs()}")
+            await asyncio.sleep(_POLL_S)
+
+    def _up(self) -> None:
+        if (command := compose_command()) is None:
+            raise ComposeError("neither `docker compose` nor `docker-compose` is installed")
+        if not self._engine.images.list(image := self._variables["QUORUMLOG_IMAGE"]):
+            raise ComposeError(
+                f"the image {image} is missing: run `docker compose build` in a checkout of quorumlog, "
+                "or name another image"
+            )
+        command += ["--project-name", self.project, *(f"--file={each.absolute()}" for each in self._files)]
+        self._ending.callback(
+            self._compose, [*command, "down", "--volumes", "--remove-orphans", "--timeout=0"]
+        )
+        self._compose([*command, "up", "--detach", "--no-build"])
+
+    def _compose(self, command: Sequence[str]) -> None:
+        environment = os.environ | self._variables
+        done = subprocess.run(
+            command, env=environment, capture_output=True, text=True, timeout=_COMMAND_S, check=False
+        )
+        if done.returncode:
+            raise ComposeError(f"`{' '.join(command)}` has failed:\n{done.stderr[-4000:]}")
+
+    def _end(self) -> None:
+        with self._ending:
+            self._ending.callback(super()._end)
+            if self._nodes and not self._is_own:
+                self.reset()
