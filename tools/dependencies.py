@@ -23,6 +23,9 @@ IMPORTED = {
     "protobuf": "google.protobuf.any_pb2",
     "pysyncobj": "pysyncobj.syncobj",
     "google-crc32c": "google_crc32c",
+    "h2": "h2.connection",
+    "hpack": "hpack",
+    "hyperframe": "hyperframe.frame",
     "grpcio-health-checking": "grpc_health.v1.health_pb2_grpc",
     "click": "click",
     "typing-extensions": "typing_extensions",
@@ -62,6 +65,10 @@ IMPORTED = {
     "kio": "kio.serial",
     "crc32c": "crc32c",
     "google-re2": "re2",
+    "docker": "docker",
+    "requests": "requests",
+    "charset-normalizer": "charset_normalizer",
+    "certifi": "certifi",
 }
 
 
