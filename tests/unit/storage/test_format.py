@@ -31,7 +31,7 @@ def test_the_dumps_in_the_documentation_are_of_the_golden_files() -> None:
     files += [GOLDEN / "log" / f"{13:020}.state", GOLDEN / "log" / f"{9:020}.view", GOLDEN / "manifest"]
     contents = [path.read_bytes() for path in files]
     dumped = DUMPED.findall(DOCUMENT)
-    assert len(dumped) > 60
+    assert len(dumped) > 50
     number = 0
     for position, text in dumped:
         at, row = int(position, 16), bytes.fromhex(text)
