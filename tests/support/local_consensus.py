@@ -329,6 +329,10 @@ class LocalConsensus:
         """See Consensus."""
         return self.leader_address
 
+    def listeners_of(self, node_id: str) -> Mapping[str, str]:
+        """See Consensus."""
+        return {}
+
     def status(self) -> RaftStatus:
         """See Consensus."""
         return RaftStatus(

@@ -53,7 +53,7 @@ def short_steps(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def short_grace(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorumlog.client.transaction.batch_run._GRACE_S", 0.01)
+    monkeypatch.setattr("quorumlog.client.transaction.batch_run.GRACE_S", 0.01)
 
 
 async def fill(log: Any, topic: str, count: int = COUNT, partitions: int = 1) -> None:
