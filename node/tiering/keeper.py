@@ -129,6 +129,8 @@ class ManifestKeeper:
             if len(found) < len(new):
                 raise StoreUnavailable(f"{self._bucket.url}: a manifest was replaced while it was read")
             found = await self._take_over(found)
+        else:  # only a running cluster replaces a manifest between the listing and the read
+            found = dict.fromkeys(new, BucketManifest()) | found
         for name, each in found.items():
             await self._classify(name, each)
 

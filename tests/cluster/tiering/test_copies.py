@@ -4,6 +4,7 @@ import pytest
 
 from quorumlog.client import InvalidRequest
 from quorumlog.node.tiering import sweeper
+from quorumlog.storage.tiering import manifest
 from tests.cluster.tiering.conftest import until
 from tests.support.waiting import UNIT_S
 
@@ -34,7 +35,7 @@ async def test_a_copy_erases_nothing_while_the_original_is_down(tiered, tmp_path
 async def test_two_running_clusters_delete_nothing_even_after_an_adoption(tiered, tmp_path, monkeypatch):
     await tiered.begin()
     copy, objects = await tiered.copy(tmp_path / "copy"), tiered.keys()
-    monkeypatch.setattr(sweeper, "DELAY_S", UNIT_S)
+    monkeypatch.setattr(sweeper, "DELAY_S", 3 * UNIT_S)
     await tiered.open(**RECLAIMS)
     await tiered.log.adopt_objects()
     async with copy.running(**RECLAIMS):
@@ -48,6 +49,21 @@ async def test_two_running_clusters_delete_nothing_even_after_an_adoption(tiered
     await tiered.log.adopt_objects()
     await tiered.log.delete_topic("events")
     await until(lambda: not (tiered.keys() or tiered.alarms))
+
+
+@pytest.mark.sample(3)
+async def test_a_manifest_that_is_replaced_before_it_is_read_is_a_sign(tiered, monkeypatch):
+    await tiered.begin()
+    read, other = manifest.read_manifest, manifest.new_name(tiered.group.machine.object_folder, 1)
+
+    def read_late(bucket, name):
+        if name == other:
+            bucket.delete(name)
+        return read(bucket, name)
+
+    monkeypatch.setattr(manifest, "read_manifest", read_late)
+    tiered.group.reader.store.bucket.write(other, b"of a running copy")
+    await until(lambda: DISPUTE in tiered.alarms)
 
 
 @pytest.mark.sample(3)
