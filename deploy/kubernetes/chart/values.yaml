@@ -26,7 +26,7 @@ resources:
   limits:
     memory: 1Gi
 
-# A node is restarted when so many probes in a row fail, 3 s apart. Raise it if an fsync can take over a second.
+# A node is restarted when so many probes in a row fail, 3 s apart.
 livenessProbe:
   failureThreshold: 3
 

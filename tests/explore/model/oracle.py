@@ -413,7 +413,7 @@ class Oracle:
             quiet_ms = self._age_ms(last_ms, since_ms)
         if 0 < log_limits["log.retention_age"] <= quiet_ms:
             return "log.retention_age"
-        if 0 < log_limits["log.retention_bytes"] <= sum(each.size or 0 for each in later):
+        if 0 < log_limits["log.retention_bytes"] <= sum(x.size or 0 for x in later if x.number in apart):
             return "log.retention_bytes"
         return ""
 
