@@ -10,7 +10,7 @@ from quorumlog.client import Client, QuorumlogError
 from tests.cluster.kafka.test_admin import alter, set_configs
 from tests.cluster.kafka.wire import Wire, batch, creation, fetching
 from tests.cluster.tiering.conftest import value_of
-from tests.compat.previous.build import released_build
+from tests.compat.previous.build import CHECKOUT, released_build
 from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.nodes import NodeCluster
 from tests.support.object_store import FaultyRelay
@@ -224,3 +224,25 @@ def test_a_kafka_reader_gets_an_error_for_a_lost_object_and_skips_its_gap(nodes,
             client.repair_object(lost.name, accept_loss=True)
         (gap,) = client.describe_tiering().gaps
         assert value_of(gap.end) in wire.fetch("events", max_wait=60_000, min_bytes=1).records
+
+
+@pytest.mark.sample(4)
+def test_leaders_of_this_and_the_last_release_share_a_bucket(start_cluster, seaweed, relay):
+    nodes = start_cluster(3, SETTINGS, serving=False)
+    for node in nodes:
+        node.environment.update(released_build("42e0e66e").environment)
+    nodes.start()
+    with Client(nodes.bootstrap_servers) as client:
+        fill(client, seaweed)
+        nodes["n1"].stop()
+        nodes["n1"].environment.update(CHECKOUT.environment)
+        nodes.start("n1")
+        for turn, leader in enumerate(("n1", "n2", "n1"), start=1):
+            nodes.wait_for_leader()
+            client.transfer_leadership(leader)
+            before = eventually(lambda: client.describe_topic("events").tiered, "its figures").remote_bytes
+            send(client, turn * COUNT, (turn + 1) * COUNT)
+            wait_for_upload(client, before + COUNT * 1000)
+        for node in nodes:
+            assert read(client, from_node=node.node_id) == [value_of(each) for each in range(4 * COUNT)]
+        assert not client.describe_tiering().lost
