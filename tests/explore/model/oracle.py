@@ -413,7 +413,10 @@ class Oracle:
             quiet_ms = self._age_ms(last_ms, since_ms)
         if 0 < log_limits["log.retention_age"] <= quiet_ms:
             return "log.retention_age"
-        if 0 < log_limits["log.retention_bytes"] <= sum(x.size or 0 for x in later if x.number in apart):
+        # An archive file stays until the log has deleted all segments that its compaction has read.
+        read = {x.number for x in topic.records if any("/archive/" in c[1] for c in copies.get(x.number, ()))}
+        counted = [x for x in later if not (archived and x.number in read)]
+        if 0 < log_limits["log.retention_bytes"] <= sum(x.size or 0 for x in counted):
             return "log.retention_bytes"
         return ""
 
