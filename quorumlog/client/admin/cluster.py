@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import datetime as dt
 import os
 from collections.abc import Iterable
@@ -28,6 +27,7 @@ from quorumlog.client.admin.tiering import OffsetRange, TieringStatus, ranges_of
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User, grants_of, roles_of, wire_rights
 from quorumlog.client.base.arguments import duration_ms
+from quorumlog.client.base.off_loop import in_thread
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.discovery import NodeRoute
@@ -182,7 +182,7 @@ class AsyncClusterAdmin(Surface):
         if len(password) < _PASSWORD_LENGTH_MIN:
             raise errors.UnknownOption(f"password: expected at least {_PASSWORD_LENGTH_MIN} characters")
         verifiers = [
-            await asyncio.to_thread(scram.derive, mechanism, secret, os.urandom(scram.SALT_BYTES_MIN))
+            await in_thread(scram.derive, mechanism, secret, os.urandom(scram.SALT_BYTES_MIN))
             for mechanism in scram.HASHES
         ]
         user = entry_pb2.User(name=name, verifiers=verifiers)

@@ -1,6 +1,7 @@
 """Lets a coroutine call the application's code without blocking the event loop that clients share.
 
-asyncio.to_thread() is not used: a few slow calls would fill its executor, which also resolves host names.
+That loop does not use asyncio.to_thread(). A few slow calls would fill its executor, which also resolves host
+names, and under gevent its threads would hang the exit.
 """
 
 from __future__ import annotations
@@ -45,6 +46,11 @@ async def off_loop(function: Callable[..., _Result], *arguments: object) -> _Res
     if error is not None:  # SystemExit or KeyboardInterrupt would stop the loop
         raise RuntimeError(f"a callback raised {error!r}") from error
     return cast("_Result", result)
+
+
+async def in_thread(function: Callable[..., _Result], *arguments: object) -> _Result:
+    """Call a function in a worker thread, on any event loop."""
+    return await (off_loop if this_thread.is_shared_loop else asyncio.to_thread)(function, *arguments)
 
 
 async def awaited_off_loop(awaitable: Awaitable[_Result]) -> _Result:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 _NEEDED: Final = ("threading", "selectors", "queue")  # by grpcio and by the embedded log
 
@@ -23,6 +23,14 @@ def patched_by_gevent() -> list[str]:
 def start_thread(run: Callable[[], object], name: str) -> None:
     """Start a daemon thread. Raises RuntimeError at exit, in Python 3.12 and later."""
     if "threading" in patched_by_gevent():
+        # Two threads that both create their first hub can deadlock in its imports.
+        sys.modules["gevent"].get_hub()
         sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(run, ())
     else:
         threading.Thread(target=run, name=name, daemon=True).start()
+
+
+def unpatched_getaddrinfo() -> Callable[..., Any] | None:
+    """Return the system's resolver under gevent, where an executor's threads would hang the exit."""
+    is_patched = "threading" in patched_by_gevent()
+    return sys.modules["gevent.monkey"].get_original("socket", "getaddrinfo") if is_patched else None

@@ -11,6 +11,8 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from quorumlog.client.base import errors
+from quorumlog.client.base.off_loop import off_loop
+from quorumlog.client.base.threads import unpatched_getaddrinfo
 from quorumlog.client.connection.tls import Tls
 
 
@@ -44,7 +46,10 @@ async def dial(
 async def _resolve(host: str) -> list[str]:
     with suppress(ValueError):
         return [str(ipaddress.ip_address(host))]
-    found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    if (lookup := unpatched_getaddrinfo()) is not None:
+        found = await off_loop(lookup, host, None, 0, socket.SOCK_STREAM)
+    else:
+        found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
     return [str(each[4][0]) for each in found]
 
 

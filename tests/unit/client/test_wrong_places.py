@@ -78,10 +78,11 @@ async def test_a_client_whose_loop_has_ended_can_be_closed_on_another(distant: F
 def test_under_gevent_only_a_client_with_the_fast_wire_works(distant: FakeCluster, tmp_path) -> None:
     program = """
 from gevent import monkey; monkey.patch_all()
-import asyncio, sys, pytest, quorumlog
+import asyncio, sys, threading, pytest, quorumlog
 servers, path = sys.argv[1:]
-with quorumlog.Client(servers) as client:
+with quorumlog.Client(servers.replace("127.0.0.1", "localhost")) as client:
     client.list_topics()
+assert not [each for each in threading.enumerate() if each.name.startswith("asyncio")], "they hang the exit"
 for refused in (
     quorumlog.Client(servers, fast_wire=False).list_topics,
     lambda: asyncio.run(quorumlog.AsyncClient(servers).connect()),

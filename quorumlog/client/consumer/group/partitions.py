@@ -13,9 +13,8 @@ from random import Random
 from typing import Any, Final, TypeVar
 
 from quorumlog.client.base import errors
-from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.client.base.off_loop import awaited_off_loop, off_loop
+from quorumlog.client.base.off_loop import awaited_off_loop, in_thread, off_loop
 from quorumlog.client.base.retries import Backoff, Retry
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
@@ -197,10 +196,8 @@ class MemberPartitions:
             try:
                 if inspect.iscoroutinefunction(store.claim):
                     stored = await awaited_off_loop(store.claim(self.options.group, claims))
-                elif this_thread.is_shared_loop:
-                    stored = await off_loop(store.claim, self.options.group, claims)
                 else:
-                    stored = await asyncio.to_thread(store.claim, self.options.group, claims)
+                    stored = await in_thread(store.claim, self.options.group, claims)
                 break
             except errors.GroupFenced as error:
                 log.warning("group %s: %s", self.options.group, error)
