@@ -183,8 +183,10 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
             return
         connection.check_here()
         kind = None if error is None else type(error)
-        parts = [*connection.producers, *connection.consumers]
         try:
+            queues = [each for each in connection.consumers if isinstance(each, AsyncQueue)]
+            await asyncio.gather(*(each._finish_handlers() for each in queues))  # they may still produce
+            parts = [*connection.producers, *connection.consumers]
             ended = await asyncio.gather(
                 *(part.__aexit__(kind, error, None) for part in parts), return_exceptions=True
             )

@@ -92,12 +92,16 @@ class AsyncQueue(Surface, Generic[K, V]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._is_closed = True
-        self._changed.set()
         try:
-            await self._workers.stop()  # of a run() in another task or thread
+            await self._finish_handlers()
         finally:
             await self._leave_block(error)
+
+    async def _finish_handlers(self) -> None:
+        """Take no more jobs, and wait for the handlers of a run() in another task or thread."""
+        self._is_closed = True
+        self._changed.set()
+        await self._workers.stop()
 
     async def _leave_block(self, error: BaseException | None) -> None:
         jobs = None if self._membership is None else self._membership.holdings

@@ -18,6 +18,8 @@ released = threading.Event()
 threading.Thread(target=lambda: sys.stdin.readline() and released.set(), daemon=True).start()
 def plain(job):
     note("started"); released.wait()
+    if flavour == "sync":
+        producer.send("results", b"done")
 async def coroutine(job):
     note("started")
     while not released.is_set():
@@ -29,6 +31,8 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 if flavour == "async":
     asyncio.run(main())
 with quorumlog.open(path) as log, log.queue("jobs", group="g", concurrency=2) as queue:
+    producer = log.producer()
+    producer.send("results", b"first")
     if how == "close the client":
         signal.signal(signal.SIGINT, lambda *_: log.close())
     if how == "exit":
@@ -50,6 +54,7 @@ with quorumlog.open(path) as log, log.queue("jobs", group="g", concurrency=2) as
 def test_a_signal_in_the_middle_of_two_jobs(tmp_path, flavour, kind, how):
     with quorumlog.open(tmp_path) as log:
         log.create_topic("jobs")
+        log.create_topic("results")
         log.producer().send_many("jobs", [b"job"] * 6)
     command = [sys.executable, "-c", WORKER, tmp_path, flavour, kind, how]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as worker:

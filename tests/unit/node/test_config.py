@@ -199,6 +199,22 @@ def test_what_does_not_fit_is_refused_with_expected_and_actual(
         load(tmp_path, MINIMAL + line + "\n")
 
 
+@pytest.mark.parametrize("missing", range(5))
+def test_the_external_ports_need_all_their_settings(tmp_path, missing):
+    keys = [
+        "client.external",
+        "client.external_listen",
+        "wire.listen",
+        "wire.external",
+        "wire.external_listen",
+    ]
+    lines = [f'{key} = "localhost:{9000 + number}"\n' for number, key in enumerate(keys)]
+    assert load(tmp_path, MINIMAL + "".join(lines)).external_wire.advertised == Address("localhost", 9003)
+    del lines[missing]
+    with pytest.raises(ConfigError, match=keys[missing]):
+        load(tmp_path, MINIMAL + "".join(lines))
+
+
 def test_everything_is_kept_unless_a_limit_is_set(tmp_path: Path) -> None:
     log = load(tmp_path).log
     assert (log.retention.size_bytes, log.retention.age_s) == (None, None)
