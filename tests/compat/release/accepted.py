@@ -26,3 +26,6 @@ REORDERED = {
     "35a39b7": _STATE_AND_KIND,
     "f248bb0": _STATE_AND_KIND,
 }
+
+# Titles that were wrong. Their columns have kept their position and content.
+RETITLED = {"HIGHEST PARTITION": "HIGHEST LAG"}

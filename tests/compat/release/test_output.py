@@ -10,7 +10,7 @@ import pytest
 
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, Build, released_build
-from tests.compat.release.accepted import REORDERED
+from tests.compat.release.accepted import REORDERED, RETITLED
 from tests.compat.release.surfaces import output
 from tests.compat.release.test_node import flags
 
@@ -45,6 +45,8 @@ def test_the_keys_and_columns_of_a_release_are_intact(
     old = output_of(released_build(commit), tmp_path)
     assert ".nodes[].node_id" in old["keys"]["cluster status"]
     assert "topic ls -o wide: TOPIC" in old["columns"]
+    for titles in old["columns"].values():
+        titles[:] = [RETITLED.get(each, each) for each in titles]
     for table in REORDERED.get(commit, ()):
         assert set(old["columns"].pop(table)) <= set(new["columns"][table])
     assert output.breaks(old, new) == []
