@@ -92,7 +92,7 @@ async def costs_of(node, addresses, times_ms):
     await measure("duty Cleaner", partial(passes, 1))
     leader_tasks.stop()
     await measure("Raft's upkeep", partial(asyncio.sleep, DUTY_S))
-    for leader_task in leader_tasks._leader_tasks:
+    for leader_task in leader_tasks._leader_tasks.values():
         if leader_task is not cleaner:  # it would react to the requests below
             leader_tasks._tasks.append(asyncio.create_task(leader_task.lead()))
             await measure(f"duty {type(leader_task).__name__}", partial(asyncio.sleep, DUTY_S))
