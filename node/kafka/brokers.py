@@ -80,6 +80,12 @@ class Brokers:
         return asyncio.get_running_loop().time() > self._leaderless_s + self._raft_group.leader_wait_s
 
     @property
+    def _is_left_behind(self) -> bool:
+        """True if this node is stale while another node leads, as with a full disk or a slow link."""
+        leads_elsewhere = self._consensus.leader_id not in (None, self._consensus.node_id)
+        return leads_elsewhere and self._raft_group.readiness.is_stale
+
+    @property
     def number(self) -> int:
         """This node's broker id, or 0 if it is not a member."""
         member = self._consensus.members.get(self._consensus.node_id)
@@ -113,8 +119,9 @@ class Brokers:
         """Wait until this node has applied all acknowledged writes. Return False if no leader confirms that.
 
         During an election this waits for the outcome, so a client learns the new leader on its first attempt.
+        A stale follower does not wait: requests are served in order, so the waits would add up.
         """
-        if self.is_isolated:
+        if self.is_isolated or self._is_left_behind:
             return False
         deadline = Deadline.after(self._raft_group.leader_wait_s, asyncio.get_running_loop().time)
         try:
@@ -144,6 +151,7 @@ class Brokers:
         leader = brokers.get(self._last_leader, own)
         if self.is_isolated and (others := [each for each in brokers.values() if each is not own]):
             leader = others[int(asyncio.get_running_loop().time()) % len(others)]  # they may know the leader
+        if leader is not own and (self.is_isolated or self._is_left_behind):
             del brokers[consensus.node_id]  # or librdkafka keeps asking this node for topics that it lacks
         voters = {name: member.number for name, member in members.items() if not member.learner}
         lagging = {name for name, peer in peers.items() if not peer.connected or peer.state == "snapshot"}

@@ -408,6 +408,25 @@ def test_a_stale_follower_returns_its_consumers_to_the_leader(tmp_path):
             eventually(lambda: wire.fetch(name, rack_id=follower).preferred_read_replica >= 0)
 
 
+@pytest.mark.sample(2)
+def test_a_stale_follower_omits_itself_from_metadata(tmp_path):
+    with RackedCluster(tmp_path, 3) as cluster:
+        name = cluster.topic()
+        leader, follower = roles(cluster)
+        cluster.wait_caught_up()
+        with Wire(cluster.kafka_address(leader)) as wire, Wire(cluster.kafka_address(follower)) as near:
+
+            def racks():
+                return {each.rack for each in near.call("Metadata", 12).brokers}
+
+            everyone = racks()
+            cluster.fill_disk(follower)
+            wire.produce(name, batch(b"v"))
+            eventually(lambda: racks() == everyone - {follower})
+            cluster.repair_disk(follower)
+            eventually(lambda: racks() == everyone)
+
+
 def test_reconnecting_does_not_escape_the_consume_quota(quorumlog_kafka):
     client, counts = quorumlog_kafka.client(), []
     with Wire(quorumlog_kafka.bootstrap_servers) as wire:
