@@ -1,7 +1,8 @@
-"""Fills the tables of docs/performance.md and README.md from bench/results/latest.json.
+"""Fills the tables of docs/performance.md and README.md from bench/results/.
 
 A row of the page that begins with the name of a case keeps its description; its other cells are generated.
-All figures must come from one run of one commit, with an optimized Python.
+Those of latest.json must come from one run of one commit, with an optimized Python. The other JSON files have
+the long cases, which run separately. A text file is a command's output, whose table fills its section.
 
     python -m tools.generate.performance [--cases]
 """
@@ -97,8 +98,15 @@ def why_unpublishable(run: dict[str, Any], cases: list[str]) -> str:
 
 
 def cases() -> list[str]:
-    """Return the cases that the page has a row for."""
-    return [match["case"] for match in _ROW.finditer(PAGE.read_text())]
+    """Return the cases of the main run that the page has a row for."""
+    separate = separate_results()
+    return [match["case"] for match in _ROW.finditer(PAGE.read_text()) if match["case"] not in separate]
+
+
+def separate_results() -> dict[str, Any]:
+    """Return the results of the long cases."""
+    runs = (json.loads(path.read_text()) for path in RESULTS.parent.glob("*.json") if path != RESULTS)
+    return {each["case"]: each for run in runs for each in run["cases"]}
 
 
 def files() -> Files:
@@ -106,8 +114,10 @@ def files() -> Files:
     run = json.loads(RESULTS.read_text())
     if problem := why_unpublishable(run, cases()):
         raise CannotGenerate(f"{RESULTS.name}: {problem}; run `make bench PUBLISH=1`")
-    results = {each["case"]: each for each in run["cases"]}
+    results = separate_results() | {each["case"]: each for each in run["cases"]}
     sections = {"provenance": provenance(run), "headlines": headlines(results)}
+    for path in RESULTS.parent.glob("*.txt"):
+        sections[path.stem] = "".join(re.findall(r"(?m)^\|.*\n", path.read_text()))
     for path in (PAGE, README):
         text = _SECTION.sub(lambda match: match[1] + sections[match[2]] + match[3], path.read_text())
         if path == PAGE:
