@@ -48,6 +48,7 @@ class Feature(enum.Enum):
     GRACE_PERIOD = 5, "tiering.grace_period as a cluster-wide setting"
     KEPT_SIZE_LIMIT = 5, "an upgrade from below level 4 keeps the meaning of log.retention_bytes"
     LOST_RECORDS = 5, "gaps in place of lost objects"
+    UNCOMMITTED_TOPICS = 5, "an empty group with offsets keeps the topics in which it has none"
 
     def __init__(self, level: int, _description: str) -> None:
         self.level = level

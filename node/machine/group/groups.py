@@ -177,10 +177,15 @@ class Groups(Part):
         return True
 
     def release_unused(self, group: Group) -> None:
-        """If a group has no members, remove from it the topics in which it has no committed offsets."""
-        if self._level.has(Feature.CAPACITY) and group.is_idle:
-            for topic_id in [key for key, each in group.topics.items() if not any(each.offsets)]:
-                self.drop_topic(group, topic_id)
+        """Remove all topics from a group that has neither members nor committed offsets."""
+        if not (self._level.has(Feature.CAPACITY) and group.is_idle):
+            return
+        unused = [key for key, each in group.topics.items() if not any(each.offsets)]
+        # Without them, the lag of the other topics would pass for the lag of the whole group.
+        if len(unused) < len(group.topics) and self._level.has(Feature.UNCOMMITTED_TOPICS):
+            return
+        for topic_id in unused:
+            self.drop_topic(group, topic_id)
 
     def drop_topic(self, group: Group, topic_id: int) -> None:
         """Remove a topic without offsets from a group, unless an open transaction may yet commit some."""

@@ -384,6 +384,27 @@ def test_offsets_are_deleted_only_in_topics_without_subscribers_and_take_their_l
     assert ({each.topic for each in group.partitions}, group.lag) == ({scene.topic}, 3)
 
 
+def test_a_topic_without_commits_fails_the_lag_check_until_its_offsets_are_deleted(scene):
+    def check():
+        words = ["group", "lag", GROUP, "--most", "100", "-s", scene.cluster.servers]
+        return subprocess.run([*COMMAND, *words], capture_output=True, timeout=TIMEOUT_S).returncode
+
+    second = scene.cluster.topic("second")
+    scene.client.producer().send(second, b"value")
+    member = scene.member(subscribes=False)
+    member.consumer.subscribe([scene.topic, second])
+    scene.until(lambda: len(member.read) == 21, "the member reads both topics")
+    member.consumer.commit(offsets=[TopicPartition(scene.topic, each, 5) for each in ALL], asynchronous=False)
+    assert check() == 1
+    member.consumer.unsubscribe()
+    scene.until(lambda: not scene.client.describe_group(GROUP).members, "the member leaves")
+    assert check() == 1
+    topics = [{"name": second, "partitions": [{"partition_index": 0}]}]
+    with scene.wire() as wire:
+        wire.call("OffsetDelete", 0, group_id=GROUP, topics=topics)
+    assert check() == 0
+
+
 def test_an_offset_beyond_the_end_is_kept_and_the_consumer_resets_by_its_own_setting(scene):
     wanted = ConsumerGroupTopicPartitions(GROUP, [TopicPartition(scene.topic, 0, 1_000)])
     scene.admin.alter_consumer_group_offsets([wanted])[GROUP].result(TIMEOUT_S)

@@ -31,7 +31,7 @@ def node(tmp_path, level, monkeypatch):
         assert reopened.machine.snapshot() == state
 
 
-@pytest.mark.parametrize(("level", "slots"), [(3, 3), (4, 0)])
+@pytest.mark.parametrize(("level", "slots"), [(3, 3), (4, 0), (5, 0)])
 def test_an_empty_group_without_offsets_holds_no_slots_and_expires(node, slots):
     side = Side(node)
     sync = pb.SyncGroup(group_id=side.group_id, owners=[pb.TopicMoves(topic_id=1)])
@@ -41,6 +41,18 @@ def test_an_empty_group_without_offsets_holds_no_slots_and_expires(node, slots):
     side.leave(*side.group.members)
     assert node.machine.groups.usage.partitions == slots
     assert bool(list(expired([side.group], node.machine, 1_000 + EMPTY_MS))) == (not slots)
+
+
+@pytest.mark.parametrize(("level", "count"), [(4, 1), (5, 2)])
+def test_an_empty_group_with_offsets_keeps_its_other_topics(node, count):
+    node.one(create("second"))
+    side, second = Side(node), node.machine.topics.named("second").topic_id
+    side.seek(0, 0)
+    sync = pb.SyncGroup(group_id=side.group_id, owners=[pb.TopicMoves(topic_id=second)])
+    sync.members.add(kafka_id="a")
+    node.one(one(sync_group=sync))
+    node.one(one(sync_group=pb.SyncGroup(group_id=side.group_id)))
+    assert len(side.group.topics) == count
 
 
 @pytest.mark.parametrize(("level", "count"), [(3, 0), (4, 1)])
