@@ -4,7 +4,7 @@ A batch is a BatchHeader, which servers read, and a body, which they never do: t
 stored, travel between peers and reach the consumer unchanged. The body is a BatchBody (columns) under a
 codec; the header's crc32c covers the stored bytes, so it can be verified without decoding.
 A batch of a Kafka producer keeps its own format as encoding 2: see kafka/records.py.
-The archive merges small batches into encoding 3: see storage/archive/merging.py.
+Nodes merge small batches into encoding 3: see storage/archive/merging.py.
 
     BatchError          the batch cannot be accepted
       BadChecksum         the body was corrupted in transit: a retry may succeed

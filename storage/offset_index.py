@@ -12,7 +12,9 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple, TypeAlias
+from itertools import accumulate, repeat, starmap
+from struct import calcsize
+from typing import Any, NamedTuple, TypeAlias, overload
 
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import crc32c, masked
@@ -35,6 +37,8 @@ PartitionKey: TypeAlias = tuple[int, int]  # topic id, partition
 
 NO_TIMESTAMP = -(2**63)  # the largest timestamp of no records
 ANY_TIMESTAMP = 2**63 - 1  # stands for a largest timestamp that is unknown
+
+FEW_ROWS = 16  # up to this many, an object for each row is cheaper than columns
 
 _TIMESTAMP_COLUMNS = 3, 4  # of OFFSET_INDEX_ROW, in units of eight bytes
 _SCAN_ROWS = 8_192  # their timestamps are scanned in about a millisecond
@@ -114,6 +118,57 @@ class BatchRow(NamedTuple):
         return self.base_offset + self.span
 
 
+def _layout(name: str) -> tuple[Any, slice]:
+    """Return the type code of a row's field, and the slice of packed rows that has its column."""
+    number = BatchRow._fields.index(name)
+    codes = OFFSET_INDEX_ROW.format.removeprefix("<")
+    position, size = calcsize(f"<{codes[:number]}"), calcsize(f"<{codes[number]}")
+    return codes[number], slice(position // size, None, OFFSET_INDEX_ROW.size // size)
+
+
+_LAYOUTS = {name: _layout(name) for name in BatchRow._fields}
+
+
+class PackedRows(Sequence[BatchRow]):
+    """Consecutive rows as they are stored. A column of 512 rows costs as much as 15 BatchRow objects."""
+
+    __slots__ = ("_data",)
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+
+    @classmethod
+    def of(cls, rows: Sequence[BatchRow]) -> PackedRows:
+        return rows if isinstance(rows, PackedRows) else cls(b"".join(starmap(OFFSET_INDEX_ROW.pack, rows)))
+
+    def column(self, name: str) -> list[int]:
+        """Return one field of BatchRow for all rows."""
+        code, items = _LAYOUTS[name]
+        return memoryview(self._data).cast(code)[items].tolist()
+
+    def __len__(self) -> int:
+        return len(self._data) // OFFSET_INDEX_ROW.size
+
+    def __iter__(self) -> Iterator[BatchRow]:
+        return map(tuple.__new__, repeat(BatchRow), OFFSET_INDEX_ROW.iter_unpack(self._data))
+
+    @overload
+    def __getitem__(self, index: int) -> BatchRow: ...
+    @overload
+    def __getitem__(self, index: slice) -> PackedRows: ...
+    def __getitem__(self, index: int | slice) -> BatchRow | PackedRows:
+        found = range(0, len(self._data), OFFSET_INDEX_ROW.size)[index]
+        if isinstance(found, int):
+            return BatchRow._make(OFFSET_INDEX_ROW.unpack_from(self._data, found))
+        assert found.step == OFFSET_INDEX_ROW.size, "a slice of rows must be consecutive"
+        return PackedRows(self._data[found.start : found.stop])
+
+
+def body_bytes_of(rows: Sequence[BatchRow]) -> int:
+    """Return the total size of these batches' bodies."""
+    return sum(rows.column("body_size") if isinstance(rows, PackedRows) else [row.body_size for row in rows])
+
+
 class Span(NamedTuple):
     """A range of offsets, with an upper bound on the timestamps of its records."""
 
@@ -135,7 +190,7 @@ class PartitionIndex:
         # The row number of each offset, relative to first_offset, as u32. None if the offsets may have gaps.
         self.numbers = numbers
 
-    def select(self, offset: int, max_bytes: int, max_rows: int) -> list[BatchRow]:
+    def select(self, offset: int, max_bytes: int, max_rows: int) -> Sequence[BatchRow]:
         """Return the metadata of consecutive batches, starting with the one that holds `offset`.
 
         If that batch was removed, as by compaction, start with the next one, if any. At most `max_rows`
@@ -144,14 +199,14 @@ class PartitionIndex:
         number = self._number_at(offset)
         self._require_rows(number - 1, number + max_rows)
         end = min(len(self.rows), (number + max_rows) * OFFSET_INDEX_ROW.size)
-        selected: list[BatchRow] = []
-        room = max_bytes
-        for position in range(number * OFFSET_INDEX_ROW.size, end, OFFSET_INDEX_ROW.size):
-            row = BatchRow._make(OFFSET_INDEX_ROW.unpack_from(self.rows, position))
-            room -= row.body_size
-            if room < 0 and selected:
-                break
-            selected.append(row)
+        begin = number * OFFSET_INDEX_ROW.size
+        selected: Sequence[BatchRow]
+        if end - begin == OFFSET_INDEX_ROW.size:  # a reader at the end of the partition
+            selected = [BatchRow._make(OFFSET_INDEX_ROW.unpack_from(self.rows, begin))]
+        else:
+            rows = PackedRows(bytes(self.rows[begin:end]))
+            rows = rows[: max(1, bisect_right(list(accumulate(rows.column("body_size"))), max_bytes))]
+            selected = rows if len(rows) > FEW_ROWS else list(rows)
         # A bisection is correct if the rows on both sides of its result are intact.
         self._confirm(number - 1, number + len(selected))
         return selected
@@ -295,7 +350,7 @@ class ActiveOffsetIndex:
 
     def rows(
         self, topic_id: int, partition: int, offset: int, max_bytes: int, max_rows: int
-    ) -> list[BatchRow]:
+    ) -> Sequence[BatchRow]:
         """Return this segment's batches, starting with the one that holds `offset`.
 
         `max_bytes` limits the total body size, but at least one batch is returned if the offset is in the

@@ -10,35 +10,35 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import islice, pairwise
-from typing import Protocol, TypeAlias
+from operator import attrgetter
+from typing import Protocol
 
 from quorumlog.proto.invariants import checked
 from quorumlog.storage.archive.archive import Archive
-from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.catalogue.archived import FileSummary
 from quorumlog.storage.catalogue.extents import Extents
 from quorumlog.storage.catalogue.segments import SegmentCatalogue
 from quorumlog.storage.errors import Corrupt, NotReplicated
 from quorumlog.storage.loader import CacheMiss
+from quorumlog.storage.located import Located, LocatedRows
 from quorumlog.storage.offset_index import (
     ANY_TIMESTAMP,
+    FEW_ROWS,
     NO_TIMESTAMP,
     ActiveOffsetIndex,
     BatchRow,
     PartitionKey,
     Span,
+    body_bytes_of,
 )
 from quorumlog.storage.rewinds import Rewinds, rewound, rewound_ms
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
 OPEN_OFFSET_INDEXES = 64  # maps that are kept, for consumers that lag
 _READS_MAX = 16  # a selection ends after this many disk reads: about 8 cold offset indexes
-
-# What holds the batch: a segment, by its base, or an archive file.
-Located: TypeAlias = tuple[int | BatchFile, BatchRow]
 
 
 class OffsetIndexSource(Protocol):
@@ -163,7 +163,7 @@ class OffsetIndexSet:
         max_bytes: int,
         max_rows: int,
         end_offset: int | None = None,
-    ) -> list[Located]:
+    ) -> Sequence[Located]:
         """Return the batches starting with the one that holds `offset`, each with its location.
 
         If records were removed, the first batch may begin after `offset`. The result is empty at the end of
@@ -177,23 +177,23 @@ class OffsetIndexSet:
 
     def _stored_rows(
         self, key: PartitionKey, offset: int, max_bytes: int, max_rows: int, end_offset: int | None
-    ) -> list[Located]:
+    ) -> Sequence[Located]:
         (topic_id, partition), archive = key, self._source.archive
         if self.is_archived(topic_id, partition, offset):
             found = archive.rows(topic_id, partition, offset, max_bytes, max_rows)
             if found:
                 return [each for each in found if end_offset is None or each[1].base_offset < end_offset]
             offset = archive.end(topic_id, partition)
-        located: list[Located] = []
-        room = max_bytes
-        while len(located) < max_rows:
+        located: list[tuple[int, Sequence[BatchRow]]] = []
+        room, count = max_bytes, 0
+        while count < max_rows:
             try:
                 offset_index = self._segment_at(key, offset)
                 if offset_index is None:
                     break
                 base, rows = (
                     offset_index.base,
-                    offset_index.rows(topic_id, partition, offset, room, max_rows - len(located)),
+                    offset_index.rows(topic_id, partition, offset, room, max_rows - count),
                 )
             except CacheMiss:
                 if located and self.loader.reads >= _READS_MAX:
@@ -202,17 +202,18 @@ class OffsetIndexSet:
             # Each offset index returns at least one batch, but after the first segment that batch must fit.
             if not rows or (located and rows[0].body_size > room):
                 break
-            for row in rows:
-                located.append((base, row))
-                room -= row.body_size
             offset = rows[-1].next_offset
+            if end_offset is not None and offset > end_offset:
+                rows = rows[: bisect_left(rows, end_offset, key=attrgetter("base_offset"))]
+            located.append((base, rows))
+            room, count = room - body_bytes_of(rows), count + len(rows)
             if room <= 0 or (end_offset is not None and offset >= end_offset):
                 break
         if not located and topic_id in archive.topics:
             self._check_joined(topic_id, partition, offset)
-        if end_offset is None:
-            return located
-        return [each for each in located if each[1].base_offset < end_offset]
+        if count > FEW_ROWS:
+            return LocatedRows(located)
+        return [(base, row) for base, rows in located for row in rows]
 
     def _check_joined(self, topic_id: int, partition: int, offset: int) -> None:
         """Raise NotReplicated if `offset` precedes the local segments, as older data has yet to arrive."""

@@ -234,7 +234,7 @@ class SealedOffsetIndex:
 
     def rows(
         self, topic_id: int, partition: int, offset: int, max_bytes: int, max_rows: int
-    ) -> list[BatchRow]:
+    ) -> Sequence[BatchRow]:
         """Return this segment's batches, starting with the one that holds `offset`.
 
         `max_bytes` limits the total body size, but at least one batch is returned if the offset is in the
@@ -250,7 +250,7 @@ class SealedOffsetIndex:
 
     def _select(
         self, tables: PartitionIndex, offset: int, max_bytes: int, max_rows: int, position: int
-    ) -> list[BatchRow]:
+    ) -> Sequence[BatchRow]:
         found = tables.select(offset, max_bytes, max_rows)
         if not self._has_holes and not (found and found[0].base_offset <= offset < found[0].next_offset):
             raise Corrupt(self._name, position, None, f"the offset index has no batch for offset {offset}")

@@ -26,8 +26,9 @@ from quorumlog.node.cleaner.plan import Compaction, Layout, Piece, Rewrite
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.reserved_topics import allows_merging
 from quorumlog.node.raft_group.yield_budget import yield_now
-from quorumlog.proto import delays, entry_pb2
+from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
@@ -156,9 +157,7 @@ class Rewriter:
                     extents,
                     newest_only=rewrite.compaction is not None,
                     tombstones_before=compaction.tombstones_before,
-                    # Delayed jobs are scheduled by the header of their own batch.
-                    merges=self._machine.has(Feature.MERGED_BATCHES)
-                    and not topic.name.startswith(delays.PREFIX),
+                    merges=allows_merging(self._machine, topic.name),
                     redacted=tuple(_within(hidden.items(), ends)),
                     keys=self._raft_group.encryption.keyring.to_text(),
                     # Never a key that is not recorded in the log.

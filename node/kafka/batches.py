@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from quorumlog.node.raft_group.reader import Batches
+from quorumlog.node.raft_group.reader import Batches, Selection
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import (
     ENCODING_KAFKA,
@@ -37,6 +37,13 @@ class Framing(NamedTuple):
     uses_append_time: bool
     epoch_of: Callable[[int], int]  # the leader epoch of a Raft index
     last_index: int  # the Raft index of the last batch or marker, even if hidden; without one, of the log
+
+    def allows_merging(self, selected: Selection) -> bool:
+        """Return whether these batches may share a Kafka batch, which has one epoch and append time."""
+        located = selected.located
+        if self.uses_append_time or len(located) <= 1:
+            return False
+        return self.epoch_of(located[0][1].raft_index) == self.epoch_of(located[-1][1].raft_index)
 
 
 def can_run_inline(batches: Batches) -> bool:

@@ -19,8 +19,9 @@ from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.merging import first_append_time_ms
 from quorumlog.storage.errors import StorageError
+from quorumlog.storage.located import Located
 from quorumlog.storage.offset_index import PartitionKey
-from quorumlog.storage.offset_index_set import Located, OffsetIndexSet
+from quorumlog.storage.offset_index_set import OffsetIndexSet
 
 _APPEND_TIMES_KEPT = 1_024  # at most 8 MiB; queue expiry and group lag ask about the same batches repeatedly
 

@@ -8,9 +8,11 @@ can no longer create topics with such names, nor change an old one so that it ma
 from __future__ import annotations
 
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.proto.delays import PARTITIONS, PREFIX, READY, topic_of
+from quorumlog.proto.features import Feature
 from quorumlog.proto.identity import AUDIT_TOPIC
 
 
@@ -62,3 +64,8 @@ def unsubscribed_jobs(group: Group, topics: Topics) -> tuple[int, int]:
 def is_user_topic(topic: Topic | None) -> bool:
     """Return True if the topic exists and a client created it."""
     return topic is not None and not is_audit_topic(topic) and queue_id_of(topic) is None
+
+
+def allows_merging(machine: LogMachine, topic_name: str) -> bool:
+    """Return whether a topic's small batches may be merged. Delayed jobs are scheduled by their own batch."""
+    return machine.has(Feature.MERGED_BATCHES) and not topic_name.startswith(PREFIX)

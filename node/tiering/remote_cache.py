@@ -21,10 +21,10 @@ from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.errors import ObjectLost, StorageError, StoreUnavailable
 from quorumlog.storage.files import File
 from quorumlog.storage.format import ARCHIVE_FOOTER_BYTES, ARCHIVE_HEADER_BYTES
+from quorumlog.storage.located import Located
 from quorumlog.storage.log import Log
 from quorumlog.storage.memory_file import MemoryFile
 from quorumlog.storage.offset_index import PartitionKey
-from quorumlog.storage.offset_index_set import Located
 from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 from quorumlog.storage.tiering.download import spool
 from quorumlog.storage.tiering.remote_file import BLOCK_BYTES, RemoteFile

@@ -108,7 +108,7 @@ class DirectoryReader:
         while (offset := self._after_lost_gap(place, offset)) < end:
             try:
                 selected = await self._reader.select(place, offset, MAX_BYTES, Isolation.UNCOMMITTED)
-                message = await self._reader.message(selected, as_stored=True)
+                message = await self._reader.message(selected, as_stored=True, merges=True)
             except ObjectLost as error:
                 if (until := min(end, error.end)) <= offset:
                     raise

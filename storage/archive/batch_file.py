@@ -26,7 +26,7 @@ Report = Callable[[Corrupt], None]
 _Place = TypeVar("_Place")
 
 # Reading across a gap costs less than another system call (about 4 us) up to here.
-_GAP_BYTES: Final = 16 * 1024
+GAP_BYTES: Final = 16 * 1024
 
 
 class BatchFile:
@@ -115,7 +115,7 @@ def runs(located: Iterable[tuple[_Place, BatchRow]]) -> Iterator[tuple[_Place, l
     run: list[BatchRow] = []
     run_place, end = None, 0
     for place, row in located:
-        if run and (place != run_place or not end <= row.position <= end + _GAP_BYTES):
+        if run and (place != run_place or not end <= row.position <= end + GAP_BYTES):
             yield cast(_Place, run_place), run
             run = []
         run.append(row)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, cast
 
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import (
@@ -36,9 +36,9 @@ MERGED_BYTES: Final = 64 * 1024  # before compression; reading one record reads 
 MERGED_RECORDS: Final = 512  # bounds the work of a split
 _MERGED_SPAN: Final = 1 << 16  # trimming enumerates a batch's offsets, including its gaps
 # Above either limit, a batch's fixed costs are already small beside those of its records.
-_SMALL_BYTES: Final = 4 * 1024
-_SMALL_RECORDS: Final = 16
-_TIMESTAMP_MS_MAX: Final = 1 << 62  # the difference of any two must fit 64 bits
+SMALL_BYTES: Final = 4 * 1024
+SMALL_RECORDS: Final = 16
+TIMESTAMP_MS_MAX: Final = 1 << 62  # the difference of any two must fit 64 bits
 
 
 class Merger:
@@ -158,7 +158,7 @@ def parts_of(
 def _decode_if_small(row: BatchRow, body: bytes) -> BatchColumns | None:
     """Decode a batch if it is small enough to be merged with its neighbours; otherwise return None."""
     if row.encoding == ENCODING_COLUMNS:
-        max_records, max_bytes = _SMALL_RECORDS, _SMALL_BYTES
+        max_records, max_bytes = SMALL_RECORDS, SMALL_BYTES
     elif row.encoding == ENCODING_MERGED:
         max_records, max_bytes = MERGED_RECORDS // 2, MERGED_BYTES // 2
     else:
@@ -169,7 +169,7 @@ def _decode_if_small(row: BatchRow, body: bytes) -> BatchColumns | None:
         columns = decode_checked_batch(row.header(), body, max_batch_bytes=max_bytes)
     except (BatchError, MissingExtra):  # also if it decompresses to more than the limit
         return None
-    return columns if max(map(abs, _timestamps_ms(columns))) < _TIMESTAMP_MS_MAX else None
+    return columns if max(map(abs, _timestamps_ms(columns))) < TIMESTAMP_MS_MAX else None
 
 
 def _merge(run: list[tuple[BatchRow, bytes, BatchColumns]]) -> Batch:
@@ -192,11 +192,20 @@ def _merge(run: list[tuple[BatchRow, bytes, BatchColumns]]) -> Batch:
     body = columns_body(values, keys, timestamps, headers)
     if count < span:
         body.offset_deltas.extend([each - base for each in offsets])
-    Parts([each - base for each in bases], spans, times_ms, raft_indexes).write(body.parts)
-    codec = max(run, key=lambda each: each[0].codec)[0].header().codec
-    header, data = seal(body, count, timestamps[0], max(timestamps), codec, BATCH_BYTES_MAX)
-    header.encoding, header.span, header.producer_id = ENCODING_MERGED, span, times_ms[0]
-    row = BatchRow.of(header, max(raft_indexes), base, times_ms[-1], 0)
+    merged_parts = Parts([each - base for each in bases], spans, times_ms, raft_indexes)
+    codec = max(row.codec for row, _, _ in run)
+    return seal_merged(body, base, merged_parts, (timestamps[0], max(timestamps)), codec)
+
+
+def seal_merged(
+    body: batch_pb2.BatchBody, base_offset: int, parts: Parts, timestamps_ms: tuple[int, int], codec: int
+) -> Batch:
+    """Complete a merged batch. `timestamps_ms` are those of its first record and the largest."""
+    parts.write(body.parts)
+    count, span = len(body.values), parts.offset_deltas[-1] + parts.spans[-1]
+    header, data = seal(body, count, *timestamps_ms, cast("batch_pb2.Codec", codec), BATCH_BYTES_MAX)
+    header.encoding, header.span, header.producer_id = ENCODING_MERGED, span, parts.append_times_ms[0]
+    row = BatchRow.of(header, max(parts.raft_indexes), base_offset, parts.append_times_ms[-1], 0)
     return row._replace(flags=ROW_WITH_OFFSETS if count < span else 0), data
 
 

@@ -8,8 +8,10 @@ from itertools import chain, starmap
 from pathlib import Path
 from typing import Final, TypeAlias
 
+from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.storage.aborted import AbortedRanges, is_skipped
 from quorumlog.storage.archive.batch_file import Batch, BatchFile, check_body, runs
+from quorumlog.storage.archive.merging import split
 from quorumlog.storage.archive.request import RewriteFailed, RewriteRequest
 from quorumlog.storage.bucket import Bucket
 from quorumlog.storage.errors import Corrupt
@@ -79,12 +81,17 @@ class RefillSource(TopicSource):
 
     def batches(self, topic_id: int, partition: int, offset: int) -> Iterator[Batch]:
         _, end = self._extents[partition]
-        for row, body in super().batches(topic_id, partition, offset):
-            if row.base_offset >= end:
-                return
-            if row.next_offset > end:
-                raise RewriteFailed(f"partition {partition}: a batch of the source crosses offset {end}")
-            yield row, body
+        for whole, data in super().batches(topic_id, partition, offset):
+            # A backup merges batches without regard to the boundaries of objects.
+            is_split = whole.encoding == ENCODING_MERGED and (
+                whole.base_offset < offset or whole.next_offset > end
+            )
+            for row, body in split(whole, data, offset) if is_split else [(whole, data)]:
+                if row.base_offset >= end:
+                    return
+                if row.next_offset > end:
+                    raise RewriteFailed(f"partition {partition}: a batch of the source crosses offset {end}")
+                yield row, body
 
 
 class OpenFiles:

@@ -282,10 +282,11 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
     await call.reserve(sum(selected.size for _, selected in chosen))
     for each, selected in chosen:
         try:
-            found = await raft_group.reader.batches(selected)
+            framing = _framing(call, selected)
+            found = await raft_group.reader.batches(selected, merges=framing.allows_merging(selected))
             most = min(each.max_bytes, bytes_left - size)
             given = found, each.offset, selected.next_offset, selected.next_offset == each.limit, most
-            encode = partial(batches.framed, *given, _framing(call, selected))
+            encode = partial(batches.framed, *given, framing)
             if batches.can_run_inline(found):
                 records = encode()
             else:

@@ -261,12 +261,12 @@ async def test_nothing_is_merged_below_level_4(
 async def test_delayed_jobs_are_not_merged(node: LocalNode, client: AsyncClient) -> None:
     await client.create_topic(TOPIC)
     async with client.queue(TOPIC, group="workers") as queue:
-        for _ in range(3):
+        for _ in range(20):
             await queue.send(b"job", delay="1h")
     hidden = delays.topic_of(node.raft_group.machine.groups.named("workers").group_id)
     await archive(client, hidden)
     response = await node.fetch(hidden, 0, partition=delays.lane_of(3_600_000), encodings=[ENCODING_MERGED])
-    assert len(response.batches) == 3
+    assert len(response.batches) == 20
 
 
 @pytest.mark.slow

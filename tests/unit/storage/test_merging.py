@@ -132,3 +132,19 @@ def test_the_comparison_notices_a_wrong_part(column: str, monkeypatch: pytest.Mo
     shelf = Shelf()
     with pytest.raises(RewriteMismatch):
         shelf.rewrite(replace(shelf.write([[[Record(b"value")]] * 3]), merges=True))
+
+
+@pytest.mark.parametrize("extent", [(0, 13), (5, 13), (5, 20)])
+def test_a_lost_object_is_refilled_from_a_merged_batch_that_crosses_its_ends(
+    extent: tuple[int, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shelf = Shelf()
+    request = replace(shelf.write([[[Record(b"%d" % number)] for number in range(20)]]), merges=True)
+    backup = shelf.rewrite(request, 2_000)
+    expected = contents(stored(shelf, backup))[slice(*extent)]
+    file = OpenFiles(shelf.directory, shelf.directory).open((backup.files[0], "data"))
+    with monkeypatch.context() as patch:
+        opened = OpenFiles._opened
+        patch.setattr(OpenFiles, "_opened", lambda *given: file if given[2] == "object" else opened(*given))
+        refilled = shelf.rewrite(replace(request, files=(), objects=("backup",), extents=(extent,)), 2_000)
+    assert contents(stored(shelf, refilled)) == expected

@@ -1,0 +1,49 @@
+"""Batches together with the files that hold them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import chain, groupby, repeat
+from operator import itemgetter
+from typing import TypeAlias, overload
+
+from quorumlog.storage.archive.batch_file import BatchFile
+from quorumlog.storage.offset_index import BatchRow, PackedRows
+
+Holder: TypeAlias = int | BatchFile  # a segment, by its base, or an archive file
+Located: TypeAlias = tuple[Holder, BatchRow]
+
+
+class LocatedRows(Sequence[Located]):
+    """Many batches of a partition, grouped by file. Only a batch that is accessed becomes an object."""
+
+    __slots__ = ("by_file",)
+
+    def __init__(self, by_file: Sequence[tuple[Holder, Sequence[BatchRow]]]) -> None:
+        self.by_file = [(holder, PackedRows.of(rows)) for holder, rows in by_file if rows]
+
+    @classmethod
+    def of(cls, located: Sequence[Located]) -> LocatedRows:
+        if isinstance(located, LocatedRows):
+            return located
+        return cls([(holder, [row for _, row in own]) for holder, own in groupby(located, itemgetter(0))])
+
+    def __len__(self) -> int:
+        return sum(len(rows) for _, rows in self.by_file)
+
+    def __iter__(self) -> Iterator[Located]:
+        return chain.from_iterable(zip(repeat(holder), rows) for holder, rows in self.by_file)
+
+    @overload
+    def __getitem__(self, index: int) -> Located: ...
+    @overload
+    def __getitem__(self, index: slice) -> list[Located]: ...
+    def __getitem__(self, index: int | slice) -> Located | list[Located]:
+        if isinstance(index, slice):
+            return list(self)[index]
+        index = range(len(self))[index]
+        for holder, rows in self.by_file:
+            if index < len(rows):
+                return holder, rows[index]
+            index -= len(rows)
+        raise AssertionError("the index must be in range")
