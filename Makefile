@@ -81,7 +81,7 @@ chaos: setup
 
 # Benchmarks on real processes; the results are in var/bench.json. PUBLISH=1 measures the cases of
 # docs/performance.md instead, and updates that page and the README.
-PEERS ?= etcd,nats
+PEERS ?= etcd,nats,postgres,valkey
 PUBLISHED = --only $$($(BIN)/python -m tools.generate.performance --cases) --results bench/results/latest.json
 bench: setup
 ifeq ($(ONLY),soak)

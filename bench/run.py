@@ -19,6 +19,7 @@ from bench.limits import Limits, fdatasync_ms
 from bench.measure import Sample, Series, with_client_cores
 from bench.peers.etcd import EtcdCluster
 from bench.peers.nats import NatsCluster
+from bench.peers.primaries import PostgresCluster, ValkeyCluster
 from bench.peers.processes import Missing
 from bench.result import Better, Limit, Result
 from bench.sides import USUAL, Ours, Settings, Side, our_side
@@ -27,6 +28,8 @@ from bench.sides import USUAL, Ours, Settings, Side, our_side
 PEERS: dict[str, dict[str, Callable[[Path, int], Any]]] = {
     "etcd": {"etcd": EtcdCluster},
     "nats": {"nats": partial(NatsCluster, sync=True), "nats-memory": NatsCluster},
+    "postgres": {"postgres": PostgresCluster},
+    "valkey": {ValkeyCluster.name: ValkeyCluster},
 }
 
 Once: TypeAlias = Callable[[], Awaitable[Sample]]

@@ -35,6 +35,7 @@ from bench.cases import (
     queues,
     random_reads,
     reader_memory,
+    singles,
     tracing,
     writes,
 )
@@ -72,6 +73,7 @@ CASES = (
     Case(("produce-calls",), calls.produces),
     Case(("produce-at-rate",), writes.at_rate, repeat_factor=2),
     Case(("produce-concurrent",), writes.concurrent),
+    Case(("produce-processes",), processes.single, timeout_s=240, repeat_factor=2),
     Case(("produce-connections",), processes.connections, timeout_s=240),
     Case(("produce-per-record",), pipelined.per_record),
     Case(("produce-batches",), pipelined.batches),
@@ -80,7 +82,7 @@ CASES = (
     Case(("produce-pipelined-100-lz4",), pipelined.small_lz4),
     Case(("produce-pipelined-1k-lz4",), pipelined.large_lz4),
     Case(("plain-submit", "plain-send", "plain-jobs"), plain.cluster, timeout_s=240),
-    Case(("embedded-submit", "embedded-awaited"), plain.embedded, timeout_s=240),
+    Case(("embedded-submit", "embedded-awaited", "embedded-replay"), plain.embedded, timeout_s=240),
     Case(("kafka-awaited",), kafka.awaited),
     Case(
         tuple(
@@ -96,6 +98,8 @@ CASES = (
     Case(("kafka-idle-1000",), kafka.idle, timeout_s=400),
     Case(("encrypted-pipelined", "encrypted-consume", "encrypted-awaited"), encryption.cost),
     Case(("consume-follower", "consume-follower-batches", "consume-follower-cold"), consume.from_start),
+    Case(("replay-singles",), singles.replay, timeout_s=400, repeat_factor=2),
+    Case(("kafka-replay-native", "kafka-replay"), singles.kafka, timeout_s=400),
     Case(("consume-tail",), consume.tail, repeat_factor=2),
     Case(("consume-tail-100",), processes.tails, timeout_s=240),
     Case(("group-join-1", "group-join-10", "group-join-100"), groups.joins),

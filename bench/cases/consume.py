@@ -11,6 +11,7 @@ from functools import partial
 from bench import machine
 from bench.floor import DESCRIPTION, floor
 from bench.load.readers import Read, reader
+from bench.load.replays import REPLAYS
 from bench.load.stamps import age_s, stamp
 from bench.measure import Sample, Series, open_loop
 from bench.peers.nats import NatsCluster
@@ -38,7 +39,8 @@ async def from_start(run: Run) -> Sequence[Result]:
 
         async def once(side: Side) -> Sample:
             if isinstance(side, NatsCluster):
-                return await _pushed(side)
+                elapsed_s = await REPLAYS[side.kind](await side.addresses(), side.stream, _NATS_RECORDS)
+                return Sample(_NATS_RECORDS / elapsed_s)
             return await _records(sides.ours, topic, follower)
 
         async def cold() -> Sample:
@@ -89,25 +91,6 @@ async def _fill(sides: Sides) -> None:
         assert isinstance(side, NatsCluster)
         await side.target()
         await side.fill(bytes(_SIZE), _NATS_RECORDS)
-
-
-async def _pushed(side: NatsCluster) -> Sample:
-    """Read by an ordered push consumer with a callback, which is several times faster than fetch()."""
-    seen, done = 0, asyncio.Event()
-
-    async def count(_message: object) -> None:
-        nonlocal seen
-        seen += 1
-        if seen == _NATS_RECORDS:
-            done.set()
-
-    async with connected(await side.addresses()) as stream:
-        began = time.perf_counter()
-        pushed = await stream.subscribe(side.stream, stream=side.stream, ordered_consumer=True, cb=count)
-        await done.wait()
-        elapsed_s = time.perf_counter() - began
-        await pushed.unsubscribe()
-        return Sample(seen / elapsed_s)
 
 
 # Latency at the end of a topic.

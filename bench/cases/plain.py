@@ -15,6 +15,7 @@ from bench.run import Run
 
 # Per repeat. The submitted records are more than a buffer holds.
 _COUNTS = {"submit": 300_000, "send": 500, "jobs": 20_000}
+_REPLAYED = 10_000
 
 
 async def cluster(run: Run) -> Sequence[Result]:
@@ -33,7 +34,7 @@ async def cluster(run: Run) -> Sequence[Result]:
 
 
 async def embedded(run: Run) -> Sequence[Result]:
-    """Measure open() beside open_async(), and an awaited append beside sqlite3."""
+    """Measure open() beside open_async(), and awaited appends and their replay beside sqlite3."""
     async with AsyncExitStack() as stack:
         programs = {}
         for api in ("plain", "async", "sqlite3"):
@@ -41,13 +42,14 @@ async def embedded(run: Run) -> Sequence[Result]:
             programs[api] = await stack.enter_async_context(workers(1, job, "plain"))
         plain, awaiting, sqlite = programs.values()
         log = "embedded log, sync always"
-        beside = f"{log}, with asyncio; sqlite3: WAL, synchronous=FULL, a commit per row"
-        others = {"without asyncio": plain, "sqlite3": sqlite}
+        beside = f"{log}; sqlite3: WAL, synchronous=FULL, a commit per row"
+        others = {"with asyncio": awaiting, "sqlite3": sqlite}
         return [
             await _compared(
                 run, "embedded-submit", "submit", "higher", plain, {"with asyncio": awaiting}, log
             ),
-            await _compared(run, "embedded-awaited", "send", "lower", awaiting, others, beside),
+            await _compared(run, "embedded-awaited", "send", "lower", plain, others, beside),
+            await _compared(run, "embedded-replay", "replay", "higher", plain, others, beside),
         ]
 
 
@@ -61,7 +63,10 @@ async def _compared(
     conditions: str,
 ) -> Result:
     """Return the rate if higher is better, else the median latency."""
-    count = _COUNTS[call]
+    count = _COUNTS.get(call, _REPLAYED)
+    if call == "replay":
+        for program in (ours, *others.values()):
+            await program.all({"call": "send", "count": count})
 
     async def once(program: Workers) -> Sample:
         (answer,) = await program.all({"call": call, "count": count})
@@ -71,7 +76,7 @@ async def _compared(
 
     series = await run.in_turn({name: partial(once, each) for name, each in {"": ours, **others}.items()})
     measured = series.pop("")
-    calls = "next() and ack_nowait()" if call == "jobs" else f"{call}()"
+    calls = {"jobs": "next() and ack_nowait()", "replay": "send() and next()"}.get(call, f"{call}()")
     what = f"100 B, one {calls} per record, {count:,} per repeat, each side in a process of its own"
     about = "; ".join((what, conditions, f"{len(measured.values)} repeats", machine.described()))
     unit = "records/s" if better == "higher" else "ms"

@@ -18,7 +18,7 @@ from bench.sides import Side
 
 _PROCESSES = 8
 _CONNECTIONS = 8
-_EACH = 100
+_WRITES = 800  # of a process
 _MOST_S = 2.0
 
 _READING = 4
@@ -27,26 +27,36 @@ _PER_S = 50.0
 _SECONDS = 3.0
 
 
+async def single(run: Run) -> Sequence[Result]:
+    """Measure writes from several processes, each with one write at a time."""
+    return await _writing(run, "produce-processes", 1, ("etcd", "nats", "postgres", "valkey"))
+
+
 async def connections(run: Run) -> Sequence[Result]:
     """Measure writes from many connections, each with one write at a time."""
+    return await _writing(run, "produce-connections", _CONNECTIONS, ("etcd", "nats"))
+
+
+async def _writing(run: Run, case: str, each: int, peers: Sequence[str]) -> Sequence[Result]:
+    count = _WRITES // each
     async with AsyncExitStack() as stack:
-        sides = await stack.enter_async_context(run.sides("etcd", "nats"))
+        sides = await stack.enter_async_context(run.sides(*peers))
         writing: dict[str, Workers] = {}
         for side in sides:
             job: dict[str, object] = {"job": "write", "kind": side.kind, "target": await side.target()}
-            job |= {"addresses": await side.addresses(), "connections": _CONNECTIONS}
+            job |= {"addresses": await side.addresses(), "connections": each}
             writing[side.name] = await stack.enter_async_context(workers(_PROCESSES, job))
 
         async def once(side: Side) -> Sample:
-            return _together(await writing[side.name].all({"count": _EACH, "most_s": _MOST_S}))
+            return _together(await writing[side.name].all({"count": count, "most_s": _MOST_S}))
 
         series = await run.alternate(sides, once)
         what = (
-            f"100 B, {_PROCESSES} client processes with {_CONNECTIONS} connections each, one produce at a "
-            f"time on each, at most {_EACH} or {_MOST_S:g} s per repeat"
+            f"100 B, {_PROCESSES} client processes with {each} connections each, one produce at a "
+            f"time on each, at most {count} or {_MOST_S:g} s per repeat"
         )
         limit = run.limits.calls()
-        return [run.result("produce-connections", "produces/s", "higher", series, sides, what, limit=limit)]
+        return [run.result(case, "produces/s", "higher", series, sides, what, limit=limit)]
 
 
 def _together(answers: Sequence[dict[str, Any]]) -> Sample:

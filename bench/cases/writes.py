@@ -21,6 +21,7 @@ from bench.sides import Side, our_side
 
 PAYLOAD = bytes(100)
 _PEERS = ("etcd", "nats")
+_ALL_PEERS = (*_PEERS, "postgres", "valkey")
 _COUNT = 300
 _PARTITIONS = 12
 _HEADERS = {"type": b"order", "source": b"web"}
@@ -36,13 +37,13 @@ while True: pass
 
 
 @asynccontextmanager
-async def connected(sides: Sides) -> AsyncIterator[dict[str, Write]]:
+async def connected(sides: Sides, callers: int = 1) -> AsyncIterator[dict[str, Write]]:
     """Open a writer for each side; return them by the names of the sides."""
     async with AsyncExitStack() as stack:
         writes = {}
         for side in sides:
             target = await side.target()
-            opened = writer(side.kind, await side.addresses(), target)
+            opened = writer(side.kind, await side.addresses(), target, callers=callers)
             writes[side.name] = await stack.enter_async_context(opened)
         yield writes
 
@@ -60,7 +61,7 @@ async def awaited_busy(run: Run) -> Sequence[Result]:
 
 async def _awaited(run: Run, case: str, conditions: str) -> Result:
     async with (
-        run.sides(*_PEERS) as sides,
+        run.sides(*_ALL_PEERS) as sides,
         connected(sides) as writes,
         floor(run.directory) as least,
     ):
@@ -120,6 +121,8 @@ async def _singly(write: Write, pids: Sequence[int]) -> Sample:
         (machine.cpu_s(pid) - cpu_s) / len(loop.times_s) * 1e6
         for pid, cpu_s in zip(processes, before, strict=True)
     )
+    if not nodes:
+        return loop.latency()
     leader, *followers = sorted(nodes, reverse=True)
     figures = {
         "cpu_us": client + sum(nodes),
@@ -160,7 +163,7 @@ async def at_rate(run: Run) -> Sequence[Result]:
 
 async def concurrent(run: Run) -> Sequence[Result]:
     """Measure concurrent writes: coroutines on one client, each with one write at a time."""
-    async with run.sides(*_PEERS) as sides, connected(sides) as writes:
+    async with run.sides(*_ALL_PEERS) as sides, connected(sides, _AT_ONCE) as writes:
 
         async def once(side: Side) -> Sample:
             write = writes[side.name]

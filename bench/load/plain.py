@@ -4,7 +4,8 @@ JOB      {"api": "plain" or "async", "addresses", "target"}: to a cluster
          {"api": "plain" or "async", "directory", "target"}: to an embedded log
          {"api": "sqlite3", "directory"}: a row and a commit for each write
 -> {}    it is connected
-order    {"call": "submit", "send" or "jobs", "count"}; "jobs" fills a queue in one call, and works it off
+order    {"call": "submit", "send", "jobs" or "replay", "count"}; "jobs" fills a queue in one call, and works
+         it off; "replay" reads the last records
 answer   {"elapsed_s", "cpu_s", "times_s": [...]}; only "send" has latencies
 
 Both APIs run on asyncio's own event loop, as in a program that does not choose one.
@@ -50,6 +51,10 @@ def _plain(job: dict[str, Any]) -> Iterator[Work]:
         def work(call: str, count: int) -> list[float]:
             if call == "send":
                 return _timed(lambda: producer.send(topic, _PAYLOAD), count)
+            if call == "replay":
+                with client.consumer(topic, start=-count, end="latest") as consumer:
+                    assert sum(1 for _ in consumer) == count
+                return []
             if call == "jobs":
                 name = client.create_topic(uuid.uuid4().hex).name
                 producer.send_many(name, [_PAYLOAD] * count)
@@ -78,6 +83,9 @@ def _async(job: dict[str, Any]) -> Iterator[Work]:
                 began_s = time.perf_counter()
                 await producer.send(topic, _PAYLOAD)
                 times_s.append(time.perf_counter() - began_s)
+        elif call == "replay":
+            async with client.consumer(topic, start=-count, end="latest") as consumer:
+                assert sum([1 async for _ in consumer]) == count
         elif call == "jobs":
             name = (await client.create_topic(uuid.uuid4().hex)).name
             await producer.send_many(name, [_PAYLOAD] * count)
@@ -111,7 +119,15 @@ def _sqlite3(job: dict[str, Any]) -> Iterator[Work]:
             "create table log (position integer primary key, value blob)"
         )
         insert = "insert into log (value) values (?)"
-        yield lambda _, count: _timed(lambda: database.execute(insert, (_PAYLOAD,)), count)
+        select = "select * from log where position > (select max(position) from log) - ?"
+
+        def work(call: str, count: int) -> list[float]:
+            if call == "send":
+                return _timed(lambda: database.execute(insert, (_PAYLOAD,)), count)
+            assert sum(1 for _ in database.execute(select, (count,))) == count
+            return []
+
+        yield work
 
 
 def main() -> None:

@@ -1,7 +1,7 @@
 """Writers: one acknowledged write, by the usual client of each side.
 
-A write is retried until a node acknowledges it. Our client does so by itself; for the others this module
-retries, at another node if possible.
+A write is retried until a node acknowledges it. Our client does so by itself; for etcd and NATS this module
+retries, at another node if possible. PostgreSQL and Valkey have no failover here.
 """
 
 from __future__ import annotations
@@ -18,11 +18,13 @@ from nats.js.errors import Error as StreamError
 
 from bench.peers.etcd_client import EtcdClient
 from bench.peers.nats_client import connected
+from bench.peers.primaries import postgres_pool, valkey_client
 from quorumlog.client import AsyncClient, Tls
 
 Write: TypeAlias = Callable[[bytes], Awaitable[object]]
 _PAUSE_S = 0.01
 _TIMEOUT_S = 30.0
+_POOL_MAX = 32
 _numbers = itertools.count()
 
 
@@ -79,15 +81,38 @@ async def _nats(
         yield write
 
 
-_WRITERS: dict[str, Callable[[Sequence[str], str, float, Tls | None], AbstractAsyncContextManager[Write]]] = {
-    "quorumlog": _quorumlog,
-    "etcd": _etcd,
-    "nats": _nats,
-}
+@asynccontextmanager
+async def _postgres(address: str, target: str, callers: int) -> AsyncIterator[Write]:
+    insert = f"insert into {target} (value) values ($1)"
+    async with postgres_pool(address, min(callers, _POOL_MAX)) as pool:
+        yield lambda payload: pool.execute(insert, payload)
+
+
+@asynccontextmanager
+async def _valkey(address: str, target: str) -> AsyncIterator[Write]:
+    """Send XADD and WAIT in one round trip. WAITAOF, which waits for a replica's fsync, takes a second."""
+    async with valkey_client(address) as client:
+
+        async def write(payload: bytes) -> None:
+            pipeline = client.pipeline(transaction=False)
+            _, replicas = await pipeline.xadd(target, {"value": payload}).wait(1, 0).execute()
+            assert replicas
+
+        yield write
 
 
 def writer(
-    kind: str, addresses: Sequence[str], target: str, *, attempt_s: float = _TIMEOUT_S, tls: Tls | None = None
+    kind: str,
+    addresses: Sequence[str],
+    target: str,
+    *,
+    attempt_s: float = _TIMEOUT_S,
+    tls: Tls | None = None,
+    callers: int = 1,
 ) -> AbstractAsyncContextManager[Write]:
-    """Open connections; return a function that writes. `attempt_s`: the timeout of each attempt."""
-    return _WRITERS[kind](addresses, target, attempt_s, tls)
+    """Connect for `callers` coroutines; return a function that writes. `attempt_s` limits each attempt."""
+    if kind == "postgres":
+        return _postgres(addresses[0], target, callers)
+    if kind == "valkey":
+        return _valkey(addresses[0], target)
+    return {"quorumlog": _quorumlog, "etcd": _etcd, "nats": _nats}[kind](addresses, target, attempt_s, tls)

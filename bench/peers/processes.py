@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import signal
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -31,8 +32,18 @@ def output_of(*command: str) -> str:
 class PeerProcess:
     """One server. Its output goes to <name>.log."""
 
-    def __init__(self, name: str, command: Sequence[str], directory: Path) -> None:
+    def __init__(
+        self,
+        name: str,
+        command: Sequence[str],
+        directory: Path,
+        *,
+        user: str | None = None,
+        kill_signal: int = signal.SIGKILL,
+    ) -> None:
         self.name = name
+        self._user = user
+        self._kill_signal = kill_signal
         self._command = command
         self._log = directory / f"{name}.log"
         self._process: subprocess.Popen[bytes] | None = None
@@ -47,13 +58,18 @@ class PeerProcess:
         """Start the process, without waiting until it serves."""
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(
-                self._command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+                self._command,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                user=self._user,
             )
 
     async def kill(self) -> None:
-        """Send SIGKILL, and wait until the process is gone."""
+        """End the process at once, and wait until it is gone."""
         assert self._process is not None
-        self._process.kill()
+        self._process.send_signal(self._kill_signal)
         await asyncio.to_thread(self._process.wait)
 
     async def stop(self) -> None:
