@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable, Sequence
-from threading import Condition
+from threading import Lock
 
 from quorumlog.proto.checksum import Buffer
 from quorumlog.storage.errors import NoSpace, SyncFailed
@@ -17,15 +17,14 @@ class Store:
     - An append is all-or-nothing.
     - Only zeros follow `end`: the remains of a failed append are truncated before any other operation.
     - One thread appends, truncates and allocates; any thread may read and sync.
-    - A sync succeeds only if every sync before it, or beside it, has succeeded.
+    - A sync succeeds only if every sync before it has succeeded. Syncs run one at a time.
     """
 
     def __init__(self, file: File, end: int, allocated: int) -> None:
         self.file = file
         self.end = end
         self.allocated = allocated  # the file's size: writing below it needs no more space
-        self._synced = Condition()
-        self._sync_count = 0  # in flight
+        self._syncing = Lock()
         self._sync_error: OSError | None = None
 
     def append(self, buffers: Sequence[Buffer], size: int) -> int:
@@ -95,17 +94,11 @@ class Store:
 
     def _sync(self, call: Callable[[], None]) -> None:
         """Linux reports lost pages to only one sync of an open file, which may be another thread's."""
-        with self._synced:
-            self._sync_count += 1
-        try:
-            call()
-        except OSError as error:
-            self._sync_error = error
-        finally:
-            with self._synced:
-                self._sync_count -= 1
-                self._synced.notify_all()
-                self._synced.wait_for(lambda: not self._sync_count)
+        with self._syncing:
+            try:
+                call()
+            except OSError as error:
+                self._sync_error = error
         if self._sync_error is not None:
             raise self._sync_error
 

@@ -6,6 +6,7 @@ import errno
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -160,18 +161,24 @@ def test_an_error_that_only_the_sync_thread_gets_fails_the_sync_beside_it(tmp_pa
     log = Log.open(tmp_path, IDENTITY, options=OPTIONS)
     fill(log, 3)
     pending, durable_index = log.begin_sync(), log.durable_index
-    has_begun, has_succeeded = threading.Event(), threading.Event()
+    store, has_begun, may_fail = pending.segment.store, threading.Event(), threading.Event()
+    lock = store._syncing
 
     def fail_late(_file):
+        store._syncing = waiting()
         has_begun.set()
-        has_succeeded.wait()
+        may_fail.wait()
         raise OSError(errno.EIO, "lost pages")
+
+    @contextmanager
+    def waiting():
+        may_fail.set()
+        with lock:
+            yield
 
     log.prepare_next()
     monkeypatch.setattr(OsFile, "fdatasync", fail_late)
-    monkeypatch.setattr(
-        OsFile, "fsync", lambda file: file is pending.segment.store.file and has_succeeded.set()
-    )
+    monkeypatch.setattr(OsFile, "fsync", lambda file: file is store.file and may_fail.set())
     frame = next_frame(log, b"next", rolls=True)
     with ThreadPoolExecutor(1) as thread:
         thread.submit(pending.run)
