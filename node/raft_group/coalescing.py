@@ -13,7 +13,7 @@ from typing import Final
 
 from quorumlog.proto.batch import ENCODING_COLUMNS, BadBatch, Parts
 from quorumlog.proto.checksum import crc32c_of_bytes
-from quorumlog.proto.codec import decompress
+from quorumlog.proto.codec import BadBody, decompress
 from quorumlog.proto.concatenation import concatenate
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.storage.archive.batch_file import GAP_BYTES, Batch
@@ -34,67 +34,83 @@ _RUN_BATCHES_MIN: Final = 4  # merging costs about as much as sending this many 
 
 def small_runs(rows: PackedRows) -> Iterator[tuple[PackedRows, bool]]:
     """Divide consecutive batches into runs, and yield each with whether it should be merged."""
-    sizes, counts = rows.column("body_size"), rows.column("count")
-    bytes_before, records_before = [0, *accumulate(sizes)], [0, *accumulate(counts)]
     done = 0
-    for first, last in _stretches(rows, sizes, counts):
-        while last - first >= _RUN_BATCHES_MIN:
-            fitting = min(
-                bisect_right(bytes_before, bytes_before[first] + MERGED_BYTES),
-                bisect_right(records_before, records_before[first] + MERGED_RECORDS),
-            )
+    for first, last in pairwise([*_run_starts(rows), len(rows)]):
+        if last - first >= _RUN_BATCHES_MIN:
             if done < first:
                 yield rows[done:first], False
-            done = min(last, fitting - 1)
-            yield rows[first:done], True
-            first = done
+            yield rows[first:last], True
+            done = last
     if done < len(rows):
         yield rows[done:], False
 
 
-def _stretches(rows: PackedRows, sizes: list[int], counts: list[int]) -> Iterator[tuple[int, int]]:
-    """Yield ranges of positions. One with several batches has only small ones, and no unused offset."""
-    bases, encodings = rows.column("base_offset"), rows.column("encoding")
+def _run_starts(rows: PackedRows) -> list[int]:
+    """Return where runs begin. One with several batches has only small ones, and no unused offset."""
+    bases, sizes, counts, encodings = map(rows.column, ("base_offset", "body_size", "count", "encoding"))
     is_dense = rows[-1].next_offset - bases[0] == sum(counts)
-    if (
-        is_dense
-        and max(sizes) <= SMALL_BYTES
-        and max(counts) <= SMALL_RECORDS
-        and {*encodings} == {ENCODING_COLUMNS}
-    ):
-        return iter([(0, len(rows))])
-    cuts, next_offset = [], -1
+    if is_dense and _is_small(max(sizes), max(counts)) and {*encodings} == {ENCODING_COLUMNS}:
+        return [0]
+    starts, next_offset = [], -1
     for number, (base, size, count, span, encoding) in enumerate(
         zip(bases, sizes, counts, rows.column("span"), encodings, strict=True)
     ):
-        is_small = encoding == ENCODING_COLUMNS and size <= SMALL_BYTES and count == span <= SMALL_RECORDS
-        if not is_small or base != next_offset:
-            cuts.append(number)
-        next_offset = base + count if is_small else -1
-    return pairwise([*cuts, len(rows)])
+        may_merge = encoding == ENCODING_COLUMNS and count == span and _is_small(size, count)
+        if not may_merge or base != next_offset:
+            starts.append(number)
+        next_offset = base + count if may_merge else -1
+    return starts
 
 
-def read_merged(rows: PackedRows, read: Callable[[int, int], bytes], keyring: Keyring | None) -> Batch | None:
-    """Read and verify a run of small batches, and merge them. Return None if they cannot be merged.
+def _is_small(size: int, count: int) -> bool:
+    return size <= SMALL_BYTES and count <= SMALL_RECORDS
 
-    `read` takes a position and a size. Without `keyring`, encrypted batches stay as they are. Raises what
-    `read` and the keyring raise.
+
+def read_merged(rows: PackedRows, read: Callable[[int, int], bytes], keyring: Keyring | None) -> list[Batch]:
+    """Read and verify a run of small batches, and merge them. Return [] if they cannot be merged.
+
+    `read` takes a position and a size. Encrypted batches need `keyring`. Raises what those two raise.
     """
     flags = {*rows.column("flags")}
     if not flags <= ({0} if keyring is None else {0, ROW_ENCRYPTED}):
-        return None
+        return []
     bodies = _bodies(rows, read)
     if list(map(crc32c_of_bytes, bodies)) != rows.column("body_crc"):
-        return None
+        return []
     if keyring is not None and ROW_ENCRYPTED in flags:
         plain = list(map(keyring.decrypt, rows, bodies))
         if any(crc32c_of_bytes(body) != row.body_crc for row, body in plain):  # the producer's checksum
-            return None
+            return []
         bodies = [body for _, body in plain]
     try:
-        return _merge(rows, bodies)
+        if codec := max(codecs := rows.column("codec")):
+            bodies = list(_decompressed(codecs, bodies))
+        return [_merge(rows[each], bodies[each], codec) for each in _within_limits(rows, bodies)]
     except (ValueError, MissingExtra):  # a malformed body, or a number beyond the range of its field
-        return None
+        return []
+
+
+def _decompressed(codecs: Sequence[int], bodies: Sequence[bytes]) -> Iterator[bytes]:
+    """Decompress bodies. Raises BadBody unless they are small on average, and each fits a merged batch."""
+    bytes_left = len(bodies) * SMALL_BYTES
+    for codec, body in zip(codecs, bodies, strict=True):
+        unpacked = decompress(codec, body, MERGED_BYTES) if codec else body
+        if (bytes_left := bytes_left - len(unpacked)) < 0:
+            raise BadBody("the batches are too large to be merged")
+        yield unpacked
+
+
+def _within_limits(rows: PackedRows, bodies: Sequence[bytes]) -> Iterator[slice]:
+    """Divide a run into slices that each fit one merged batch."""
+    bytes_before, records_before = [0, *accumulate(map(len, bodies))], [0, *accumulate(rows.column("count"))]
+    first = 0
+    while first < len(rows):
+        last = min(
+            bisect_right(bytes_before, bytes_before[first] + MERGED_BYTES) - 1,
+            bisect_right(records_before, records_before[first] + MERGED_RECORDS) - 1,
+        )
+        yield slice(first, last)
+        first = last
 
 
 def _bodies(rows: PackedRows, read: Callable[[int, int], bytes]) -> list[bytes]:
@@ -108,11 +124,8 @@ def _bodies(rows: PackedRows, read: Callable[[int, int], bytes]) -> list[bytes]:
     ]
 
 
-def _merge(rows: PackedRows, bodies: Sequence[bytes]) -> Batch:
-    codecs, counts = rows.column("codec"), rows.column("count")
-    if codec := max(codecs):
-        pairs = zip(codecs, bodies, strict=True)
-        bodies = [decompress(each, body, SMALL_BYTES) if each else body for each, body in pairs]
+def _merge(rows: PackedRows, bodies: Sequence[bytes], codec: int) -> Batch:
+    counts = rows.column("count")
     body, timestamps_ms = concatenate(bodies, counts, rows.column("first_timestamp_ms"))
     first_ms, lowest_ms, largest_ms = timestamps_ms[0], min(timestamps_ms), max(timestamps_ms)
     if max(-lowest_ms, largest_ms) >= TIMESTAMP_MS_MAX:

@@ -11,7 +11,14 @@ from quorumlog.local.addresses import free_addresses
 from quorumlog.node.raft_group import reader
 from quorumlog.node.raft_group.coalescing import read_merged, small_runs
 from quorumlog.proto import batch_pb2
-from quorumlog.proto.batch import ENCODING_KAFKA, ENCODING_MERGED, BatchError, Record, encode_batch
+from quorumlog.proto.batch import (
+    ENCODING_KAFKA,
+    ENCODING_MERGED,
+    BatchError,
+    Record,
+    decode_batch,
+    encode_batch,
+)
 from quorumlog.proto.batch_pb2 import BatchBody, RecordHeaders
 from quorumlog.proto.checksum import crc32c, key_id_of
 from quorumlog.storage.archive.merging import MERGED_BYTES, MERGED_RECORDS
@@ -51,7 +58,7 @@ def coalesced(written, keyring=None):
     bodies, found = dict(written), []
     for run, is_small in small_runs(PackedRows.of([row for row, _ in written])):
         merged = is_small and read_merged(run, lambda at, size: bytes(content[at : at + size]), keyring)
-        found += [merged] if merged else [(row, bodies[row]) for row in run]
+        found += merged or [(row, bodies[row]) for row in run]
     return found
 
 
@@ -72,8 +79,8 @@ def test_merged_runs_have_the_same_records_within_the_limits_of_an_archive(seed)
     found = coalesced(written)
     assert contents(found) == contents(written)
     assert len(found) < len(written) / 2
-    merged = [row for row, _ in found if row.encoding == ENCODING_MERGED]
-    assert all(row.count <= MERGED_RECORDS and row.body_size < 1.5 * MERGED_BYTES for row in merged)
+    merged = [decode_batch(row.header(), body) for row, body in found if row.encoding == ENCODING_MERGED]
+    assert all(len(each) <= MERGED_RECORDS and each.size < 1.2 * MERGED_BYTES for each in merged)
 
 
 @pytest.mark.parametrize(
@@ -125,6 +132,14 @@ def test_a_changed_body_never_changes_another_batch():
             assert contents(found) == expected
             merged += len(found) == 1
     assert 100 < merged < 900
+
+
+@pytest.mark.parametrize(
+    ("sizes", "count"), [([9_000, 0, 0, 0], 1), ([9_000] * 4, 4), ([70_000] + [0] * 30, 31)]
+)
+def test_compressed_batches_are_merged_only_if_they_stay_small(sizes, count):
+    written = [stored(n, [Record(bytes(size))], batch_pb2.CODEC_ZSTD) for n, size in enumerate(sizes)]
+    assert len(coalesced(placed(written))) == count
 
 
 def test_a_kafka_batch_ends_a_run():
