@@ -46,6 +46,11 @@ class Framing(NamedTuple):
         return self.epoch_of(located[0][1].raft_index) == self.epoch_of(located[-1][1].raft_index)
 
 
+def hides_markers(version: int) -> bool:
+    """Return whether a gap's marker must precede the fetch offset, where sarama ignores it."""
+    return version <= _HIDDEN_MARKER_VERSION_MAX
+
+
 def can_run_inline(batches: Batches) -> bool:
     """Return whether these batches are cheap enough to encode on the event loop."""
     slow = [row for row, _ in batches if row.encoding != ENCODING_KAFKA or row.count < row.span]
@@ -99,7 +104,7 @@ def framed(
             )
         if not is_whole or (min(bytes_left, max_bytes) <= 0 and row is not batches[-1][0]):
             return pieces
-    hides_marker = framing.version <= _HIDDEN_MARKER_VERSION_MAX
+    hides_marker = hides_markers(framing.version)
     if position < next_offset and (not pieces or (is_end and not hides_marker)):
         at = offset - 1 if hides_marker else next_offset - 1
         marker = records.commit_marker(min(next_offset - 1 - at, 2**31 - 1))

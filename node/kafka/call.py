@@ -20,7 +20,7 @@ from quorumlog.node.kafka.time_index import TimeIndex
 from quorumlog.node.machine.producer.producers import why_bad_name, why_not_owner
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import TopicPartition
+from quorumlog.node.raft_group.reader import Isolation, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
 from quorumlog.node.raft_group.yield_budget import TurnAllowance
@@ -76,6 +76,7 @@ class Client(Protocol):
     forwarder: Forwarder
     order: RequestOrder
     has_fetched: bool  # a Fetch on it has found records
+    gaps: dict[tuple[int, int, Isolation], range]  # by partition: the last offsets found without records
 
     def close(self, why: str) -> None:
         """Close the connection, without a response to the current request."""

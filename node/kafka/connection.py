@@ -35,6 +35,7 @@ from quorumlog.node.kafka.produce_stream import FIELDS_BYTES, ProduceStream, rea
 from quorumlog.node.kafka.request_order import RequestOrder
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
+from quorumlog.node.raft_group.reader import Isolation
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseSlot
@@ -104,6 +105,7 @@ class KafkaConnection(asyncio.Protocol):
         self.forwarder = Forwarder()
         self.order = RequestOrder(listener.context.raft_group.machine.applied_index)
         self.has_fetched = False
+        self.gaps: dict[tuple[int, int, Isolation], range] = {}
         self.is_unauthenticated = False
         self.task: asyncio.Future[None] | None = None  # no other request starts while it runs
         self._listener = listener

@@ -23,7 +23,7 @@ from quorumlog.node.raft_group.freshness import why_no_reads
 from quorumlog.node.raft_group.leadership import depends_on_state
 from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Selection, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal, shutting_down
-from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.raft_group.yield_budget import YieldBudget, yield_now
 from quorumlog.node.service.fetch import MAX_WAIT_S
 from quorumlog.node.service.throttle import READING
 from quorumlog.node.tiering.remote_cache import Download, StillDownloading
@@ -253,6 +253,8 @@ async def _select(
             call.caller.require(place.topic.name)  # the permission may have been revoked during the wait
             most = min(each.max_bytes, bytes_left - size)
             selected = await reader.select(place, each.offset, max(0, most), each.isolation, waits=False)
+            if batches.hides_markers(call.version):
+                selected = await _past_gap(call, each, selected, max(0, most))
         except StillDownloading as missed:
             downloads.update(missed.downloads)
             continue
@@ -267,6 +269,24 @@ async def _select(
         else:
             is_ready, rows = True, rows + 1  # this bounds the lookups for a full response
     return is_ready or size >= min_bytes
+
+
+async def _past_gap(call: KafkaCall, wanted: _Wanted, selected: Selection, max_bytes: int) -> Selection:
+    """Continue a selection without records up to the next visible batch, or to the partition's end.
+
+    At the end, sarama requests every offset of the gap in turn. The connection remembers the gap, so that
+    those requests do not each read all of it.
+    """
+    place, gaps = selected.place, call.client.gaps
+    key = *place.key, wanted.isolation
+    while not selected.located and 0 < selected.gap_end < wanted.limit:
+        known = gaps.get(key, range(0))
+        end = max(selected.gap_end, known.stop if wanted.offset in known else 0)
+        gaps[key] = range(wanted.offset, end)
+        await yield_now()
+        reader = call.context.raft_group.reader
+        selected = await reader.select(place, end, max_bytes, wanted.isolation, waits=False)
+    return selected
 
 
 async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None:
