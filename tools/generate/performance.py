@@ -23,15 +23,23 @@ RESULTS = ROOT / "bench" / "results" / "latest.json"
 
 _ROW = re.compile(r"^\| `(?P<case>[a-z0-9-]+)` \| (?P<work>[^|]+) \|.*$", re.MULTILINE)
 _SECTION = re.compile(r"(<!-- begin (\w+):.*?-->\n).*?(<!-- end \2 -->)", re.DOTALL)
-_PEERS = {"nats": "NATS", "nats-memory": "NATS without fsync"}
-_SYSTEMS = ("nats", "etcd")  # the peers with the same durability, in the order of the README's columns
+_PEERS = {
+    "nats": "NATS",
+    "nats-memory": "NATS without fsync",
+    "postgres": "PostgreSQL",
+    "valkey-memory": "Valkey",
+}
+_SYSTEMS = ("nats", "etcd", "postgres")  # the peers with the same durability, as in the README's columns
 _LIMITS = {"produce-pipelined-1k": "plain files", "failover-frozen": "the election alone"}
 _FLOOR = "plain asyncio"  # ends the description of a limit that bench/floor.py has measured
-_VERSION = re.compile(r"\b(?:nats-server|etcd) \d[\d.]*")
+_VERSION = re.compile(r"\b(?:nats-server|etcd|PostgreSQL|Valkey) \d[\d.]*")
 _HEADLINES = {
     "produce-per-record": "pipelined writes, one call per record",
     "produce-batches": "bulk writes, 1,000 records per call",
     "consume-follower": "reads of records that were written in bulk",
+    "replay-singles": "replay of records that were written one at a time",
+    "produce-concurrent": "64 coroutines that each await their write",
+    "produce-processes": "8 processes that each await their write",
     "produce-awaited": "one write at a time, over the [fast wire](docs/wire.md)",
     "produce-production": "the same with TLS and access control",
     "produce-at-rate": "one write, at 100 per second",
@@ -68,7 +76,7 @@ def row(result: dict[str, Any], work: str) -> str:
 
 def headlines(results: dict[str, Any]) -> str:
     """Return the README's table, with the best value of each row in bold."""
-    lines = ["| | quorumlog | NATS JetStream | etcd |", "|---|--:|--:|--:|"]
+    lines = ["| | quorumlog | NATS JetStream | etcd | PostgreSQL |", "|---|--:|--:|--:|--:|"]
     for case, work in _HEADLINES.items():
         result = results[case]
         values = [result["value"], *(result["peers"].get(name, {}).get("value") for name in _SYSTEMS)]
@@ -84,7 +92,7 @@ def provenance(run: dict[str, Any]) -> str:
     peers = sorted({each for result in run["cases"] for each in _VERSION.findall(result["conditions"])})
     return (
         f"Commit {run['commit']}, measured on {run['measured'][:10]} on {run['machine']}, beside\n"
-        f"{' and '.join(peers)}. An fdatasync took {run['limits']['fdatasync_ms']:.2f} ms.\n"
+        f"{', '.join(peers)}. An fdatasync took {run['limits']['fdatasync_ms']:.2f} ms.\n"
     )
 
 
