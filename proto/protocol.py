@@ -52,3 +52,7 @@ SPAN_SCHEMA: Final = "https://opentelemetry.io/schemas/1.44.0"
 
 CLIENT_PORT: Final = 9650
 DEFAULT_SERVERS: Final = f"localhost:{CLIENT_PORT}"
+
+# A consumer's partitions take turns, so that a short run sees several. A turn ends after the batch that
+# reaches this count, so nodes merge no more for it.
+TURN_RECORDS: Final = 100

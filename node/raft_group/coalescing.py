@@ -66,7 +66,9 @@ def _is_small(size: int, count: int) -> bool:
     return size <= SMALL_BYTES and count <= SMALL_RECORDS
 
 
-def read_merged(rows: PackedRows, read: Callable[[int, int], bytes], keyring: Keyring | None) -> list[Batch]:
+def read_merged(
+    rows: PackedRows, read: Callable[[int, int], bytes], keyring: Keyring | None, max_records: int
+) -> list[Batch]:
     """Read and verify a run of small batches, and merge them. Return [] if they cannot be merged.
 
     `read` takes a position and a size. Encrypted batches need `keyring`. Raises what those two raise.
@@ -85,7 +87,7 @@ def read_merged(rows: PackedRows, read: Callable[[int, int], bytes], keyring: Ke
     try:
         if codec := max(codecs := rows.column("codec")):
             bodies = list(_decompressed(codecs, bodies))
-        return [_merge(rows[each], bodies[each], codec) for each in _within_limits(rows, bodies)]
+        return [_merge(rows[each], bodies[each], codec) for each in _within_limits(rows, bodies, max_records)]
     except (ValueError, MissingExtra):  # a malformed body, or a number beyond the range of its field
         return []
 
@@ -100,14 +102,15 @@ def _decompressed(codecs: Sequence[int], bodies: Sequence[bytes]) -> Iterator[by
         yield unpacked
 
 
-def _within_limits(rows: PackedRows, bodies: Sequence[bytes]) -> Iterator[slice]:
+def _within_limits(rows: PackedRows, bodies: Sequence[bytes], max_records: int) -> Iterator[slice]:
     """Divide a run into slices that each fit one merged batch."""
+    assert SMALL_RECORDS <= max_records <= MERGED_RECORDS, f"cannot merge to {max_records} records"
     bytes_before, records_before = [0, *accumulate(map(len, bodies))], [0, *accumulate(rows.column("count"))]
     first = 0
     while first < len(rows):
         last = min(
             bisect_right(bytes_before, bytes_before[first] + MERGED_BYTES) - 1,
-            bisect_right(records_before, records_before[first] + MERGED_RECORDS) - 1,
+            bisect_right(records_before, records_before[first] + max_records) - 1,
         )
         yield slice(first, last)
         first = last

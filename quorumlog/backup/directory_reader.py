@@ -28,6 +28,7 @@ from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Reader, Topic
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
+from quorumlog.storage.archive.merging import MERGED_RECORDS
 from quorumlog.storage.errors import ObjectLost
 from quorumlog.storage.files import OsFiles
 from quorumlog.storage.keyring import NO_KEYS, Keyring
@@ -108,7 +109,7 @@ class DirectoryReader:
         while (offset := self._after_lost_gap(place, offset)) < end:
             try:
                 selected = await self._reader.select(place, offset, MAX_BYTES, Isolation.UNCOMMITTED)
-                message = await self._reader.message(selected, as_stored=True, merges=True)
+                message = await self._reader.message(selected, as_stored=True, merged_records=MERGED_RECORDS)
             except ObjectLost as error:
                 if (until := min(end, error.end)) <= offset:
                     raise

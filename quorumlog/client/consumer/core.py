@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
-from typing import Final, Generic, NamedTuple, TypeAlias, cast
+from typing import Generic, NamedTuple, TypeAlias, cast
 
 from quorumlog.client.base.errors import (
     DeserializationFailed,
@@ -36,10 +36,7 @@ from quorumlog.client.consumer.handover import Handover
 from quorumlog.client.consumer.staging import Staging
 from quorumlog.proto import service_pb2
 from quorumlog.proto.invariants import checked
-from quorumlog.proto.protocol import BATCH_BYTES_MAX
-
-# A partition's turn ends after the batch that reaches this count, so that a short run sees several.
-TURN_RECORDS: Final = 100
+from quorumlog.proto.protocol import BATCH_BYTES_MAX, TURN_RECORDS
 
 
 class Failures:

@@ -21,6 +21,7 @@ from quorumlog.proto.batch import (
 )
 from quorumlog.proto.batch_pb2 import BatchBody, RecordHeaders
 from quorumlog.proto.checksum import crc32c, key_id_of
+from quorumlog.proto.service_pb2 import ConsumeRequest
 from quorumlog.storage.archive.merging import MERGED_BYTES, MERGED_RECORDS
 from quorumlog.storage.offset_index import BatchRow, PackedRows
 from tests.cluster.kafka.test_fetch import consumed
@@ -57,7 +58,9 @@ def coalesced(written, keyring=None):
         content[row.position : row.position + len(body)] = body
     bodies, found = dict(written), []
     for run, is_small in small_runs(PackedRows.of([row for row, _ in written])):
-        merged = is_small and read_merged(run, lambda at, size: bytes(content[at : at + size]), keyring)
+        merged = is_small and read_merged(
+            run, lambda at, size: bytes(content[at : at + size]), keyring, MERGED_RECORDS
+        )
         found += merged or [(row, bodies[row]) for row in run]
     return found
 
@@ -191,6 +194,23 @@ async def test_readers_cannot_tell_a_merged_run(start_node, tmp_path, monkeypatc
         assert ENCODING_MERGED not in {each.header.encoding for each in (await node.fetch(TOPIC, 3)).batches}
         monkeypatch.setattr(reader, "allows_merging", lambda *_: False)
         assert await observe() == merged
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("partitions", "counts"), [(1, [250]), (2, [100, 100, 50])])
+async def test_a_merged_batch_is_no_longer_than_a_partitions_turn(start_node, partitions, counts):
+    node = await start_node()
+    await node.create(TOPIC, partitions)
+    for _ in range(250):
+        await node.produce(batch_of(TOPIC))
+    (streamed,) = [
+        each
+        async for each in node.log.Consume(
+            ConsumeRequest(topic=TOPIC, until_end=True, encodings=[ENCODING_MERGED])
+        )
+    ]
+    for response in (streamed, await node.fetch(TOPIC, 0, encodings=[ENCODING_MERGED])):
+        assert [each.header.count for each in response.batches] == counts
 
 
 async def test_a_reader_skips_only_the_malformed_batch_of_a_run(start_node):
