@@ -130,7 +130,7 @@ _LAYOUTS = {name: _layout(name) for name in BatchRow._fields}
 
 
 class PackedRows(Sequence[BatchRow]):
-    """Consecutive rows as they are stored. A column of 512 rows costs as much as 15 BatchRow objects."""
+    """Consecutive rows as they are stored. Reading columns is far cheaper than an object per row."""
 
     __slots__ = ("_data",)
 
