@@ -173,6 +173,8 @@ class _Term:
                 "has all archive files"
             )
             plan.drop = None
+        if custody and custody.keeper.is_starting:  # it looks for its manifest's entry in the log
+            plan.drop = None
         await self._carry_out(plan, facts)
         # A failure is cleared when its topic has no work left.
         for topic_id, (_, retry_at) in list(self._failures.items()):

@@ -72,6 +72,11 @@ class ManifestKeeper:
         """The limits of the log that are in effect, among them the grace period."""
         return self._config.log.retention.agreed(self._machine.log_limits)
 
+    @property
+    def is_starting(self) -> bool:
+        """Whether this leader's first manifest is not written yet, and the store has not failed."""
+        return not (self._name or self.problem)
+
     async def run(self) -> None:
         """Repeat until cancelled."""
         loop = asyncio.get_running_loop()

@@ -1,8 +1,11 @@
 """Copies, rollbacks and restarts: who may delete an object, and when."""
 
+import time
+
 import pytest
 
 from quorumlog.client import InvalidRequest
+from quorumlog.node.cleaner import cleaner
 from quorumlog.node.tiering import sweeper
 from quorumlog.storage.tiering import manifest
 from tests.cluster.tiering.conftest import until
@@ -67,13 +70,16 @@ async def test_a_manifest_that_is_replaced_before_it_is_read_is_a_sign(tiered, m
 
 
 @pytest.mark.sample(3)
-async def test_a_restarted_cluster_remembers_its_releases_and_adopts_by_itself(tiered):
+async def test_a_restarted_cluster_remembers_its_releases_and_adopts_by_itself(tiered, monkeypatch):
     await tiered.begin()
     objects = tiered.keys()
     tiered.relay.fault = "down"  # the manifest does not learn of the deletion
     await tiered.log.delete_topic("events")
     await tiered.log.close()
     tiered.relay.fault = None
+    read = manifest.read_manifest
+    monkeypatch.setattr(cleaner, "MANIFEST_S", 0.3)  # the store is slower than the cleaner's wait for it
+    monkeypatch.setattr(manifest, "read_manifest", lambda *given: time.sleep(1) or read(*given))
     for _ in range(2):
         async with tiered.running(**RECLAIMS):
             await tiered.sweeps()

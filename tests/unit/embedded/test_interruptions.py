@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from pathlib import Path
 
 import pytest
@@ -31,7 +32,8 @@ def test_opening_that_is_interrupted_anywhere_leaves_nothing_open(path: Path) ->
 @pytest.mark.slow
 async def test_a_log_that_is_closed_while_it_opens_is_free_when_close_returns(path: Path) -> None:
     """As an interrupted open() does: it cancels the opening, and closes without waiting for its end."""
-    for turns in range(1000):
+    # Opening waits for threads, so the number of turns that it takes has no bound.
+    for turns in itertools.chain(range(100), (int(100 * 1.1**each) for each in itertools.count())):
         log = quorumlog.open_async(path)
         opening = asyncio.ensure_future(log.connect())
         for _ in range(turns):
@@ -44,4 +46,4 @@ async def test_a_log_that_is_closed_while_it_opens_is_free_when_close_returns(pa
         await asyncio.gather(opening, return_exceptions=True)
         if was_open:
             break
-    assert 2 < turns < 999
+    assert turns > 2
