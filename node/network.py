@@ -15,6 +15,7 @@ from quorumlog.node.node import Listener
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.grants import Grants
+from quorumlog.node.security.logins import Logins
 from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
@@ -87,7 +88,10 @@ class Network:
             self._kafka = KafkaListener(
                 config, raft_group, services, budget, self._grants, self.certificates, statuses.unready_peers
             )
-            self._kafka.logins = self._login.logins if self._login is not None else None
+            if self._login is not None:
+                self._kafka.logins = self._login.logins
+            elif config.kafka.sasl_plaintext:
+                self._kafka.logins = Logins(self._grants)
             listeners.append(self._kafka)
         if config.http is not None:
             from quorumlog.node.http.listener import HttpListener  # imported late to save memory

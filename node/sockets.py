@@ -108,13 +108,12 @@ class TcpListener(Generic[_C]):
         return self._calls_in_flight < self._limits.concurrent_calls
 
     def _access(self, method: str, proof: Principal | bytes | None, peer: str) -> Access | None:
-        """Identify a caller by its login or certificate; return None if TLS is off. Raises Refusal."""
-        if self._certificate_parser is None:
-            return None
-        principal = (
-            proof if isinstance(proof, Principal) else self._certificate_parser.principal(proof or b"", peer)
-        )
-        return Access(method, principal, peer, self._grants, None)
+        """Identify a caller by its login or certificate; return None if neither is in use. Raises Refusal."""
+        if not isinstance(proof, Principal):
+            if self._certificate_parser is None:
+                return None
+            proof = self._certificate_parser.principal(proof or b"", peer)
+        return Access(method, proof, peer, self._grants, None)
 
     async def _listen(
         self, address: Address, connect: Callable[[], asyncio.Protocol], key: str = "listen"

@@ -100,7 +100,7 @@ class Command(_message.Message):
     def __init__(self, operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ...) -> None: ...
 
 class Operation(_message.Message):
-    __slots__ = ("append", "create_topic", "delete_topic", "open_producer", "set_sync_policy", "move_log_start", "set_feature_level", "guard", "transaction", "commit_offsets", "settle", "create_group", "join_group", "leave_group", "assign_partitions", "take_partitions", "seek_group", "configure_group", "delete_group", "configure_topic", "add_partitions", "move_starts", "archive_topic", "settle_archive", "redact", "set_quota", "forget_producers", "set_log_limit", "add_grant", "remove_grant", "set_role", "use_key", "set_user", "sync_group", "init_transactions", "add_to_transaction", "stage_offsets", "end_transaction", "abort_transaction", "set_bucket")
+    __slots__ = ("append", "create_topic", "delete_topic", "open_producer", "set_sync_policy", "move_log_start", "set_feature_level", "guard", "transaction", "commit_offsets", "settle", "create_group", "join_group", "leave_group", "assign_partitions", "take_partitions", "seek_group", "configure_group", "delete_group", "configure_topic", "add_partitions", "move_starts", "archive_topic", "settle_archive", "redact", "set_quota", "forget_producers", "set_log_limit", "add_grant", "remove_grant", "set_role", "use_key", "set_user", "sync_group", "init_transactions", "add_to_transaction", "stage_offsets", "end_transaction", "abort_transaction", "set_bucket", "consumer_heartbeat")
     APPEND_FIELD_NUMBER: _ClassVar[int]
     CREATE_TOPIC_FIELD_NUMBER: _ClassVar[int]
     DELETE_TOPIC_FIELD_NUMBER: _ClassVar[int]
@@ -141,6 +141,7 @@ class Operation(_message.Message):
     END_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     ABORT_TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     SET_BUCKET_FIELD_NUMBER: _ClassVar[int]
+    CONSUMER_HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
     append: Append
     create_topic: CreateTopic
     delete_topic: DeleteTopic
@@ -181,7 +182,8 @@ class Operation(_message.Message):
     end_transaction: EndTransaction
     abort_transaction: AbortTransaction
     set_bucket: SetBucket
-    def __init__(self, append: _Optional[_Union[Append, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., open_producer: _Optional[_Union[OpenProducer, _Mapping]] = ..., set_sync_policy: _Optional[_Union[SetSyncPolicy, _Mapping]] = ..., move_log_start: _Optional[_Union[MoveLogStart, _Mapping]] = ..., set_feature_level: _Optional[_Union[SetFeatureLevel, _Mapping]] = ..., guard: _Optional[_Union[Guard, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsets, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., create_group: _Optional[_Union[CreateGroup, _Mapping]] = ..., join_group: _Optional[_Union[JoinGroup, _Mapping]] = ..., leave_group: _Optional[_Union[LeaveGroup, _Mapping]] = ..., assign_partitions: _Optional[_Union[AssignPartitions, _Mapping]] = ..., take_partitions: _Optional[_Union[TakePartitions, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroup, _Mapping]] = ..., configure_group: _Optional[_Union[ConfigureGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., configure_topic: _Optional[_Union[ConfigureTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., move_starts: _Optional[_Union[MoveStarts, _Mapping]] = ..., archive_topic: _Optional[_Union[ArchiveTopic, _Mapping]] = ..., settle_archive: _Optional[_Union[SettleArchive, _Mapping]] = ..., redact: _Optional[_Union[Redact, _Mapping]] = ..., set_quota: _Optional[_Union[SetQuota, _Mapping]] = ..., forget_producers: _Optional[_Union[ForgetProducers, _Mapping]] = ..., set_log_limit: _Optional[_Union[SetLogLimit, _Mapping]] = ..., add_grant: _Optional[_Union[Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[NamedRole, _Mapping]] = ..., use_key: _Optional[_Union[UseKey, _Mapping]] = ..., set_user: _Optional[_Union[User, _Mapping]] = ..., sync_group: _Optional[_Union[SyncGroup, _Mapping]] = ..., init_transactions: _Optional[_Union[InitTransactions, _Mapping]] = ..., add_to_transaction: _Optional[_Union[AddToTransaction, _Mapping]] = ..., stage_offsets: _Optional[_Union[StageOffsets, _Mapping]] = ..., end_transaction: _Optional[_Union[EndTransaction, _Mapping]] = ..., abort_transaction: _Optional[_Union[AbortTransaction, _Mapping]] = ..., set_bucket: _Optional[_Union[SetBucket, _Mapping]] = ...) -> None: ...
+    consumer_heartbeat: ConsumerHeartbeat
+    def __init__(self, append: _Optional[_Union[Append, _Mapping]] = ..., create_topic: _Optional[_Union[CreateTopic, _Mapping]] = ..., delete_topic: _Optional[_Union[DeleteTopic, _Mapping]] = ..., open_producer: _Optional[_Union[OpenProducer, _Mapping]] = ..., set_sync_policy: _Optional[_Union[SetSyncPolicy, _Mapping]] = ..., move_log_start: _Optional[_Union[MoveLogStart, _Mapping]] = ..., set_feature_level: _Optional[_Union[SetFeatureLevel, _Mapping]] = ..., guard: _Optional[_Union[Guard, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., commit_offsets: _Optional[_Union[CommitOffsets, _Mapping]] = ..., settle: _Optional[_Union[Settle, _Mapping]] = ..., create_group: _Optional[_Union[CreateGroup, _Mapping]] = ..., join_group: _Optional[_Union[JoinGroup, _Mapping]] = ..., leave_group: _Optional[_Union[LeaveGroup, _Mapping]] = ..., assign_partitions: _Optional[_Union[AssignPartitions, _Mapping]] = ..., take_partitions: _Optional[_Union[TakePartitions, _Mapping]] = ..., seek_group: _Optional[_Union[SeekGroup, _Mapping]] = ..., configure_group: _Optional[_Union[ConfigureGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., configure_topic: _Optional[_Union[ConfigureTopic, _Mapping]] = ..., add_partitions: _Optional[_Union[AddPartitions, _Mapping]] = ..., move_starts: _Optional[_Union[MoveStarts, _Mapping]] = ..., archive_topic: _Optional[_Union[ArchiveTopic, _Mapping]] = ..., settle_archive: _Optional[_Union[SettleArchive, _Mapping]] = ..., redact: _Optional[_Union[Redact, _Mapping]] = ..., set_quota: _Optional[_Union[SetQuota, _Mapping]] = ..., forget_producers: _Optional[_Union[ForgetProducers, _Mapping]] = ..., set_log_limit: _Optional[_Union[SetLogLimit, _Mapping]] = ..., add_grant: _Optional[_Union[Grant, _Mapping]] = ..., remove_grant: _Optional[_Union[RemoveGrant, _Mapping]] = ..., set_role: _Optional[_Union[NamedRole, _Mapping]] = ..., use_key: _Optional[_Union[UseKey, _Mapping]] = ..., set_user: _Optional[_Union[User, _Mapping]] = ..., sync_group: _Optional[_Union[SyncGroup, _Mapping]] = ..., init_transactions: _Optional[_Union[InitTransactions, _Mapping]] = ..., add_to_transaction: _Optional[_Union[AddToTransaction, _Mapping]] = ..., stage_offsets: _Optional[_Union[StageOffsets, _Mapping]] = ..., end_transaction: _Optional[_Union[EndTransaction, _Mapping]] = ..., abort_transaction: _Optional[_Union[AbortTransaction, _Mapping]] = ..., set_bucket: _Optional[_Union[SetBucket, _Mapping]] = ..., consumer_heartbeat: _Optional[_Union[ConsumerHeartbeat, _Mapping]] = ...) -> None: ...
 
 class Append(_message.Message):
     __slots__ = ("topic_id", "partition", "batch", "key_hashes", "transactional_id")
@@ -649,6 +651,28 @@ class Generation(_message.Message):
     size: int
     newest_topic_id: int
     def __init__(self, number: _Optional[int] = ..., protocol_type: _Optional[str] = ..., protocol: _Optional[str] = ..., leader: _Optional[str] = ..., size: _Optional[int] = ..., newest_topic_id: _Optional[int] = ...) -> None: ...
+
+class ConsumerHeartbeat(_message.Message):
+    __slots__ = ("group_id", "kafka_id", "epoch", "instance_id", "member", "owned")
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    KAFKA_ID_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    OWNED_FIELD_NUMBER: _ClassVar[int]
+    group_id: int
+    kafka_id: str
+    epoch: int
+    instance_id: str
+    member: GroupMember
+    owned: OwnedPartitions
+    def __init__(self, group_id: _Optional[int] = ..., kafka_id: _Optional[str] = ..., epoch: _Optional[int] = ..., instance_id: _Optional[str] = ..., member: _Optional[_Union[GroupMember, _Mapping]] = ..., owned: _Optional[_Union[OwnedPartitions, _Mapping]] = ...) -> None: ...
+
+class OwnedPartitions(_message.Message):
+    __slots__ = ("topics",)
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    topics: _containers.RepeatedCompositeFieldContainer[TopicMoves]
+    def __init__(self, topics: _Optional[_Iterable[_Union[TopicMoves, _Mapping]]] = ...) -> None: ...
 
 class LeaveGroup(_message.Message):
     __slots__ = ("group_id", "member_ids", "reason")
@@ -1341,7 +1365,7 @@ class TransactionalState(_message.Message):
     def __init__(self, timeout_ms: _Optional[int] = ..., previous_id: _Optional[int] = ..., previous_epoch: _Optional[int] = ..., outcome: _Optional[_Union[TransactionOutcome, str]] = ..., request_index: _Optional[int] = ..., offsets_index: _Optional[int] = ..., active_ms: _Optional[int] = ..., stamp: _Optional[int] = ..., began_ms: _Optional[int] = ..., partitions: _Optional[_Iterable[_Union[PartitionId, _Mapping]]] = ..., groups: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("group_id", "name", "kind", "settings", "creator", "epoch", "generation", "emptied_ms", "members", "topics", "events", "has_committed", "classic")
+    __slots__ = ("group_id", "name", "kind", "settings", "creator", "epoch", "generation", "emptied_ms", "members", "topics", "events", "has_committed", "classic", "is_incremental")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
@@ -1355,6 +1379,7 @@ class GroupState(_message.Message):
     EVENTS_FIELD_NUMBER: _ClassVar[int]
     HAS_COMMITTED_FIELD_NUMBER: _ClassVar[int]
     CLASSIC_FIELD_NUMBER: _ClassVar[int]
+    IS_INCREMENTAL_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     name: str
     kind: GroupKind
@@ -1368,10 +1393,11 @@ class GroupState(_message.Message):
     events: _containers.RepeatedCompositeFieldContainer[GroupEvent]
     has_committed: bool
     classic: Generation
-    def __init__(self, group_id: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[_Union[GroupKind, str]] = ..., settings: _Optional[_Union[GroupSettings, _Mapping]] = ..., creator: _Optional[str] = ..., epoch: _Optional[int] = ..., generation: _Optional[int] = ..., emptied_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., topics: _Optional[_Iterable[_Union[GroupPartitions, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupEvent, _Mapping]]] = ..., has_committed: bool = ..., classic: _Optional[_Union[Generation, _Mapping]] = ...) -> None: ...
+    is_incremental: bool
+    def __init__(self, group_id: _Optional[int] = ..., name: _Optional[str] = ..., kind: _Optional[_Union[GroupKind, str]] = ..., settings: _Optional[_Union[GroupSettings, _Mapping]] = ..., creator: _Optional[str] = ..., epoch: _Optional[int] = ..., generation: _Optional[int] = ..., emptied_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[GroupMember, _Mapping]]] = ..., topics: _Optional[_Iterable[_Union[GroupPartitions, _Mapping]]] = ..., events: _Optional[_Iterable[_Union[GroupEvent, _Mapping]]] = ..., has_committed: bool = ..., classic: _Optional[_Union[Generation, _Mapping]] = ..., is_incremental: bool = ...) -> None: ...
 
 class GroupMember(_message.Message):
-    __slots__ = ("member_id", "uuid", "instance_id", "client_id", "identity", "host", "topics", "globs", "lease_ms", "joined_ms", "kafka_id", "rebalance_ms", "metadata", "assignment")
+    __slots__ = ("member_id", "uuid", "instance_id", "client_id", "identity", "host", "topics", "globs", "lease_ms", "joined_ms", "kafka_id", "rebalance_ms", "metadata", "assignment", "matched", "regex", "assignor", "rack", "epoch", "previous_epoch", "announced", "acknowledged", "has_deleted")
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     UUID_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -1386,6 +1412,15 @@ class GroupMember(_message.Message):
     REBALANCE_MS_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
     ASSIGNMENT_FIELD_NUMBER: _ClassVar[int]
+    MATCHED_FIELD_NUMBER: _ClassVar[int]
+    REGEX_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNOR_FIELD_NUMBER: _ClassVar[int]
+    RACK_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    ANNOUNCED_FIELD_NUMBER: _ClassVar[int]
+    ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
+    HAS_DELETED_FIELD_NUMBER: _ClassVar[int]
     member_id: int
     uuid: bytes
     instance_id: str
@@ -1400,7 +1435,16 @@ class GroupMember(_message.Message):
     rebalance_ms: int
     metadata: bytes
     assignment: bytes
-    def __init__(self, member_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., joined_ms: _Optional[int] = ..., kafka_id: _Optional[str] = ..., rebalance_ms: _Optional[int] = ..., metadata: _Optional[bytes] = ..., assignment: _Optional[bytes] = ...) -> None: ...
+    matched: int
+    regex: str
+    assignor: str
+    rack: str
+    epoch: int
+    previous_epoch: int
+    announced: int
+    acknowledged: int
+    has_deleted: bool
+    def __init__(self, member_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., joined_ms: _Optional[int] = ..., kafka_id: _Optional[str] = ..., rebalance_ms: _Optional[int] = ..., metadata: _Optional[bytes] = ..., assignment: _Optional[bytes] = ..., matched: _Optional[int] = ..., regex: _Optional[str] = ..., assignor: _Optional[str] = ..., rack: _Optional[str] = ..., epoch: _Optional[int] = ..., previous_epoch: _Optional[int] = ..., announced: _Optional[int] = ..., acknowledged: _Optional[int] = ..., has_deleted: bool = ...) -> None: ...
 
 class GroupPartitions(_message.Message):
     __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs")

@@ -45,6 +45,7 @@ class Feature(enum.Enum):
     TIERING = 4, "tiered storage"
     TIMESTAMPS = 4, "LogAppendTime, and timestamps in offset indexes, which an older scrub rejects"
 
+    CONSUMER_PROTOCOL = 5, "groups with Kafka's consumer protocol (KIP-848)"
     GRACE_PERIOD = 5, "tiering.grace_period as a cluster-wide setting"
     KEPT_SIZE_LIMIT = 5, "an upgrade from below level 4 keeps the meaning of log.retention_bytes"
     LOST_RECORDS = 5, "gaps in place of lost objects"

@@ -31,6 +31,7 @@ class PeerSessions:
         self.connected: set[str] = set()
         self.listeners: dict[str, dict[str, str]] = {}
         self.why_refused = ""
+        self.on_handshake: list[Callable[[], None]] = []
         self._replica = replica
         self._fail_stop = fail_stop
         self._on_event = on_event  # calls into the replica, handles fatal errors, and rearms the timer
@@ -78,6 +79,8 @@ class PeerSessions:
         if hello.client_address:  # a node of the first release sends no listeners
             self.listeners[peer_id].setdefault("client", hello.client_address)
         self._on_event(lambda: self._replica.peer_connected(peer_id, session, identity))
+        for listener in self.on_handshake:
+            listener()
 
     def session_closed(self, peer_id: str, session: int) -> None:
         self.connected.discard(peer_id)

@@ -1,6 +1,7 @@
 """The data directory of a node: its owner, its layout, and the check that no part is missing.
 
     <data>/node-id            text: format, node, cluster, directory, files, sum
+    <data>/kafka-addresses    a cache of the Kafka listener (node/kafka/address_book.py)
     <data>/group-0/manifest   the identity of Raft group 0's log (storage.Log), with log/ beside it
     <data>/group-0/term       term and vote (raft.HardState)
 

@@ -85,6 +85,8 @@ class KafkaConfig:
     default_partitions: int
     validate_records: bool = True
     max_transaction_timeout_s: float = 900.0
+    group_session_timeout_s: float = 45.0
+    sasl_plaintext: bool = False
 
     @property
     def advertised(self) -> list[str]:
@@ -594,6 +596,9 @@ class _Builder:
         )
         if not 1 <= partitions <= MAX_PARTITIONS_PER_TOPIC:
             raise self._wrong("kafka.default_partitions", f"1 to {MAX_PARTITIONS_PER_TOPIC}")
+        session_s = self._required("kafka.group_session_timeout", float)
+        if not 1 <= session_s <= 1_800:
+            raise self._wrong("kafka.group_session_timeout", "1s to 30m")
         if listen is None:
             if advertised is not None:
                 raise self._wrong("kafka.advertised", "kafka.listen to be set as well")
@@ -616,7 +621,8 @@ class _Builder:
         validates = self._required("kafka.validate_records", bool)
         timeout_s = self._required("kafka.max_transaction_timeout", float)
         endpoints = tuple(map(Endpoint, listen, advertised))
-        return KafkaConfig(endpoints, rack, creates, partitions, validates, timeout_s)
+        is_plain = self._required("kafka.sasl_plaintext", bool)
+        return KafkaConfig(endpoints, rack, creates, partitions, validates, timeout_s, session_s, is_plain)
 
     def _audit_topic_bytes(self) -> int | None:
         key = "logging.audit_topic_bytes"

@@ -112,6 +112,18 @@ _TABLE = (
     Setting("kafka.validate_records", parse_switch, "true", "refuse Kafka batches with malformed records"),
     Setting("kafka.max_transaction_timeout", parse_duration, "15m", "longest timeout of a Kafka transaction"),
     Setting(
+        "kafka.group_session_timeout",
+        parse_duration,
+        "45s",
+        "session timeout of Kafka consumers with group.protocol=consumer",
+    ),
+    Setting(
+        "kafka.sasl_plaintext",
+        parse_switch,
+        "false",
+        "require SASL on the Kafka ports, and serve them without TLS",
+    ),
+    Setting(
         "kafka.auto_create_topics",
         parse_switch,
         "false",

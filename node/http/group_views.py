@@ -89,7 +89,7 @@ class GroupViews:
         partitions: list[Json] = []
         async for topic in paced(summary["topics"]):
             part = await self._describe(name, topic["name"], viewer)
-            partitions += [_partition(each, labels, group.is_classic) for each in part.partitions]
+            partitions += [_partition(each, labels, group.is_kafka) for each in part.partitions]
         details = {
             "positions": heapq.nlargest(PARTITIONS_MAX, partitions, key=lambda each: each["lag"]),
             "consumers": [
@@ -155,11 +155,11 @@ class GroupViews:
             return "rebalancing"
         if not group.members:
             return "empty"
-        # Only the leader sees the rebalances of Kafka consumers.
+        # Only the leader sees the rebalances of a classic group.
         return "active" if group.is_classic and not self._classic.is_ready else "stable"
 
 
-def _partition(each: service_pb2.GroupPartition, labels: Mapping[int, str], is_classic: bool) -> Json:
+def _partition(each: service_pb2.GroupPartition, labels: Mapping[int, str], is_kafka: bool) -> Json:
     offset = each.offset if each.HasField("offset") else None
     lag = max(0, each.end - max(each.start, offset or 0) - each.done)
     return {
@@ -167,8 +167,8 @@ def _partition(each: service_pb2.GroupPartition, labels: Mapping[int, str], is_c
         "partition": each.partition,
         "offset": offset,
         "end": each.end,
-        "lag": 0 if is_classic and offset is None else lag,  # as Group.lag
-        "has_lag": not is_classic or offset is not None or each.start == each.end,
+        "lag": 0 if is_kafka and offset is None else lag,  # as Group.lag
+        "has_lag": not is_kafka or offset is not None or each.start == each.end,
         "waiting_since_ms": each.waiting_since_ms,
         "member": labels.get(each.member_id, ""),
     }

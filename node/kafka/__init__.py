@@ -2,14 +2,18 @@
 
     listener.py      the ports, and the limits across all connections
     connection.py    reads requests, and sends responses in order
+    connection_state.py, quota_mute.py   how a connection ends, and pauses for its quotas
     produce_stream.py reads a large Produce request while it arrives
     forwarder.py     forwards writes with acks=0 to the leader
     call.py          one request, as its handler sees it
     apis.py          the table of API keys: versions, permission and handler of each
     brokers.py       the cluster as Kafka clients see it: brokers, leader, ids
+    address_book.py  the other members' Kafka addresses
     batches.py       encodes stored batches for Fetch
     time_index.py    finds records by their timestamp
     topic_configs.py maps Kafka's topic configs to topic settings
+    patterns.py      regular expressions, as in subscriptions
+    unserved.py      logs the features that clients miss
     sasl.py          PLAIN and SCRAM
     codec/           decodes requests, encodes responses, maps error codes
     handlers/        one file per area; they translate requests, and the services decide
@@ -18,6 +22,5 @@ The Raft leader leads every partition and coordinates every group. Any node serv
 group requests and acknowledged writes, because rebalances and idempotence depend on their order on one
 connection.
 
-An unknown outcome never becomes a definite error. Transactions and KIP-848 are not supported. This package is
-imported only if `kafka.listen` is set.
+An unknown outcome never becomes a definite error. This package is imported only if `kafka.listen` is set.
 """

@@ -14,6 +14,7 @@ from quorumlog.node.kafka.handlers import (
     authentication,
     cluster,
     configs,
+    consumers,
     epochs,
     fetch,
     groups,
@@ -21,11 +22,18 @@ from quorumlog.node.kafka.handlers import (
     metadata,
     offsets,
     producers,
+    refusals,
     topics,
     transactions,
 )
+from quorumlog.node.kafka.handlers.membership import CLIENT_ID_LENGTH
+from quorumlog.node.security.access import KAFKA_LEAVE_GROUP, KAFKA_OFFSET_COMMIT
+from quorumlog.node.service.throttle import ASKING, WRITING
 from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import MIB
+
+FRAME_BYTES_MAX: Final = 20 * MIB
 
 
 class Api(NamedTuple):
@@ -35,19 +43,23 @@ class Api(NamedTuple):
     name: str
     lowest: int
     highest: int
-    method: Method | None  # the permission that it needs; None: allowed before authentication
-    handler: Handler | None  # None: Produce, which the connection pipelines
+    permission: str | None  # a key of PERMISSIONS, such as a gRPC method; None: allowed before authentication
+    handler: Handler | None  # None: Produce, whose batches the connection hands over as they arrive
     lists: bool = False  # the response may be large, so a thread encodes it
     feature: Feature = Feature.KAFKA  # it is advertised only if the log has this
+    bytes_max: int = FRAME_BYTES_MAX
+    in_flight_max: int = 1  # on one connection
+    quotas: tuple[str, ...] = (ASKING,)  # the kinds that it counts against
 
     @property
     def is_throttled(self) -> bool:
-        """Whether it counts against the request quota. Membership is exempt: a muted member would expire."""
-        return self.method is not None and self.method is not Method.JOIN_GROUP
+        """Whether it counts against its quotas. Membership is exempt: a muted member would expire."""
+        return self.permission is not None and self.permission is not Method.JOIN_GROUP
 
 
 async def api_versions(call: KafkaCall, request: Fields) -> Fields:
     """Handle ApiVersions."""
+    call.client.software = request.get("client_software_name", "")[:CLIENT_ID_LENGTH]
     return {
         "api_keys": [
             versions_of(api) for api in APIS.values() if api.feature.is_in(call.context.feature_level)
@@ -60,24 +72,35 @@ def versions_of(api: Api) -> Fields:
     return {"api_key": api.key, "min_version": api.lowest, "max_version": api.highest}
 
 
-PRODUCE: Final = Api(0, "Produce", 0, 11, Method.PRODUCE, None)
-PRODUCE_LOWEST_SERVED: Final = 3  # older ones have message formats 0 and 1
+PRODUCE: Final = Api(
+    0,
+    "Produce",
+    0,
+    11,
+    Method.PRODUCE,
+    None,
+    bytes_max=2**31 - 1,
+    in_flight_max=128,
+    quotas=(ASKING, WRITING),
+)
 API_VERSIONS: Final = Api(18, "ApiVersions", 0, 4, None, api_versions)
-
-# Needs consume or admin, as SEEK_GROUP does, but without an audit event for every commit.
-_MEMBER_OR_ADMIN: Final = Method.INSPECT_QUEUE
+# The versions that have only message formats 0 and 1, by key. They get an error for each partition.
+RETIRED: Final = {
+    0: Api(0, "Produce", 0, 2, Method.PRODUCE, refusals.old_produce, lists=True),
+    1: Api(1, "Fetch", 0, 3, Method.FETCH, refusals.old_fetch, lists=True),
+}
 
 _TABLE: Final = (
     PRODUCE,
     Api(1, "Fetch", 4, 17, Method.FETCH, fetch.fetch),
     Api(2, "ListOffsets", 1, 11, Method.LIST_OFFSETS, fetch.list_offsets),
     Api(3, "Metadata", 0, 13, Method.DESCRIBE_TOPIC, metadata.metadata),
-    Api(8, "OffsetCommit", 2, 9, _MEMBER_OR_ADMIN, offsets.offset_commit),
+    Api(8, "OffsetCommit", 2, 9, KAFKA_OFFSET_COMMIT, offsets.offset_commit),
     Api(9, "OffsetFetch", 1, 9, Method.DESCRIBE_GROUP, offsets.offset_fetch, lists=True),
     Api(10, "FindCoordinator", 0, 6, Method.DESCRIBE_GROUP, membership.find_coordinator),
     Api(11, "JoinGroup", 0, 9, Method.JOIN_GROUP, membership.join_group),
     Api(12, "Heartbeat", 0, 4, Method.JOIN_GROUP, membership.heartbeat),
-    Api(13, "LeaveGroup", 0, 5, _MEMBER_OR_ADMIN, membership.leave_group),
+    Api(13, "LeaveGroup", 0, 5, KAFKA_LEAVE_GROUP, membership.leave_group),
     Api(14, "SyncGroup", 0, 5, Method.JOIN_GROUP, membership.sync_group),
     Api(15, "DescribeGroups", 0, 6, Method.DESCRIBE_GROUP, groups.describe_groups, lists=True),
     Api(16, "ListGroups", 0, 5, Method.LIST_GROUPS, groups.list_groups, lists=True),
@@ -116,7 +139,9 @@ _TABLE: Final = (
         transactions.txn_offset_commit,
         feature=Feature.KAFKA_TRANSACTIONS,
     ),
-    Api(29, "DescribeAcls", 1, 3, Method.STATUS, cluster.describe_acls),
+    Api(29, "DescribeAcls", 1, 3, Method.STATUS, refusals.describe_acls),
+    Api(30, "CreateAcls", 1, 3, Method.STATUS, refusals.change_acls, lists=True),
+    Api(31, "DeleteAcls", 1, 3, Method.STATUS, refusals.change_acls, lists=True),
     Api(32, "DescribeConfigs", 1, 4, Method.DESCRIBE_TOPIC, configs.describe_configs, lists=True),
     Api(33, "AlterConfigs", 0, 2, Method.CONFIGURE_TOPIC, configs.alter_configs),
     Api(35, "DescribeLogDirs", 1, 5, Method.MEASURE_TOPIC, cluster.describe_log_dirs, lists=True),
@@ -158,6 +183,9 @@ _TABLE: Final = (
         lists=True,
         feature=Feature.KAFKA_TRANSACTIONS,
     ),
+    # Advertised at every feature level, so that a consumer gets the advice to upgrade.
+    Api(68, "ConsumerGroupHeartbeat", 0, 1, Method.JOIN_GROUP, consumers.consumer_group_heartbeat),
+    Api(69, "ConsumerGroupDescribe", 0, 1, Method.DESCRIBE_GROUP, groups.consumer_group_describe, lists=True),
     Api(74, "ListConfigResources", 0, 1, Method.LIST_TOPICS, configs.list_config_resources, lists=True),
     Api(
         75,
@@ -168,5 +196,14 @@ _TABLE: Final = (
         metadata.describe_topic_partitions,
         lists=True,
     ),
+    Api(76, "ShareGroupHeartbeat", 1, 1, Method.JOIN_GROUP, refusals.share_group_heartbeat),
 )
 APIS: Final = {api.key: api for api in _TABLE}
+
+
+def api_of(key: int, version: int) -> Api | None:
+    """Return the row that handles a request, or None if its key or version is unknown."""
+    for api in (RETIRED.get(key), APIS.get(key)):
+        if api is not None and api.lowest <= version and (version <= api.highest or api is API_VERSIONS):
+            return api
+    return None

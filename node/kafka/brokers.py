@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.node.config.node_config import KafkaConfig
 from quorumlog.node.config.parse import BadValue, parse_address
+from quorumlog.node.kafka.address_book import AddressBook
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
@@ -26,9 +27,11 @@ from quorumlog.raft.base.status import Role
 
 # Without the birth id, which a new cluster may get after its first topics.
 _TOPIC_ID: Final = struct.Struct(">qQ")
-# How long the old leader stays listed after a failover. librdkafka stalls for a second if the broker
-# disappears in the response that names the new leader.
+# How long all members stay listed after a failover. librdkafka stalls for a second if the old leader
+# disappears in the response that names the new one.
 _LISTED_S: Final = 10.0
+# The software names in ApiVersions of clients that are not built on librdkafka, which always sends one.
+_OTHER_CLIENTS: Final = frozenset({"", "apache-kafka-java", "kafka-python", "kgo", "sarama"})
 _POLL_S: Final = 0.5  # the minimum interval between two polls of the followers' readiness
 
 
@@ -55,9 +58,14 @@ class Brokers:
     """Builds broker metadata, with the addresses that match the listener that a client connected to."""
 
     def __init__(
-        self, raft_group: RaftGroup, config: KafkaConfig, unready_peers: Callable[[], Awaitable[set[str]]]
+        self,
+        raft_group: RaftGroup,
+        config: KafkaConfig,
+        book: AddressBook,
+        unready_peers: Callable[[], Awaitable[set[str]]],
     ) -> None:
         self.addresses = config.advertised  # of this node
+        self._book = book
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
         self._rack = config.rack
@@ -80,10 +88,10 @@ class Brokers:
         return asyncio.get_running_loop().time() > self._leaderless_s + self._raft_group.leader_wait_s
 
     @property
-    def _is_left_behind(self) -> bool:
-        """True if this node is stale while another node leads, as with a full disk or a slow link."""
+    def is_cut_off(self) -> bool:
+        """True if this node is isolated, or stale while another node leads, as with a full disk."""
         leads_elsewhere = self._consensus.leader_id not in (None, self._consensus.node_id)
-        return leads_elsewhere and self._raft_group.readiness.is_stale
+        return self.is_isolated or (leads_elsewhere and self._raft_group.readiness.is_stale)
 
     @property
     def number(self) -> int:
@@ -121,7 +129,7 @@ class Brokers:
         During an election this waits for the outcome, so a client learns the new leader on its first attempt.
         A stale follower does not wait: requests are served in order, so the waits would add up.
         """
-        if self.is_isolated or self._is_left_behind:
+        if self.is_cut_off:
             return False
         deadline = Deadline.after(self._raft_group.leader_wait_s, asyncio.get_running_loop().time)
         try:
@@ -132,27 +140,34 @@ class Brokers:
             return False
         return True
 
-    def view(self, listener: int) -> ClusterView:
+    def _may_omit(self, software: str | None) -> bool:
+        """Return whether members that are down may be hidden from a client with this software name.
+
+        Clients fail to list groups while a listed broker is down. But librdkafka discards a broker that a
+        response omits, and a transactional producer hangs if that was its group's coordinator.
+        """
+        is_settled = asyncio.get_running_loop().time() >= self._elected_s + _LISTED_S
+        if software is None or self._consensus.leader_id is None or self.is_cut_off or not is_settled:
+            return False
+        return software in _OTHER_CLIENTS or not len(self._raft_group.machine.kafka_transactions)
+
+    def view(self, listener: int, software: str | None) -> ClusterView:
         """Return the brokers and the leader, with their addresses for the Kafka port at index `listener`."""
         consensus = self._consensus
         members, peers = consensus.members, consensus.peers
         found = {consensus.node_id: _broker(self.number, self.addresses, listener, self._rack)}
-        # Omit disconnected peers, unless this node may be the one that is isolated.
-        lists_all = (
-            consensus.leader_id is None or asyncio.get_running_loop().time() < self._elected_s + _LISTED_S
-        )
-        for name, peer in peers.items():
-            if peer.connected or name == self._last_leader or lists_all:
-                addresses = peer.kafka_addresses.split(",")
-                found[name] = _broker(members[name].number, addresses, listener, peer.kafka_rack)
+        may_omit = self._may_omit(software)
+        for name, listed in self._book.peers().items():
+            if peers[name].connected or name == self._last_leader or not may_omit:
+                found[name] = _broker(
+                    members[name].number, listed.addresses.split(","), listener, listed.rack
+                )
         brokers = {name: each for name, each in sorted(found.items()) if each is not None}
         own = brokers[consensus.node_id]
         # Always name a leader: some clients would fail their writes.
         leader = brokers.get(self._last_leader, own)
         if self.is_isolated and (others := [each for each in brokers.values() if each is not own]):
             leader = others[int(asyncio.get_running_loop().time()) % len(others)]  # they may know the leader
-        if leader is not own and (self.is_isolated or self._is_left_behind):
-            del brokers[consensus.node_id]  # or librdkafka keeps asking this node for topics that it lacks
         voters = {name: member.number for name, member in members.items() if not member.learner}
         lagging = {name for name, peer in peers.items() if not peer.connected or peer.state == "snapshot"}
         replicas = sorted(voters.values())

@@ -14,9 +14,11 @@ from quorumlog.node.kafka.brokers import Brokers, ClusterView
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.forwarder import Forwarder
+from quorumlog.node.kafka.patterns import TopicPatterns
 from quorumlog.node.kafka.request_order import RequestOrder
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.kafka.time_index import TimeIndex
+from quorumlog.node.kafka.unserved import UnservedLog
 from quorumlog.node.machine.producer.producers import why_bad_name, why_not_owner
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -53,6 +55,8 @@ class ListenerContext:
     budget: ResponseBudget
     brokers: Brokers
     time_index: TimeIndex
+    patterns: TopicPatterns
+    unserved: UnservedLog = field(default_factory=UnservedLog)
     altering: asyncio.Lock = field(default_factory=asyncio.Lock)  # serializes changes of topic configs
     # A response takes far more than its size until it is encoded, so large ones are built one at a time.
     building: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -72,6 +76,7 @@ class Client(Protocol):
     peer: str  # as quotas and logs name it
     host: str
     listener: int  # the index in `kafka.listen`
+    software: str | None  # the name in its ApiVersions request; None: it has sent none
     sasl: Sasl
     forwarder: Forwarder
     order: RequestOrder
@@ -117,11 +122,12 @@ class KafkaCall:
     may_forward: bool = True
     response_bytes: int = 0  # as announced by `grow_response`
     is_building: bool = False  # it holds `context.building`, which the connection releases
+    why_closing: str = ""  # set by the handler: the connection is closed after the response
 
     @property
     def view(self) -> ClusterView:
         """The brokers and the leader, with the addresses for this client."""
-        return self.context.brokers.view(self.client.listener)
+        return self.context.brokers.view(self.client.listener, self.client.software)
 
     @property
     def has_bucket(self) -> bool:
@@ -147,7 +153,7 @@ class KafkaCall:
         """Raise KafkaError unless the caller may use a transactional id. Return whether a grant lists it."""
         code = ErrorCode.transactional_id_authorization_failed  # no client retries it
         if advice := Feature.KAFKA_TRANSACTIONS.why_missing(self.context.feature_level, "a transaction"):
-            raise KafkaError(code, advice)
+            raise self.unserved(code, advice)
         try:
             is_granted = self.caller.calling(Method.OPEN_PRODUCER).require_producer(name)
         except Refusal as refusal:
@@ -161,6 +167,11 @@ class KafkaCall:
         ):
             raise KafkaError(code, refused.message)
         return is_granted
+
+    def unserved(self, code: ErrorCode, problem: str) -> KafkaError:
+        """Log that the client asked for a missing feature, and return the error for it."""
+        self.context.unserved.report(self.client_id, self.client.peer, problem)
+        return KafkaError(code, problem)
 
     def visible_topics(self) -> list[Topic]:
         """Return the topics that the caller may see, sorted by name."""

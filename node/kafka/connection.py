@@ -3,8 +3,7 @@
     frame   size 4 | API key 2 | version 2 | correlation id 4 | client id | tags, if flexible | request
 
 Produce requests are pipelined: they start in order and overlap. Every other request runs alone. While a
-request has to wait, reading pauses, so a connection buffers at most one waiting frame. A client with acks=0
-may disconnect right after its last write, so its connection is drained: requests that have arrived still run.
+request has to wait, reading pauses, so a connection buffers at most one waiting frame.
 """
 
 from __future__ import annotations
@@ -23,15 +22,24 @@ from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from quorumlog.node.kafka.apis import API_VERSIONS, APIS, PRODUCE, PRODUCE_LOWEST_SERVED, Api, versions_of
+from quorumlog.node.kafka.apis import (
+    API_VERSIONS,
+    APIS,
+    PRODUCE,
+    Api,
+    api_of,
+    versions_of,
+)
 from quorumlog.node.kafka.call import RESPONSE_BYTES_MAX, IdleRequest, KafkaCall
 from quorumlog.node.kafka.codec.errors import ErrorCode
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import Fields, message_class
 from quorumlog.node.kafka.codec.writer import encode, encode_empty
+from quorumlog.node.kafka.connection_state import TRANSITIONS, Event, State
 from quorumlog.node.kafka.forwarder import Forwarder
 from quorumlog.node.kafka.handlers.produce import ProduceHandler
 from quorumlog.node.kafka.produce_stream import FIELDS_BYTES, ProduceStream, read_head
+from quorumlog.node.kafka.quota_mute import QuotaMute
 from quorumlog.node.kafka.request_order import RequestOrder
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
@@ -39,7 +47,7 @@ from quorumlog.node.raft_group.reader import Isolation
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseSlot
-from quorumlog.node.service.throttle import ASKING, WRITING
+from quorumlog.node.service.throttle import ASKING
 from quorumlog.node.sockets import enable_keepalive, peer_name
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.tasks import spawn
@@ -50,7 +58,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-FRAME_BYTES_MAX: Final = 20 * MIB  # except for Produce
 _STREAMED_BYTES: Final = 2 * MIB  # a larger Produce request is handled while it arrives
 # The largest frame before authentication. Larger ones count against the listener's HELD_BYTES_MAX.
 SMALL_BYTES: Final = 64 * 1024
@@ -58,9 +65,8 @@ _IN_THREAD_BYTES: Final = 8 * 1024  # a larger request is parsed in a thread, wh
 _INLINE_ELEMENTS: Final = 4_096  # a Produce request with more is parsed in a thread
 _ELEMENT_BYTES: Final = 256  # the memory of an array element once it is parsed
 _PIECE_BYTES: Final = 4 * 1024  # a response whose pieces are larger on average is sent without joining them
-_PIPELINED_MAX: Final = 128
+_KEYS: Final = 128  # more than Kafka has; in the log, all higher keys count as one
 _SIGN_IN_S: Final = 10.0
-_THROTTLE_POLL_S: Final = 1.0  # between checks of a muted connection, since the quota may change
 _SIZE, _HEADER = struct.Struct(">i"), struct.Struct(">hhi")
 _RESPONSE_HEADER: Final = struct.Struct(">ii")  # size, correlation id
 
@@ -102,6 +108,7 @@ class KafkaConnection(asyncio.Protocol):
     def __init__(self, listener: KafkaListener, endpoint: int) -> None:
         self.peer = self.host = ""
         self.listener = endpoint
+        self.software: str | None = None
         self.forwarder = Forwarder()
         self.order = RequestOrder(listener.context.raft_group.machine.applied_index)
         self.has_fetched = False
@@ -117,16 +124,13 @@ class KafkaConnection(asyncio.Protocol):
         self._admitted = 0  # call slots that it holds at the listener
         self._client_id = ""
         self._idle: tuple[tuple[Any, bytes], IdleRequest] | None = None  # with its request's class and bytes
-        # The authentication timeout, or the next throttle check.
-        self._timer: asyncio.TimerHandle | None = None
-        self._debts: set[tuple[str, str]] = set()  # owner and kind of the quotas that mute it
-        self._muted_until_s = 0.0  # later debts of its owner do not extend this, so connections take turns
-        self._checked_quotas: set[str] = set()
+        self._sign_in_timer: asyncio.TimerHandle | None = None
+        self._mute = QuotaMute(self._context.services.throttle, self.advance)
         self._slots: list[ResponseSlot] = []  # of responses that are still buffered
         self._reserved: ResponseSlot | None = None
         self._is_full = self._is_paused = self._is_advancing = self._is_holding = False
         self._skips_acks: bool | None = None  # None until the first Produce request
-        self._is_draining = self._is_half_closed = self._is_dropped = False
+        self._state = State.OPEN
 
     # asyncio.Protocol
 
@@ -136,7 +140,8 @@ class KafkaConnection(asyncio.Protocol):
         self.peer, self.host = peer_name(address), address[0] if address else ""
         tls: ssl.SSLObject | None = transport.get_extra_info("ssl_object")
         self._certificate = tls.getpeercert(binary_form=True) if tls is not None else None
-        self.is_unauthenticated = tls is not None and self._certificate is None
+        is_protected = tls is not None or self._context.kafka.sasl_plaintext
+        self.is_unauthenticated = is_protected and self._certificate is None
         if tls is not None:
             # While reading is paused, leave the data with the kernel: TLS discards its own buffer at an EOF.
             cast("Any", transport).set_read_buffer_limits(high=1, low=0)
@@ -145,14 +150,18 @@ class KafkaConnection(asyncio.Protocol):
         if not self._listener.register(self):
             self.transport.abort()
         elif self.is_unauthenticated:
-            self._timer = asyncio.get_running_loop().call_later(_SIGN_IN_S, self._expire_sign_in)
+            self._sign_in_timer = asyncio.get_running_loop().call_later(_SIGN_IN_S, self._expire_sign_in)
 
     def _expire_sign_in(self) -> None:
         """Disconnect a client that has not signed in, unless its password waits in this node's queue."""
         if self.sasl.is_verifying:
-            self._timer = asyncio.get_running_loop().call_later(_SIGN_IN_S, self._expire_sign_in)
+            self._sign_in_timer = asyncio.get_running_loop().call_later(_SIGN_IN_S, self._expire_sign_in)
         else:
             self.transport.abort()
+
+    def _stop_sign_in_timer(self) -> None:
+        if self._sign_in_timer is not None:
+            self._sign_in_timer.cancel()
 
     def data_received(self, data: bytes) -> None:
         self._buffer += data
@@ -160,11 +169,9 @@ class KafkaConnection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Clean up after a disconnect, but first run any acks=0 requests that have already arrived."""
-        self._is_draining = bool(self._skips_acks) and not (self._is_full or self._is_dropped)
-        if self._is_draining:
+        self._on(Event.LOST_WITH_WRITES if self._skips_acks and not self._is_full else Event.FINISHED)
+        if self._state is State.DRAINING:
             self.advance()
-        else:
-            self._end()
 
     def pause_writing(self) -> None:
         """Stop starting requests until the client reads its responses."""
@@ -180,14 +187,7 @@ class KafkaConnection(asyncio.Protocol):
     # Client
 
     def charge(self, owner: str, kind: str, size: int) -> int:
-        throttle = self._context.services.throttle
-        throttle.owe(owner, kind, size)
-        if (debt_s := throttle.debt_s(owner, kind)) > 0:
-            throttle.count_held(owner, kind, debt_s)
-            self._debts.add((owner, kind))
-            self._muted_until_s = max(self._muted_until_s, asyncio.get_running_loop().time() + debt_s)
-            self._mute(debt_s)
-        return min(int(debt_s * 1000), 2**31 - 1)
+        return self._mute.charge(owner, kind, size)
 
     async def reserve(self, size: int) -> None:
         self._reserved = await self._context.budget.reserve(size)
@@ -202,8 +202,8 @@ class KafkaConnection(asyncio.Protocol):
         if not self._skips_acks:
             if not self._requests:
                 self.transport.close()
-        elif (is_late or not self._requests) and not (self._is_half_closed or self.transport.is_closing()):
-            self._is_half_closed = True
+        elif (is_late or not self._requests) and self._may_send():
+            self._on(Event.HALF_CLOSE)
             descriptor = self.transport.get_extra_info("socket").fileno()  # TLS transports lack write_eof()
             with suppress(OSError), socket.socket(fileno=os.dup(descriptor)) as duplicate:
                 duplicate.shutdown(socket.SHUT_WR)
@@ -215,25 +215,30 @@ class KafkaConnection(asyncio.Protocol):
 
     def close(self, why: str, level: int = logging.INFO) -> None:
         """Close the connection after flushing the responses already written."""
-        self._is_dropped = True
+        self._on(Event.DROP)
         if not self.transport.is_closing():
             logger.log(level, "disconnected Kafka client %r at %s: %s", self._client_id[:100], self.peer, why)
             self.transport.close()
-        elif self._is_draining:
-            self._end()
 
     def abort(self) -> None:
         """Close the connection immediately, and discard buffered requests, even those with acks=0."""
-        self._is_dropped = True
+        self._on(Event.DROP)
         self.transport.abort()
-        if self._is_draining:
-            self._end()
+
+    def _may_send(self) -> bool:
+        return self._state is State.OPEN and not self.transport.is_closing()
+
+    def _on(self, event: Event) -> None:
+        if (state := TRANSITIONS.get((self._state, event))) is not None:
+            self._state = state
+            if state is State.ENDED:
+                self._end()
 
     def _end(self) -> None:
-        self._is_draining = False
         if self.task is not None:
             self.task.cancel()
-        self._cancel_timer()
+        self._stop_sign_in_timer()
+        self._mute.cancel()
         self._buffer = bytearray()
         self._release()
         self._listener.unregister(self)
@@ -258,8 +263,8 @@ class KafkaConnection(asyncio.Protocol):
             return
         finally:
             self._is_advancing = False
-        if self._is_draining and not waits and (self._stream is not None or not self._requests):
-            self._end()
+        if self._state is State.DRAINING and not waits and (self._stream is not None or not self._requests):
+            self._on(Event.FINISHED)
         if self.transport.is_closing():
             return
         # Keep reading while the backlog is small: only a read detects that the client has disconnected.
@@ -284,24 +289,26 @@ class KafkaConnection(asyncio.Protocol):
                 self._requests[-1].held = self._stream.held_bytes + self._stream.elements * _ELEMENT_BYTES
             return self._stream.is_satisfied()
         buffer = self._buffer
-        while len(buffer) >= _SIZE.size and (self._is_draining or not self.transport.is_closing()):
+        while len(buffer) >= _SIZE.size and (
+            self._state is State.DRAINING or not self.transport.is_closing()
+        ):
             (size,) = _SIZE.unpack_from(buffer)
             _check_size(size, SMALL_BYTES if self.is_unauthenticated else 2**31 - 1)
             if len(buffer) < _SIZE.size + _HEADER.size:
                 break
             key, version, correlation = _HEADER.unpack_from(buffer, _SIZE.size)
-            if (api := self._api(key, version)) is not PRODUCE:
-                _check_size(size, FRAME_BYTES_MAX)
-            end = _SIZE.size + (FIELDS_BYTES if api is PRODUCE and size > _STREAMED_BYTES else size)
+            if (api := api_of(key, version)) is None:
+                self._refuse(key, version)
+                break
+            _check_size(size, api.bytes_max)
+            end = _SIZE.size + (FIELDS_BYTES if api.handler is None and size > _STREAMED_BYTES else size)
             if len(buffer) < end:
                 break
-            if api is PRODUCE and self._skips_acks is None:  # the client may leave before the request starts
+            if api.handler is None and self._skips_acks is None:  # the client may leave before it starts
                 self._skips_acks = _acks_of(bytes(buffer[: min(end, FIELDS_BYTES)]), version) == 0
-            if self.task is not None or self._is_full or self._debts:
+            if self.task is not None or self._is_full or len(self._requests) >= api.in_flight_max:
                 return True
-            if len(self._requests) >= (_PIPELINED_MAX if api is PRODUCE else 1):
-                return True
-            if self._inherits_debt(api) or not self._listener.admit_call(self):
+            if self._is_muted(api) or not self._listener.admit_call(self):
                 return True
             self._admitted += 1
             with memoryview(buffer) as view:
@@ -316,20 +323,23 @@ class KafkaConnection(asyncio.Protocol):
                 return True
         return False
 
-    def _api(self, key: int, version: int) -> Api:
-        """Return the API with this key. Raises BadRequest if the key or version is unsupported."""
-        api = APIS.get(key)
-        if api is None:
+    def _refuse(self, key: int, version: int) -> None:
+        """Close the connection, since no response to an unknown key or version can be encoded."""
+        if (api := APIS.get(key)) is None:
             problem = f"API key {key}, version {version}, is not supported"
         else:
-            lowest = PRODUCE_LOWEST_SERVED if api is PRODUCE else api.lowest
-            if lowest <= version and (version <= api.highest or api is API_VERSIONS):
-                return api
-            problem = f"{api.name} (key {key}): expected version {lowest} to {api.highest}, got {version}"
+            problem = f"{api.name} (key {key}): expected version {api.lowest} to {api.highest}, got {version}"
         with suppress(BadRequest):  # read the client id for the log, if it has arrived
             cursor = Cursor(bytes(self._buffer[:SMALL_BYTES]), _SIZE.size + _HEADER.size)
             self._client_id = cursor.string(is_flexible=False) or ""
-        raise BadRequest(problem)
+        self._context.unserved.report(self._client_id, self.peer, problem, f"key {min(max(key, -1), _KEYS)}")
+        self.close(problem, logging.DEBUG)
+
+    def _is_muted(self, api: Api) -> bool:
+        has_quotas = self._context.raft_group.machine.quotas
+        if has_quotas and api.is_throttled and not (self.is_unauthenticated or self._mute.debts):
+            self._mute.inherit(api.quotas, lambda: self._owner(self._caller(api)))
+        return bool(self._mute.debts)
 
     def _begin(self, request: _Request, cursor: Cursor) -> None:
         api, version = request.api, request.version
@@ -343,7 +353,7 @@ class KafkaConnection(asyncio.Protocol):
             cursor.skip_tags()
         request.has_tags = kind.__flexible__ and api is not API_VERSIONS
         call = self._call(api, version)
-        if api is not PRODUCE:
+        if api.handler is not None:
             idle = self._idle
             if idle is not None and idle[0] == (kind, cursor.data[cursor.at :]) and idle[1].is_current(call):
                 self.task = idle[1].watch(call)
@@ -369,13 +379,9 @@ class KafkaConnection(asyncio.Protocol):
             self._start(handler.begin())
 
     def _call(self, api: Api, version: int) -> KafkaCall:
-        caller: Caller = ANYONE
-        if api is not PRODUCE:  # the leader validates a write against its current state anyway
+        if api.handler is not None:  # the leader validates a write against its current state anyway
             self._context.services.runner.admit(while_stopping=True)
-        if api.method is not None:
-            if self.is_unauthenticated:
-                raise BadRequest("authentication is required: use a client certificate or SASL")
-            caller = self._listener.caller(api.method, self.sasl.user or self._certificate, self.peer)
+        caller = self._caller(api)
         owner = self._owner(caller)
         response_class = message_class(api.name, version, "Response")
         now_s = asyncio.get_running_loop().time()
@@ -384,6 +390,17 @@ class KafkaConnection(asyncio.Protocol):
             call.charge(ASKING, 1)
         return call
 
+    def _caller(self, api: Api) -> Caller:
+        if api.permission is None:
+            return ANYONE
+        if self.is_unauthenticated:
+            means = "SASL" if self._context.kafka.sasl_plaintext else "a client certificate or SASL"
+            raise BadRequest(f"authentication is required: use {means}")
+        return self._listener.caller(api.permission, self.sasl.user or self._certificate, self.peer)
+
+    def _owner(self, caller: Caller) -> str:
+        return caller.identity.name if caller.identity is not None else self.peer
+
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
         self.task = spawn(work)
         self.task.add_done_callback(self._ended)
@@ -391,7 +408,7 @@ class KafkaConnection(asyncio.Protocol):
     def _waited(
         self, idle: IdleRequest, call: KafkaCall, kind: Any, cursor: Cursor, watcher: asyncio.Future[None]
     ) -> None:
-        if self.transport.is_closing() and not self._is_draining:
+        if self.transport.is_closing() and self._state is not State.DRAINING:
             self.task = None
         elif idle.is_current(call):
             self._finish(self._requests[-1], idle.response)
@@ -448,9 +465,11 @@ class KafkaConnection(asyncio.Protocol):
         self._finish(request, response)
         if self.sasl.has_failed:
             self.close("SASL authentication failed", logging.DEBUG)  # the audit log has it, within limits
+        elif call.why_closing and not self._skips_acks:  # such a producer would lose writes
+            self.close(call.why_closing, logging.DEBUG)
         elif self.is_unauthenticated and self.sasl.user is not None:
             self.is_unauthenticated = False
-            self._cancel_timer()
+            self._stop_sign_in_timer()
             self._listener.mark_authenticated(self)
 
     async def _produce_slowly(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
@@ -466,7 +485,7 @@ class KafkaConnection(asyncio.Protocol):
         if isinstance(response, str):  # closing is the only way to report an error with acks=0
             self.close(f"a write with acks=0 failed: {response}")
         self._finish(request, [] if isinstance(response, str) else response)
-        if self._buffer or self._is_draining:  # not from within the callback of a commit
+        if self._buffer or self._state is State.DRAINING:  # not from within the callback of a commit
             asyncio.get_running_loop().call_soon(self.advance)
 
     def _finish(self, request: _Request, response: list[bytes]) -> None:
@@ -476,7 +495,7 @@ class KafkaConnection(asyncio.Protocol):
             done = requests.popleft()
             if self._admitted:  # otherwise the connection has ended and released its slots
                 self._end_call()
-            if pieces and not (self.transport.is_closing() or self._is_half_closed):
+            if pieces and self._may_send():
                 self._send(done, pieces)
             durations[f"Kafka{done.api.name}", "OK"].add(perf_counter() - done.began_s)
         if self._reserved is not None:
@@ -499,41 +518,3 @@ class KafkaConnection(asyncio.Protocol):
         for slot in filter(None, (*self._slots, self._reserved)):
             slot.release()
         self._slots, self._reserved = [], None
-
-    # Quotas.
-
-    def _inherits_debt(self, api: Api) -> bool:
-        """Mute a new connection if its owner is over a quota, so that reconnecting gains nothing."""
-        quotas = self._context.raft_group.machine.quotas
-        if not quotas or self.is_unauthenticated or api.method is None or not api.is_throttled:
-            return False
-        if kinds := ({ASKING, WRITING} if api is PRODUCE else {ASKING}) - self._checked_quotas:
-            self._checked_quotas |= kinds
-            caller = self._listener.caller(api.method, self.sasl.user or self._certificate, self.peer)
-            for kind in kinds:
-                self.charge(self._owner(caller), kind, 0)
-        return bool(self._debts)
-
-    def _owner(self, caller: Caller) -> str:
-        return caller.identity.name if caller.identity is not None else self.peer
-
-    def _mute(self, debt_s: float) -> None:
-        self._cancel_timer()
-        self._timer = asyncio.get_running_loop().call_later(
-            min(debt_s, _THROTTLE_POLL_S), self._check_throttle
-        )
-
-    def _check_throttle(self) -> None:
-        throttle = self._context.services.throttle
-        left_s = self._muted_until_s - asyncio.get_running_loop().time()
-        if (debt_s := min(left_s, max(throttle.debt_s(*each) for each in self._debts))) > 0:
-            self._mute(debt_s)
-        else:
-            self._debts.clear()
-            self._muted_until_s = 0.0
-            self.advance()
-
-    def _cancel_timer(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from quorumlog.node.config.node_config import Config
+from quorumlog.node.kafka.address_book import AddressBook
 from quorumlog.node.kafka.apis import APIS
 from quorumlog.node.kafka.brokers import Brokers
 from quorumlog.node.kafka.call import ListenerContext
 from quorumlog.node.kafka.connection import KafkaConnection
+from quorumlog.node.kafka.patterns import TopicPatterns
 from quorumlog.node.kafka.time_index import TimeIndex
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.access import Principal
@@ -25,6 +28,8 @@ from quorumlog.proto.protocol import MIB
 
 if TYPE_CHECKING:
     from quorumlog.node.security.tls import Certificates
+
+logger = logging.getLogger(__name__)
 
 HELD_BYTES_MAX: Final = 128 * MIB  # the total size of buffered large requests
 _POLL_S: Final = 0.02
@@ -48,11 +53,19 @@ class KafkaListener(TcpListener[KafkaConnection]):
         unready_peers: Callable[[], Awaitable[set[str]]],
     ) -> None:
         assert config.kafka is not None, "the Kafka listener requires kafka.listen to be set"
-        brokers = Brokers(raft_group, config.kafka, unready_peers)
+        self._book = AddressBook(raft_group.consensus, config.data)
+        brokers = Brokers(raft_group, config.kafka, self._book, unready_peers)
         self.context = ListenerContext(
-            config, config.kafka, raft_group, services, budget, brokers, TimeIndex(raft_group)
+            config,
+            config.kafka,
+            raft_group,
+            services,
+            budget,
+            brokers,
+            TimeIndex(raft_group),
+            TopicPatterns(raft_group),
         )
-        super().__init__("kafka", config, grants, certificates)
+        super().__init__("kafka", config, grants, None if config.kafka.sasl_plaintext else certificates)
         self._held: dict[KafkaConnection, int] = {}  # buffered bytes, oldest holder first
         self._held_bytes = 0
         self._waiting: dict[KafkaConnection, None] = {}  # for a call slot, oldest first
@@ -69,6 +82,9 @@ class KafkaListener(TcpListener[KafkaConnection]):
 
     async def start(self) -> None:
         """Bind the ports."""
+        await self._book.open()
+        if self.context.kafka.sasl_plaintext:
+            _warn_of_plaintext(self.context.config)
         for position, endpoint in enumerate(self.context.kafka.endpoints):
             await self._listen(endpoint.listen, partial(KafkaConnection, self, position))
 
@@ -139,3 +155,21 @@ class KafkaListener(TcpListener[KafkaConnection]):
             access.deny("node certificates cannot be used by Kafka clients")
         access.check_fresh()
         return access
+
+
+def _warn_of_plaintext(config: Config) -> None:
+    logger.warning("SASL without TLS: Kafka clients send their passwords and records unencrypted")
+    if config.tls is None:
+        endpoints = {
+            "client.listen": config.client,
+            "client.external_listen": config.external_client,
+            "wire.listen": config.wire,
+            "wire.external_listen": config.external_wire,
+            "http.listen": config.http,
+            "peer.listen": config.peer,
+        }
+        logger.warning(
+            "SASL protects only the Kafka ports: without TLS, anyone who can reach %s needs no password "
+            "to read all records",
+            ", ".join(f"{key} ({each.listen})" for key, each in endpoints.items() if each is not None),
+        )

@@ -7,6 +7,7 @@ applied as topic settings. If a native client later changes such a setting, its 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
@@ -79,6 +80,11 @@ CONFIGS: Final = {
     "segment.ms": Config(LONG, "604800000", least=1),
     "unclean.leader.election.enable": Config(BOOLEAN, "false"),
 }
+# The beginnings of names that are accepted and dropped: those of other vendors, and two of Kafka 4.
+DROPPED: Final = ("confluent.", "redpanda.", "remote.log.copy.disable", "remote.log.delete.on.disable")
+# If such a name is about how long or how safely records are stored, its value must ask for nothing.
+_PROTECTIVE: Final = re.compile(r"retention|placement|replica|recovery|remote\.(write|delete|log)")
+_BATCH_LIMIT: Final = "max.message.bytes"
 _RETENTION: Final = ("retention.ms", "retention.bytes")
 _REMOTE: Final = "remote.storage.enable"
 _LOCAL: Final = {"local.retention.ms": "local_retention_ms", "local.retention.bytes": "local_retention_bytes"}
@@ -133,6 +139,25 @@ def changes_for(
     return entry_pb2.TopicSettings(
         **{name: each for name, each in wanted.items() if each != getattr(present, name)}
     )
+
+
+def accepted(given: Mapping[str, str]) -> dict[str, str]:
+    """Drop the configs of other vendors, and lower the batch limit to the node's. Raises KafkaError."""
+    configs = {}
+    for name, text in given.items():
+        if not name.startswith(DROPPED):
+            configs[name] = text
+        elif _PROTECTIVE.search(name):
+            nothing = ("true",) if name.endswith("remote.delete") else ("", "false")
+            if text.strip().lower() not in nothing:
+                problem = (
+                    f"{name[:100]} is not supported, and ignoring it could change how records are retained"
+                )
+                raise KafkaError(ErrorCode.invalid_config, problem)
+    with suppress(KeyError, ValueError):  # `changes_for` reports a bad value
+        if BATCH_BYTES_MAX < int(configs[_BATCH_LIMIT]) < 2**31:
+            configs[_BATCH_LIMIT] = str(BATCH_BYTES_MAX)
+    return configs
 
 
 def config_named(name: str) -> Config:

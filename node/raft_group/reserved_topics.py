@@ -38,7 +38,7 @@ def visible_lag(group: Group, topic: Topic) -> list[int]:
 
 def partitions_without_lag(group: Group, topic: Topic) -> int:
     """Count the partitions whose lag is unknown: they have records, but a Kafka group has no offset there."""
-    if not group.is_classic:
+    if not group.is_kafka:
         return 0
     pairs = zip(topic.partitions, group.topics[topic.topic_id].offsets, strict=True)
     return sum(not stored and each.start_offset < each.next_offset for each, stored in pairs)

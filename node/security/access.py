@@ -21,13 +21,19 @@ from quorumlog.node.config.grants import Grant
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.grants import Grants
-from quorumlog.proto.identity import CONSUME, Identity
+from quorumlog.proto.identity import ADMIN, CONSUME, Identity
 from quorumlog.proto.methods import Method, Permission, Scope
 from quorumlog.proto.reason import Reason
 
-# By RPC method and HTTP path. Anything that is not listed is denied.
+# Kafka requests that both members and operators send. Their handlers audit those of operators.
+KAFKA_OFFSET_COMMIT: Final = "/kafka/OffsetCommit"
+KAFKA_LEAVE_GROUP: Final = "/kafka/LeaveGroup"
+
+# By RPC method, Kafka request and HTTP path. Anything that is not listed is denied.
 PERMISSIONS: Final[dict[str, Permission]] = {
     **{method.value: method.permission for method in Method},
+    KAFKA_OFFSET_COMMIT: Permission(Scope.TOPIC, frozenset({CONSUME, ADMIN})),
+    KAFKA_LEAVE_GROUP: Permission(Scope.ROLE, frozenset({CONSUME, ADMIN})),
     # For container health probes, with any certificate.
     "/grpc.health.v1.Health/Check": Permission(Scope.OPEN, nodes=True),
     "/grpc.health.v1.Health/Watch": Permission(Scope.OPEN, nodes=True),

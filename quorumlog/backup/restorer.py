@@ -199,6 +199,11 @@ def restored_state(
         # Kafka consumers do not check the cluster's identity: this makes them rejoin at the restored offsets.
         if group.HasField("classic"):
             group.classic.number += EPOCHS_LATER
+        if group.is_incremental:
+            group.generation += EPOCHS_LATER
+            del group.members[:]  # librdkafka would retry a fenced member's commit instead of rejoining
+            for each in group.topics:
+                each.owners[:] = each.pending[:] = [0] * len(each.owners)
     _resume_redactions(state, is_unredacted=is_unredacted or inherited is not None)
     del state.archived[:]
     state.deleted_before = state.deleted_ms = 0

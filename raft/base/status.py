@@ -46,8 +46,6 @@ class PeerState:
     http_address: str = ""  # from its last Hello; empty: it serves nothing over HTTP, or is not known
     feature_level: int = 0  # the highest that it supports; 0 without a session
     login_address: str = ""  # from its last Hello; empty if it has none, or it is unknown
-    kafka_addresses: str = ""  # from its last Hello, with commas; empty: it has no Kafka listener
-    kafka_rack: str = ""
     external_address: str = ""  # from its last Hello; empty: it has none
     run_id: str = ""  # from its last Hello: random, and only in that process's memory; empty before 0.4.0
 

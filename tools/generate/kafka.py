@@ -6,6 +6,9 @@ import textwrap
 
 from quorumlog.node.kafka.apis import APIS, Api
 from quorumlog.node.kafka.topic_configs import CONFIGS, TIERING, TIMESTAMP_TYPE
+from quorumlog.node.security.access import PERMISSIONS
+from quorumlog.proto.identity import ROLES
+from quorumlog.proto.methods import Scope
 from tools.generate import DOCS, Files, with_sections
 
 PAGE = DOCS / "kafka.md"
@@ -14,8 +17,17 @@ _WIDTH = 125
 
 def _key_row(api: Api) -> str:
     versions = f"{api.lowest} to {api.highest}" if api.highest > api.lowest else api.lowest
-    method = "none" if api.method is None else f"`{api.method.service}/{api.method.short_name}`"
-    return f"| {api.key} | {api.name} | {versions} | {method} |"
+    return f"| {api.key} | {api.name} | {versions} | {_roles(api)} |"
+
+
+def _roles(api: Api) -> str:
+    if api.permission is None:
+        return "none"
+    permission = PERMISSIONS[api.permission]
+    if permission.roles == set(ROLES):
+        return "any"
+    roles = " or ".join(f"`{role}`" for role in sorted(permission.roles))
+    return f"{roles}, for all topics" if permission.scope is Scope.CLUSTER else roles
 
 
 def files() -> Files:
@@ -32,7 +44,7 @@ def files() -> Files:
         if not CONFIGS[name].setting and name not in (TIMESTAMP_TYPE, *TIERING)
     )
     sections = {
-        "keys": "\n".join(["| Key | Name | Versions | Permission |", "|---|---|---|---|", *keys]),
+        "keys": "\n".join(["| Key | Name | Versions | Role |", "|---|---|---|---|", *keys]),
         "configs": "\n".join(["| Config | Default | Topic setting |", "|---|---|---|", *configs]),
         "inert configs": textwrap.fill(f"{inert}.", _WIDTH),
     }

@@ -41,11 +41,15 @@ ROWS = {
     "members of a cluster, including learners": "raft.membership:MEMBERS_MAX",
 }
 KAFKA_ROWS = {
-    "request": "node.kafka.connection:FRAME_BYTES_MAX",
+    "request": "node.kafka.apis:FRAME_BYTES_MAX",
     "array elements and tagged fields in a request": "node.kafka.codec.reader:ELEMENTS_MAX",
     "records in a batch": "proto.kafka.records:RECORDS_MAX",
     "uncompressed size of a batch that a node decodes": "proto.kafka.records:UNPACKED_BYTES_MAX",
     "topic configs of a topic, as JSON": "node.machine.topics:KAFKA_CONFIGS_BYTES",
+    "topic names of one member with the consumer protocol, including the matches of its regular expression": (
+        "node.machine.group.incremental:MAX_SUBSCRIPTION_BYTES"
+    ),
+    "regular expression": "node.kafka.patterns:PATTERN_LENGTH_MAX",
     "metadata and assignments of a group's members": "node.service.group.classic.manager:GROUP_BYTES_MAX",
 }
 

@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 from kio.schema.errors import ErrorCode as ErrorCode
 
 from quorumlog.node.kafka.codec.schema import Fields
+from quorumlog.node.machine.group.incremental import KAFKA_ERROR
 from quorumlog.node.machine.group.offsets import METADATA_IS_FULL
 from quorumlog.node.machine.producer.kafka_transactions import INVALID_STATE
 from quorumlog.node.service.group.classic.rebalance import GroupError
@@ -98,7 +99,9 @@ def failure(error: Exception, area: Area) -> Fields:
         refused = refused_for(error)
         code, message = area.get(refused.reason, ErrorCode.unknown_server_error), refused.message
         is_about_groups = area.get(Reason.BAD_NAME) is ErrorCode.invalid_group_id  # GROUPS, or a variant
-        if INVALID_STATE in refused.metadata:
+        if name := dict(refused.metadata).get(KAFKA_ERROR):
+            code = ErrorCode[name]
+        elif INVALID_STATE in refused.metadata:
             code = ErrorCode.invalid_txn_state
         elif LOST_UNTIL in dict(
             refused.metadata

@@ -12,9 +12,16 @@ from typing import Any, Final, NamedTuple, TypeAlias, get_args, get_origin
 Fields: TypeAlias = dict[str, Any]  # a message, or a struct in one
 
 # Versions that Kafka 4 and kio have dropped, with the fields of the next version that they lack.
-_ABSENT_FIELDS: Final = {
+_ABSENT_FIELDS: Final[dict[tuple[str, int], set[str]]] = {
     ("CreateTopics", 0): {"validate_only", "error_message"},
     ("CreateTopics", 1): {"throttle_time"},
+    ("Fetch", 0): {"throttle_time"},
+    ("Fetch", 1): set(),
+    ("Fetch", 2): {"max_bytes"},
+    ("Fetch", 3): {"isolation_level", "last_stable_offset", "aborted_transactions"},
+    ("Produce", 0): {"throttle_time"},
+    ("Produce", 1): {"log_append_time"},
+    ("Produce", 2): {"transactional_id"},
 }
 
 
@@ -33,7 +40,7 @@ class Field(NamedTuple):
 @cache
 def message_class(api: str, version: int, side: str) -> Any:
     """Return a message class. `api` is a name such as "JoinGroup"; `side` is "Request" or "Response"."""
-    if absent := _ABSENT_FIELDS.get((api, version)):
+    if (absent := _ABSENT_FIELDS.get((api, version))) is not None:
         return _without(message_class(api, version + 1, side), absent)
     package = "".join(f"_{letter.lower()}" if letter.isupper() else letter for letter in api).lstrip("_")
     return getattr(import_module(f"kio.schema.{package}.v{version}.{side.lower()}"), api + side)

@@ -13,11 +13,13 @@ async def sasl_handshake(call: KafkaCall, request: Fields) -> Fields:
     """Handle SaslHandshake. Version 0 is refused; it is advertised only because librdkafka requires that."""
     sasl, code = call.client.sasl, ErrorCode.none
     if call.version == 0:
-        code = ErrorCode.unsupported_version
+        code = call.unserved(ErrorCode.unsupported_version, "SaslHandshake version 0 is not supported").code
     elif sasl.mechanism:
         code = ErrorCode.illegal_sasl_state
     elif request["mechanism"] not in sasl.mechanisms:
-        code = ErrorCode.unsupported_sasl_mechanism
+        offered = ", ".join(sasl.mechanisms) or "none without login.listen or kafka.sasl_plaintext"
+        problem = f"its SASL mechanism is not supported; this node offers {offered}"
+        code = call.unserved(ErrorCode.unsupported_sasl_mechanism, problem).code
     sasl.mechanism, sasl.has_failed = request["mechanism"], bool(code)
     return {"error_code": code, "mechanisms": sasl.mechanisms}
 

@@ -1,4 +1,4 @@
-"""DescribeLogDirs, DescribeQuorum, ListPartitionReassignments and DescribeAcls."""
+"""DescribeLogDirs, DescribeQuorum and ListPartitionReassignments."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import shutil
 from typing import Final
 
 from quorumlog.node.kafka.call import KafkaCall
-from quorumlog.node.kafka.codec.errors import CLUSTER, ErrorCode
+from quorumlog.node.kafka.codec.errors import CLUSTER
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import admission, outcome
 from quorumlog.node.raft_group.reader import TopicPartition
@@ -82,11 +82,3 @@ async def _quorum(call: KafkaCall) -> Fields:
 async def list_partition_reassignments(call: KafkaCall, request: Fields) -> Fields:
     """Return no reassignments, because every voter stores every partition."""
     return await admission(call) or {"topics": []}
-
-
-async def describe_acls(call: KafkaCall, request: Fields) -> Fields:
-    """Return SECURITY_DISABLED, which makes admin tools hide their ACL pages."""
-    return await admission(call) or {
-        "error_code": ErrorCode.security_disabled,
-        "error_message": "Kafka ACLs are not supported; manage access with `quorumlog grant`",
-    }

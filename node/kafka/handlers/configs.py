@@ -13,11 +13,13 @@ from quorumlog.node.kafka.handlers.membership import SESSION_MS
 from quorumlog.node.kafka.topic_configs import (
     BOOLEAN,
     CONFIGS,
+    DROPPED,
     INT,
     LIST,
     LONG,
     POLICY,
     STRING,
+    accepted,
     changes_for,
     config_named,
     configs_of,
@@ -60,17 +62,18 @@ def _log_retention(call: KafkaCall) -> dict[str, int]:
 
 
 def given_configs(given: list[Fields]) -> dict[str, str]:
-    """Return the configs of a request by name. Raises KafkaError."""
+    """Return the configs of a request by name, as they will be in effect. Raises KafkaError."""
     for each in given:
         if each["value"] is None:
             raise KafkaError(ErrorCode.invalid_config, f"Null value not supported for {each['name'][:100]}")
-    return {each["name"]: each["value"] for each in given}
+    return accepted({each["name"]: each["value"] for each in given})
 
 
 def _broker_entries(call: KafkaCall) -> list[Fields]:
     """Return the read-only broker configs that admin tools expect."""
     kafka, replicas = call.context.kafka, len(call.view.replicas)
     protocol = "PLAINTEXT" if call.context.config.tls is None else "SSL"
+    protocol = "SASL_PLAINTEXT" if kafka.sasl_plaintext else protocol
     configs = {
         "advertised.listeners": (LIST, ",".join(f"{protocol}://{each}" for each in kafka.advertised)),
         "auto.create.topics.enable": (BOOLEAN, str(kafka.auto_create_topics).lower()),
@@ -79,6 +82,7 @@ def _broker_entries(call: KafkaCall) -> list[Fields]:
         "compression.type": (STRING, "producer"),
         "default.replication.factor": (INT, replicas),
         "delete.topic.enable": (BOOLEAN, "true"),
+        "group.consumer.session.timeout.ms": (INT, round(kafka.group_session_timeout_s * 1000)),
         "group.max.session.timeout.ms": (INT, SESSION_MS[-1]),
         "group.min.session.timeout.ms": (INT, SESSION_MS[0]),
         "inter.broker.protocol.version": (STRING, "3.9"),
@@ -148,6 +152,9 @@ def _changed(configs: dict[str, str], changes: list[Fields]) -> dict[str, str]:
         raise KafkaError(ErrorCode.invalid_request, "the request names a config more than once")
     for change in changes:
         name, operation = change["name"], change["config_operation"]
+        if name.startswith(DROPPED) and operation in (_SET, _DELETE):
+            given_configs([change] if operation == _SET else [])
+            continue
         config = config_named(name)
         if operation == _DELETE:
             configs.pop(name, None)

@@ -13,9 +13,9 @@ from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.codec.writer import encode
 from quorumlog.node.kafka.handlers.items import outcome
 from quorumlog.node.machine.group.classic import is_open_to_kafka
-from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
-from quorumlog.node.raft_group.proposals import PROPOSAL_S
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.yield_budget import sliced
 from quorumlog.node.service.group.classic.manager import ClassicManager
@@ -27,6 +27,7 @@ from quorumlog.proto.methods import Method
 
 SESSION_MS: Final = range(1_000, 1_800_001)  # Kafka's maximum
 _GROUP, _TRANSACTION = 0, 1  # types of coordinators
+MIXED_PROTOCOLS: Final = "a group cannot have members of both group protocols: stop the others first"
 CLIENT_ID_LENGTH: Final = 100  # longer client ids are truncated
 
 
@@ -43,7 +44,7 @@ async def find_coordinator(call: KafkaCall, request: Fields) -> Fields:
         elif kind == _GROUP:
             call.caller.require_group(key)
         else:
-            raise KafkaError(ErrorCode.invalid_request, f"unsupported coordinator type {kind}")
+            raise call.unserved(ErrorCode.invalid_request, "only groups and transactions have a coordinator")
         return found
 
     keys = request["coordinator_keys"] if call.version >= 4 else [request["key"]]
@@ -83,6 +84,21 @@ async def kafka_group(call: KafkaCall, name: str) -> Group:
     return group
 
 
+def incremental_group(call: KafkaCall, name: str) -> Group | None:
+    """Return the group with this name if it has members that use the consumer protocol (KIP-848)."""
+    group = call.context.raft_group.machine.groups.named(name)
+    return group if group is not None and group.is_incremental and group.members else None
+
+
+def incremental_member(group: Group, kafka_id: str, epoch: int, stale: ErrorCode) -> Member:
+    """Return the member that a request about offsets names. Raises `stale` unless it has this epoch."""
+    if (member := group.with_kafka_id(kafka_id)) is None:
+        raise KafkaError(ErrorCode.unknown_member_id)
+    if epoch != member.epoch or epoch < 0:
+        raise KafkaError(stale)
+    return member
+
+
 def current_member(rebalancer: Rebalancer, request: Fields, generation: int) -> ClassicMember:
     """Return the member that a request names. Raises GroupError unless it is in this generation."""
     return rebalancer.current(*_member_of(request), generation)
@@ -98,6 +114,8 @@ async def _join(call: KafkaCall, request: Fields) -> Fields:
     manager = await coordinating(call, name)
     member = _participant(call, request)
     await kafka_group(call, name)
+    if incremental_group(call, name) is not None:
+        raise call.unserved(ErrorCode.inconsistent_group_protocol, MIXED_PROTOCOLS)
     rebalancer = manager.rebalancer(name)
     before = rebalancer.members.get(member.kafka_id)
     manager.check_capacity(name, before is None, member.size - (before.size if before is not None else 0))
@@ -212,19 +230,36 @@ async def leave_group(call: KafkaCall, request: Fields) -> Fields:
         name, members = request["group_id"], []
         manager = await coordinating(call, name)
         audit_operator(call, name)
-        rebalancer = manager.rebalancer(name)
+        rebalancer, group = manager.rebalancer(name), incremental_group(call, name)
         for each in request.get("members", [request]):
             entry = {"member_id": each["member_id"], "group_instance_id": each.get("group_instance_id")}
             try:
-                rebalancer.leave(*_member_of(each), manager.now_s())
+                if group is not None:
+                    await _remove(call, group, *_member_of(each))
+                else:
+                    rebalancer.leave(*_member_of(each), manager.now_s())
             except GroupError as error:
                 entry["error_code"] = ErrorCode[error.code]
             members.append(entry)
-        manager.changed(name, rebalancer)
-        await manager.replicated(name)
+        if group is None:
+            manager.changed(name, rebalancer)
+            await manager.replicated(name)
         return {"members": members} if "members" in request else members[0]
 
     return await outcome(leave(), GROUPS)
+
+
+async def _remove(call: KafkaCall, group: Group, kafka_id: str, instance_id: str) -> None:
+    """Remove a member of an incremental group for an admin client."""
+    member = group.instance(instance_id) if instance_id else group.with_kafka_id(kafka_id)
+    if member is None:
+        raise GroupError("unknown_member_id")
+    if kafka_id not in ("", member.kafka_id):
+        raise GroupError("fenced_instance_id")
+    leaving = entry_pb2.LeaveGroup(
+        group_id=group.group_id, member_ids=[member.member_id], reason="an admin client removed it"
+    )
+    await propose_one(call.context.raft_group, entry_pb2.Operation(leave_group=leaving), PROPOSAL_S)
 
 
 def _member_of(request: Fields) -> tuple[str, str]:

@@ -51,7 +51,7 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
     asked = request["topics"]
     found: list[Topic | Fields] = []
     budget = YieldBudget()
-    if asked is None or (call.version == 0 and not asked):
+    if lists_all := asked is None or (call.version == 0 and not asked):
         found += call.visible_topics()
     else:
         creates = call.context.kafka.auto_create_topics and request.get("allow_auto_topic_creation", True)
@@ -59,6 +59,8 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
         for name, topic_id in dict.fromkeys((name if key == _NO_ID else None, key) for name, key in keys):
             found.append(await _find(call, name, topic_id, is_confirmed=is_confirmed, creates=creates))
             await budget.spend(_TOPIC_US)
+    if not is_confirmed and call.context.brokers.is_cut_off and (lists_all or _lacks_topic(found)):
+        call.why_closing = "this node may lack newer topics"  # or librdkafka keeps asking this node
     await call.grow_response(sum(len(each.partitions) for each in found if isinstance(each, Topic)))
     view, kind, encoded = call.view, fields_of(call.response_class)["topics"].struct, []
     for each in found:
@@ -73,6 +75,10 @@ async def metadata(call: KafkaCall, request: Fields) -> list[bytes]:
         await budget.spend(_TOPIC_US)
     cluster = _cluster(call, request, view)
     return [encode_around(call.response_class, cluster, "topics", len(encoded), b"".join(encoded))]
+
+
+def _lacks_topic(found: list[Topic | Fields]) -> bool:
+    return any(isinstance(each, dict) and each["error_code"].retriable for each in found)
 
 
 async def _find(

@@ -13,6 +13,8 @@ from quorumlog.node.kafka.handlers.membership import (
     audit_operator,
     coordinating,
     current_member,
+    incremental_group,
+    incremental_member,
     kafka_group,
 )
 from quorumlog.node.machine.group.classic import is_open_to_kafka
@@ -34,6 +36,7 @@ _OVERTAKEN: Final = {
     Reason.GROUP_NOT_EMPTY: ErrorCode.unknown_member_id,
     Reason.UNKNOWN_GROUP: ErrorCode.coordinator_not_available,
 }
+_OUTDATED_EPOCH: Final = {**_OVERTAKEN, Reason.FENCED_MEMBER: ErrorCode.stale_member_epoch}
 
 
 class Commit(NamedTuple):
@@ -60,7 +63,8 @@ async def offset_commit(call: KafkaCall, request: Fields) -> Fields:
         ]
         await propose_all(call.context.raft_group, operations, PROPOSAL_S, call.owner)
 
-    return await commit_offsets(call, request, admit, store, _OVERTAKEN)
+    area = _OVERTAKEN if incremental_group(call, request["group_id"]) is None else _OUTDATED_EPOCH
+    return await commit_offsets(call, request, admit, store, area)
 
 
 async def commit_offsets(
@@ -101,6 +105,11 @@ async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
     """Return the member id and generation under which an OffsetCommit is made; zeros for a non-member."""
     name, generation = request["group_id"], request["generation_id_or_member_epoch"]
     manager = await coordinating(call, name)
+    if (group := incremental_group(call, name)) is not None:
+        if call.version < 9 and group.with_kafka_id(request["member_id"]) is not None:
+            raise KafkaError(ErrorCode.unsupported_version)
+        stale = ErrorCode.stale_member_epoch
+        return incremental_member(group, request["member_id"], generation, stale).member_id, generation
     rebalancer, group = manager.rebalancer(name), call.context.raft_group.machine.groups.named(name)
     if generation < 0 and not rebalancer.members:
         return 0, 0
@@ -116,7 +125,7 @@ async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
 async def group_for_offsets(call: KafkaCall, name: str) -> Group:
     """Return the group that a request commits offsets to, creating it if necessary."""
     group = await kafka_group(call, name)
-    if not group.is_classic and not group.topics:  # a new group: make it a Kafka group
+    if not group.is_kafka and not group.topics:  # a new group: make it a Kafka group
         empty = entry_pb2.SyncGroup(group_id=group.group_id, generation=group.classic)
         await propose_one(call.context.raft_group, entry_pb2.Operation(sync_group=empty), PROPOSAL_S)
     return group
@@ -166,6 +175,8 @@ async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier, *, 
     await barrier()
     machine = call.context.raft_group.machine
     group = machine.groups.named(request["group_id"])
+    if group is not None and group.is_incremental and (epoch := request.get("member_epoch", -1)) >= 0:
+        incremental_member(group, request["member_id"] or "", epoch, ErrorCode.stale_member_epoch)
     ownerships = group.topics if group is not None else {}
     asked = request["topics"]
 
@@ -202,7 +213,7 @@ async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier, *, 
                 entry["error_code"] = ErrorCode.unstable_offset_commit
             elif 0 <= number < len(ownership) and (offset := ownership.offset(number)) is not None:
                 epoch = ownership.leader_epoch(number)
-                if group is not None and not group.is_classic:  # see Groups.wake
+                if group is not None and not group.is_kafka:  # see Groups.wake
                     offset, epoch = max(offset, topic.partitions[number].start_offset), NO_EPOCH
                 entry |= {"committed_offset": offset, "metadata": ownership.metadata.get(number, "")}
                 entry["committed_leader_epoch"] = epoch
@@ -233,6 +244,7 @@ async def _delete(call: KafkaCall, request: Fields) -> Fields:
         raise KafkaError(ErrorCode.non_empty_group)
     metadata = [each for member in rebalancer.members.values() for each in member.protocols.values()]
     subscribed = set[str]().union(*map(subscribed_topics, metadata))
+    subscribed.update(*(each.topics for each in group.members.values() if group.is_incremental))
     offsets: dict[tuple[int, int], service_pb2.GroupOffset] = {}
 
     async def check(topic: str, each: Fields) -> None:

@@ -30,10 +30,13 @@ from quorumlog.node.service.appending.append_request import (
 )
 from quorumlog.node.service.throttle import WRITING
 from quorumlog.proto.features import Feature
+from quorumlog.proto.kafka.records import MAGIC
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import NotConfirmed, NotLeader
 from quorumlog.raft.base.proposal import Committed
 
+OLD_FORMATS: Final = "message formats 0 and 1 are not supported; configure the client for Kafka 0.11 or later"
+_MAGIC_AT: Final = 16  # in every message format
 _QUICK_BATCHES: Final = 64  # at most this many are validated without yielding to the event loop
 _CHECK_US: Final = 60
 _COMMAND_BYTES: Final = 128 * 1024  # the most that a proposal takes beside its batch, with key hashes
@@ -114,6 +117,8 @@ class ProduceHandler:
         try:
             append = await self._validated(name, partition, batch)
         except Exception as error:  # noqa: BLE001 - each batch has its own outcome
+            if len(batch) > _MAGIC_AT and batch[_MAGIC_AT] < MAGIC:
+                call.context.unserved.report(call.client_id, call.client.peer, OLD_FORMATS)
             self._results.append(self._failure(error))
             return
         await call.client.forwarder.wait_for_capacity()

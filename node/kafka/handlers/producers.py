@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
 from typing import Final
 
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, TRANSACTIONS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition, outcome
+from quorumlog.node.kafka.patterns import matching
 from quorumlog.node.machine.producer.kafka_transactions import TransactionalProducer
 from quorumlog.node.raft_group.yield_budget import YieldBudget, sliced
 from quorumlog.proto import entry_pb2
@@ -22,7 +22,6 @@ _ENDED: Final = {
 }
 # A filter may also name the states that only Kafka has.
 _STATES: Final = {*_ENDED.values(), "Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence", "Dead"}
-_PATTERN_LENGTH_MAX: Final = 1_024
 
 
 def _state(producer: TransactionalProducer) -> str:
@@ -126,23 +125,8 @@ async def _list(call: KafkaCall, request: Fields) -> Fields:
         )
     ]
     if pattern := request.get("transactional_id_pattern"):
-        listed = await asyncio.to_thread(_matching, pattern, listed)
+        names = [each["transactional_id"] for each in listed]
+        found = set(await asyncio.to_thread(matching, pattern, names))
+        listed = [each for each in listed if each["transactional_id"] in found]
     await call.grow_response(len(listed), sum(len(each["transactional_id"]) for each in listed))
     return {"unknown_state_filters": sorted(states - _STATES), "transaction_states": listed}
-
-
-def _matching(pattern: str, listed: Sequence[Fields]) -> list[Fields]:
-    """Filter by transactional id. As in Kafka, the syntax is that of RE2, which matches in linear time."""
-    import re2  # few clusters ever need it
-
-    options = re2.Options()
-    options.log_errors = False
-    try:
-        if len(pattern) > _PATTERN_LENGTH_MAX:
-            raise re2.error("too long")
-        matches: Callable[[str], object] = re2.compile(pattern, options).fullmatch
-    except re2.error:
-        raise KafkaError(ErrorCode.invalid_regular_expression) from None
-    finally:
-        re2.purge()  # it caches compiled patterns of up to 8 MiB each
-    return [each for each in listed if matches(each["transactional_id"])]

@@ -21,7 +21,12 @@ from quorumlog.node.kafka.codec.errors import (
 )
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition, existing_place, outcome
-from quorumlog.node.kafka.handlers.membership import coordinating, current_member
+from quorumlog.node.kafka.handlers.membership import (
+    coordinating,
+    current_member,
+    incremental_group,
+    incremental_member,
+)
 from quorumlog.node.kafka.handlers.offsets import Commit, commit_offsets, commits_of, group_for_offsets
 from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
 from quorumlog.node.machine.result import ProducerOpened, Refused
@@ -161,8 +166,12 @@ async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
     name, generation = request["group_id"], request.get("generation_id", -1)
     rebalancer = (await coordinating(call, name)).rebalancer(name)
     is_named = request.get("member_id") or request.get("group_instance_id")
-    if generation < 0 and not (is_named and rebalancer.members):
+    group = incremental_group(call, name)
+    if generation < 0 and not (is_named and (rebalancer.members or group)):
         return 0, 0
+    if group is not None:
+        kafka_id, stale = request.get("member_id", ""), ErrorCode.illegal_generation
+        return incremental_member(group, kafka_id, generation, stale).member_id, generation
     member = current_member(rebalancer, request, generation)
     group = call.context.raft_group.machine.groups.named(name)
     if group is not None and group.classic is not None and group.classic.number == generation:

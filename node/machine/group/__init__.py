@@ -5,7 +5,8 @@
     assignments.py  Assignments: assign_partitions, take_partitions
     offsets.py      GroupOffsets: commit_offsets, seek_group
     pending.py      PendingOffsets: the offsets that open Kafka transactions will commit
-    classic.py      Generations: sync_group, for Kafka consumers
+    classic.py      Generations: sync_group, for Kafka consumers with the classic protocol
+    incremental.py  Heartbeats: consumer_heartbeat, for those with the consumer protocol (KIP-848)
     job_acks.py     JobAcks: settle, which acknowledges or fails a queue's jobs
 
     group.py        Group: the members, partitions and events of one group

@@ -81,8 +81,8 @@ class Assignments(Part):
             assert topic is not None, f"topic {moves.topic_id} must exist when its partitions are assigned"
             offsets = moves.offsets or [0] * len(moves.partitions)
             for partition, member_id, offset in zip(moves.partitions, moves.members, offsets, strict=True):
-                _move(ownership, partition, member_id, context.stamp)
-                if ownership.offset(partition) is None:
+                _move(group, ownership, partition, member_id, context.stamp)
+                if ownership.offset(partition) is None and not group.is_kafka:  # `auto.offset.reset` decides
                     begin = _first_offset(group, topic, partition, offset)
                     ownership.set_offset(partition, begin, context.time_ms)
             firsts = dict(zip(reversed(moves.members), reversed(moves.partitions), strict=True))
@@ -128,13 +128,15 @@ class Assignments(Part):
         return PartitionsTaken(group.epoch)
 
 
-def _move(ownership: Ownership, partition: int, member_id: int, stamp: int) -> None:
+def _move(group: Group, ownership: Ownership, partition: int, member_id: int, stamp: int) -> None:
     """Assign a free partition to a member. If another member owns it, record the member as its next owner."""
     owner = ownership.owners[partition]
-    if not owner:
+    if not owner or (
+        group.is_incremental and ownership.granted_at[partition] > group.members[owner].announced
+    ):
         ownership.grant(partition, member_id, stamp)
     elif owner == member_id:
-        ownership.pending[partition] = 0
+        group.cancel_move(ownership, partition)
     else:
         ownership.pending[partition] = member_id or NO_ONE
 

@@ -38,6 +38,8 @@ class Generations(Part):
             return group
         if not is_open_to_kafka(group):
             return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name} is in use by non-Kafka consumers")
+        if group.is_incremental and group.members:
+            return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name} uses Kafka's consumer protocol")
         if group.classic is not None and sync.generation.number < group.classic.number:
             return Refused(
                 Reason.STALE_EPOCH,
@@ -63,6 +65,7 @@ class Generations(Part):
                 context, "left", gone.member_id, reason=f"{gone.label}: not in the new generation"
             )
         group.kind, group.classic = entry_pb2.GROUP_CLASSIC, deepcopy(sync.generation)
+        group.is_incremental = False
         group.members = {member.member_id: member for member in sorted(members)}
         self._set_owners(group, sync.owners, [0, *(member.member_id for member in members)])
         group.bump_epoch(context)
@@ -89,4 +92,4 @@ class Generations(Part):
 
 def is_open_to_kafka(group: Group) -> bool:
     """Return whether Kafka consumers may join: it is a Kafka group, or an empty native consumer group."""
-    return group.is_classic or (group.kind == entry_pb2.GROUP_ORDERED and not group.members)
+    return group.is_kafka or (group.kind == entry_pb2.GROUP_ORDERED and not group.members)

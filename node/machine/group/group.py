@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection
 from copy import deepcopy
 from dataclasses import dataclass, field
@@ -30,11 +31,22 @@ class Member(NamedTuple):
     globs: tuple[str, ...]
     lease_ms: int
     joined_ms: int
-    # In a classic group:
+    # In a Kafka group:
     kafka_id: str = ""
     rebalance_ms: int = 0
+    # In a classic one:
     metadata: bytes = b""
     assignment: bytes = b""
+    # In an incremental one; entry.proto describes them:
+    matched: int = 0
+    regex: str = ""
+    assignor: str = ""
+    rack: str = ""
+    epoch: int = 0
+    previous_epoch: int = 0
+    announced: int = 0
+    acknowledged: int = 0
+    has_deleted: bool = False
 
     @property
     def label(self) -> str:
@@ -45,7 +57,12 @@ class Member(NamedTuple):
     def size(self) -> int:
         """The total length of this consumer's ids, subscription, metadata and assignment."""
         texts = *self.topics, *self.globs, self.client_id, self.identity, self.host, self.kafka_id
-        return sum(map(len, texts)) + len(self.metadata) + len(self.assignment)
+        return sum(map(len, (*texts, self.regex, self.rack, self.metadata, self.assignment)))
+
+    @property
+    def named_topics(self) -> tuple[str, ...]:
+        """The subscribed topics without the matches of `regex`."""
+        return self.topics[: len(self.topics) - self.matched]
 
     @property
     def subscription(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -71,22 +88,8 @@ class Member(NamedTuple):
     @classmethod
     def of(cls, state: entry_pb2.GroupMember) -> Member:
         """Return the member that a snapshot describes."""
-        return cls(
-            state.member_id,
-            state.uuid,
-            state.instance_id,
-            state.client_id,
-            state.identity,
-            state.host,
-            tuple(state.topics),
-            tuple(state.globs),
-            state.lease_ms,
-            state.joined_ms,
-            state.kafka_id,
-            state.rebalance_ms,
-            state.metadata,
-            state.assignment,
-        )
+        member = cls._make(attrgetter(*cls._fields)(state))
+        return member._replace(topics=tuple(state.topics), globs=tuple(state.globs))
 
     def to_state(self) -> entry_pb2.GroupMember:
         """Return the member as a protobuf message for a snapshot."""
@@ -184,6 +187,7 @@ class Group:
     history: tuple[tuple[Any, ...], ...] = ()  # events as plain tuples, which the garbage collector skips
     # The last generation of Kafka consumers; replaced, never modified.
     classic: entry_pb2.Generation | None = None
+    is_incremental: bool = False  # a Kafka group whose last members used the consumer protocol (KIP-848)
     # Without the deferred changes; any other change resets it to None.
     frozen: FrozenGroup | PatchedGroup | None = None
 
@@ -213,20 +217,30 @@ class Group:
             if change.partitions:
                 self._grow(change)
             else:
-                del self.stored_topics[change.topic_id]
+                self._forget(change.topic_id)
+
+    def _forget(self, topic_id: int) -> None:
+        ownership = self.stored_topics.pop(topic_id)
+        if self.is_incremental:
+            for owner, granted_at in zip(ownership.owners, ownership.granted_at, strict=True):
+                if owner and granted_at <= self.members[owner].acknowledged:
+                    self.members[owner] = self.members[owner]._replace(has_deleted=True)
 
     def _grow(self, change: TopicChange) -> None:
         ownership = self.stored_topics[change.topic_id]
         first = len(ownership)
         ownership.grow(change.partitions)
         for partition in range(first, change.partitions):
-            if not self.is_classic:
+            if not self.is_kafka:
                 ownership.set_offset(partition, 0, change.time_ms)
             ownership.grant(partition, 0, change.stamp)
         self.bump_epoch(change)
 
     def with_uuid(self, uuid: bytes) -> Member | None:
         return next((member for member in self.members.values() if member.uuid == uuid), None)
+
+    def with_kafka_id(self, kafka_id: str) -> Member | None:
+        return next((member for member in self.members.values() if member.kafka_id == kafka_id), None)
 
     def instance(self, instance_id: str) -> Member | None:
         """Return the static member with this instance id."""
@@ -235,9 +249,20 @@ class Group:
         return next((each for each in self.members.values() if each.instance_id == instance_id), None)
 
     @property
-    def is_classic(self) -> bool:
-        """Whether it is a group of Kafka consumers."""
+    def is_kafka(self) -> bool:
+        """Whether it is a group of Kafka consumers, so that Kafka's rules apply to its offsets."""
         return self.kind == entry_pb2.GROUP_CLASSIC
+
+    @property
+    def is_classic(self) -> bool:
+        """Whether it is a group of Kafka consumers that assign the partitions themselves."""
+        return self.is_kafka and not self.is_incremental
+
+    @property
+    def assignor(self) -> str:
+        """The assignor that most members ask for, or else that of the group's settings."""
+        votes = Counter(each.assignor for each in self.members.values() if each.assignor)
+        return votes.most_common(1)[0][0] if votes else self.settings.assignor
 
     @property
     def is_idle(self) -> bool:
@@ -253,11 +278,11 @@ class Group:
         ownership = self.topics[topic.topic_id]
         offsets = map(ownership.offset, range(len(ownership)))
         lags = [
-            # A classic group's offset may be out of range.
+            # A Kafka group's offset may be out of range.
             max(0, each.next_offset - max(each.start_offset, offset or 0))
             for each, offset in zip(topic.partitions, offsets, strict=True)
         ]
-        if self.is_classic:  # without a commit, only the consumer knows where it began
+        if self.is_kafka:  # without a commit, only the consumer knows where it began
             return [lag if stored else 0 for lag, stored in zip(lags, ownership.offsets, strict=True)]
         for partition, settled in ownership.settled.items():
             lags[partition] -= settled.done_count
@@ -280,15 +305,22 @@ class Group:
         """Remove members. Each of their partitions goes to the member that waits for it, if any."""
         for ownership in self.topics.values():
             for partition, waiting in enumerate(ownership.pending):
-                if waiting in member_ids:  # the owner keeps it until the next assignment
-                    ownership.pending[partition] = 0
+                if waiting in member_ids:
+                    self.cancel_move(ownership, partition)
             for partition, owner in enumerate(ownership.owners):
                 if owner in member_ids:
+                    if ownership.pending[partition] == owner:
+                        ownership.pending[partition] = 0
                     ownership.release(partition, context.stamp)
         for member_id in member_ids:
             del self.members[member_id]
         if not self.members:
             self.emptied_ms = context.time_ms
+
+    def cancel_move(self, ownership: Ownership, partition: int) -> None:
+        """Leave a partition with its owner. A Kafka consumer may be revoking it, so it is assigned anew."""
+        if ownership.pending[partition]:
+            ownership.pending[partition] = ownership.owners[partition] if self.is_incremental else 0
 
     def freeze(self) -> FrozenGroup:
         """Return an immutable copy of the current state."""
@@ -305,6 +337,7 @@ class Group:
                 emptied_ms=self.emptied_ms,
                 has_committed=self.has_committed,
                 classic=self.classic,
+                is_incremental=self.is_incremental,
                 members=[member.to_state() for member in self.members.values()],
                 events=[entry_pb2.GroupEvent(**event._asdict()) for event in self.events],
             )
@@ -329,6 +362,7 @@ class Group:
             state.has_committed,
         )
         made.classic = deepcopy(state.classic) if state.HasField("classic") else None
+        made.is_incremental = state.is_incremental
         made.members = {each.member_id: Member.of(each) for each in state.members}
         made.topics = {each.topic_id: Ownership.of(each) for each in state.topics}
         made.history = tuple(map(attrgetter(*Event._fields), state.events))

@@ -344,7 +344,7 @@ class Groups(Part):
         topics = list(filter(None, map(self._topics.with_id, dict.fromkeys(topic_ids))))
         order = {topic.topic_id: position for position, topic in enumerate(topics)}
         for group in groups:
-            if group.is_classic:  # `auto.offset.reset` decides
+            if group.is_kafka:  # `auto.offset.reset` decides
                 continue
             for position in sorted(order[each] for each in order.keys() & group.topics.keys()):
                 topic = topics[position]

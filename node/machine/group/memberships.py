@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from quorumlog.node.machine.group.group import Group, Member
@@ -53,27 +53,16 @@ class Memberships(Part):
         group = self._groups.find(join.group_id)
         if isinstance(group, Refused):
             return group
-        problem = "in use by Kafka consumers" if group.is_classic and group.members else _why_bad(join)
+        problem = "in use by Kafka consumers" if group.is_kafka and group.members else _why_bad(join)
         if problem is not None:
             return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
         if self._pending.has_group(group.group_id):
             return Refused(Reason.BUSY, f"group {group.name} has offsets in an open Kafka transaction")
-        if join.ByteSize() > FAIR_JOIN_BYTES:  # small joins always fit
-            others = self._groups.usage.member_bytes
-            if others + join.ByteSize() > MAX_ALL_JOINS:
-                problem = f"the subscriptions of all members have reached the limit of {MAX_ALL_JOINS} bytes"
-                return table_full("subscription_bytes", f"group {group.name}: {problem}")
-        if group.with_uuid(join.uuid) is not None or group.instance(join.instance_id) is not None:
-            return group
-        if len(group.members) >= MAX_MEMBERS_PER_GROUP:
-            problem = f"the limit of {MAX_MEMBERS_PER_GROUP} members per group is reached"
-            return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
-        if self._groups.usage.members >= MAX_MEMBERS:
-            return table_full("group_members", f"the limit of {MAX_MEMBERS} members in all groups is reached")
-        return group
+        is_new = group.with_uuid(join.uuid) is None and group.instance(join.instance_id) is None
+        return why_no_member_fits(self._groups, group, join.ByteSize(), is_new=is_new) or group
 
     def _join(self, join: entry_pb2.JoinGroup, group: Group, context: Context) -> MemberJoined:
-        if group.is_classic:
+        if group.is_kafka:
             self._make_ordered(group, context)
         self._groups.wake(group, context)
         known = group.with_uuid(join.uuid)
@@ -96,7 +85,7 @@ class Memberships(Part):
 
     def _make_ordered(self, group: Group, context: Context) -> None:
         """Convert an empty Kafka group to a native one, capping each offset at its partition's end."""
-        group.kind = entry_pb2.GROUP_ORDERED
+        group.kind, group.is_incremental = entry_pb2.GROUP_ORDERED, False
         for topic in filter(None, map(self._topics.with_id, group.topics)):
             ownership = group.topics[topic.topic_id]
             for number, partition in enumerate(topic.partitions):
@@ -112,15 +101,35 @@ class Memberships(Part):
         return group if unknown is None else unknown_member(group, unknown)
 
     def _leave(self, leaving: entry_pb2.LeaveGroup, group: Group, context: Context) -> MembersLeft:
-        labels = {member_id: group.members[member_id].label for member_id in leaving.member_ids}
-        if labels:
-            group.remove(labels, context)
-        for member_id, label in labels.items():
-            group.add_event(context, "left", member_id, reason=f"{label}: {leaving.reason}")
-        group.bump_epoch(context)
-        self._groups.release_unused(group)
-        self._groups.change(group)
+        remove_members(self._groups, group, leaving.member_ids, leaving.reason, context)
         return MembersLeft(tuple(leaving.member_ids))
+
+
+def why_no_member_fits(groups: Groups, group: Group, size: int, *, is_new: bool) -> Refused | None:
+    """Return an error if a subscription of `size` bytes, or a new member, would exceed a limit."""
+    if size > FAIR_JOIN_BYTES and groups.usage.member_bytes + size > MAX_ALL_JOINS:  # small ones always fit
+        problem = f"the subscriptions of all members have reached the limit of {MAX_ALL_JOINS} bytes"
+        return table_full("subscription_bytes", f"group {group.name}: {problem}")
+    if is_new and len(group.members) >= MAX_MEMBERS_PER_GROUP:
+        problem = f"the limit of {MAX_MEMBERS_PER_GROUP} members per group is reached"
+        return Refused(Reason.BAD_REQUEST, f"group {group.name}: {problem}")
+    if is_new and groups.usage.members >= MAX_MEMBERS:
+        return table_full("group_members", f"the limit of {MAX_MEMBERS} members in all groups is reached")
+    return None
+
+
+def remove_members(
+    groups: Groups, group: Group, member_ids: Iterable[int], reason: str, context: Context
+) -> None:
+    """Remove members from a group, and record why."""
+    labels = {member_id: group.members[member_id].label for member_id in member_ids}
+    if labels:
+        group.remove(labels, context)
+    for member_id, label in labels.items():
+        group.add_event(context, "left", member_id, reason=f"{label}: {reason}")
+    group.bump_epoch(context)
+    groups.release_unused(group)
+    groups.change(group)
 
 
 def unknown_member(group: Group, member_id: int) -> Refused:

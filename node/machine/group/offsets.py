@@ -12,7 +12,7 @@ from quorumlog.node.machine.group.group import MAX_EVENTS, Group
 from quorumlog.node.machine.group.groups import FAIR_METADATA_BYTES, MAX_ALL_METADATA, Groups
 from quorumlog.node.machine.group.memberships import unknown_member
 from quorumlog.node.machine.group.pending import PendingOffset, PendingOffsets
-from quorumlog.node.machine.part import CommandPosition, Context, Handler, Part, Parts
+from quorumlog.node.machine.part import STAMP_BITS, CommandPosition, Context, Handler, Part, Parts
 from quorumlog.node.machine.result import GroupSought, OffsetsCommitted, Refused, table_full
 from quorumlog.node.machine.topics import Topic, Topics, unknown_id, unknown_partition
 from quorumlog.proto import entry_pb2
@@ -44,7 +44,7 @@ class GroupOffsets(Part):
     """Applies offset commits (commit_offsets) and offset resets (seek_group).
 
     - A native consumer may commit only partitions that it owns, with their current assignment generation.
-    - A Kafka consumer of the current generation may commit any partition, even beyond the end offset.
+    - A Kafka consumer of the current generation or epoch may commit any partition, even beyond its end.
     - The last commit wins, even with a lower offset, so a consumer can rewind.
     - A reset starts a new assignment generation, which fences commits for records fetched before the reset.
     - At the cluster's limit on offset metadata, Kafka commits fail, and native commits lose their metadata.
@@ -77,7 +77,7 @@ class GroupOffsets(Part):
                 Reason.BAD_REQUEST,
                 f"group {group.name}: {problem}",
             )
-        if group.is_classic or commit.generation:
+        if group.is_kafka or commit.generation:
             refused = _why_not_current(group, commit) or self._why_no_metadata(group, commit.topics)
             return refused or self._check(group, commit.topics, context)
         for each in commit.topics:
@@ -163,7 +163,7 @@ class GroupOffsets(Part):
         group = self._groups.find(seek.group_id)
         if isinstance(group, Refused):
             return group
-        if group.is_classic and group.members:
+        if group.is_kafka and group.members:
             problem = "cannot reset offsets while Kafka consumers are active: stop them first"
             return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name}: {problem}")
         return self._check(group, seek.topics, context)
@@ -196,7 +196,7 @@ class GroupOffsets(Part):
             topic = self._topics.with_id(step.topic_id)
             if topic is None:
                 return unknown_id(step.topic_id)
-            refused = _why_bad(topic, step, group.is_classic) or why_not(topic, step)
+            refused = _why_bad(topic, step, group.is_kafka) or why_not(topic, step)
             if refused is not None:
                 return refused
             key = group.group_id, step.topic_id, step.partition
@@ -221,13 +221,13 @@ class GroupOffsets(Part):
             if commit.deletes:
                 ownership.offsets[step.partition] = 0
             elif not commit.keep:
-                offset = step.offset if group.is_classic else self._readable(step)
+                offset = step.offset if group.is_kafka else self._readable(step)
                 ownership.set_offset(step.partition, offset, context.time_ms, step.leader_epoch)
             if commit.release and commit.member_id:
                 ownership.release(step.partition, context.stamp)
         if not commit.keep:
             self._groups.set_metadata(group, ((s.topic_id, s.partition, s.metadata) for s in steps))
-        if commit.deletes and group.is_classic:  # otherwise the whole topic would count as lag
+        if commit.deletes and group.is_kafka:  # otherwise the whole topic would count as lag
             for topic_id in {step.topic_id for step in steps}:
                 if not any(group.topics[topic_id].offsets) and not any(group.topics[topic_id].owners):
                     self._groups.drop_topic(group, topic_id)
@@ -286,10 +286,10 @@ def _steps(topics: _Offsets) -> Iterator[_Step]:
         yield from map(tuple.__new__, repeat(_Step), rows)  # as _Step._make, without a Python call for each
 
 
-def _why_bad(topic: Topic, step: _Step, is_classic: bool) -> Refused | None:
+def _why_bad(topic: Topic, step: _Step, is_kafka: bool) -> Refused | None:
     if step.partition >= len(topic.partitions):
         return unknown_partition(topic, step.partition)
-    end = _KAFKA_OFFSET_MAX if is_classic else topic.partitions[step.partition].next_offset
+    end = _KAFKA_OFFSET_MAX if is_kafka else topic.partitions[step.partition].next_offset
     if len(step.metadata.encode()) > MAX_METADATA_BYTES:
         problem = f"offset metadata too large: at most {MAX_METADATA_BYTES} bytes"
     elif step.offset > end:
@@ -305,12 +305,16 @@ def _why_not_current(group: Group, commit: entry_pb2.CommitOffsets) -> Refused |
         if group.members and not commit.deletes:
             return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name} has Kafka consumers: stop them first")
         return None
-    if not group.is_classic or commit.member_id not in group.members:
+    if not group.is_kafka or commit.member_id not in group.members:
         return unknown_member(group, commit.member_id)
-    if group.classic is None or commit.generation != group.classic.number:
+    member, last = group.members[commit.member_id], group.classic
+    if commit.generation != (member.epoch if group.is_incremental else last and last.number):
         return Refused(
             Reason.FENCED_MEMBER, f"group {group.name}: generation {commit.generation} is outdated"
         )
+    # Commits name their topics, so the position in a deleted one could be stored for its successor.
+    if member.has_deleted and any(each.topic_id > member.announced >> STAMP_BITS for each in commit.topics):
+        return Refused(Reason.TOPIC_REPLACED, f"group {group.name}: the topic was recreated")
     return None
 
 

@@ -84,7 +84,9 @@ class Ownership:
 
     def owned_by(self, member_id: int) -> Iterator[int]:
         """Yield the partitions that a member owns."""
-        return (number for number, owner in enumerate(self.owners) if owner == member_id)
+        number = -1
+        for _ in range(self.owners.count(member_id)):
+            yield (number := self.owners.index(member_id, number + 1))
 
     def copy(self) -> Ownership:
         copied = Ownership(0)

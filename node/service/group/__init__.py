@@ -7,7 +7,7 @@
     manager.py       GroupManager: runs the coordinator on the leader and proposes its decisions
     session.py       a member's Join stream; member_partitions.py: its assignments and commits
     service.py       GroupService: the unary requests; requests.py validates them
-    classic/         groups of Kafka consumers
+    classic/         groups of Kafka consumers that assign the partitions themselves
     queue/           groups whose members get single jobs instead of partitions
 
 The state machine validates every decision of the coordinator. Heartbeats are not replicated: after a failover

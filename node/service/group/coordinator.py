@@ -1,4 +1,4 @@
-"""Decides, on the leader, when members of native consumer groups expire and who gets which partition.
+"""Decides, on the leader, when members of native and incremental groups expire and who gets which partition.
 
 The caller reports heartbeats, disconnects and applied changes, and proposes the operations that `decide`
 returns. Each operation names the state that it is based on, such as the group's epoch. If that state has
@@ -13,6 +13,7 @@ from typing import Final
 
 from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.groups import Groups
+from quorumlog.node.machine.group.incremental import HEARTBEATS
 from quorumlog.node.machine.group.ownership import NO_ONE
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.machine.topics import Topics
@@ -136,17 +137,27 @@ class Coordinator:
     def decide(self, group_id: int, now_s: float) -> entry_pb2.Operation | None:
         """Return a group's next change to replicate, such as a member's expiry or an assignment, or None."""
         group = self._groups.find(group_id)
-        if isinstance(group, Refused) or group.is_classic:  # Kafka consumers assign partitions themselves
+        if isinstance(group, Refused) or group.is_classic:  # its members assign the partitions themselves
             self._due_s.pop(group_id, None)
             return None
         self._due_s[group_id] = now_s + _RETRY_S  # also if this fails
-        operation = self._leaving(group, now_s) or self._taking(group, now_s) or self._taking_over(group)
+        taking = self._fencing if group.is_incremental else self._taking
+        operation = self._leaving(group, now_s) or taking(group, now_s) or self._taking_over(group)
         operation = operation or self._assignment(group, now_s)
         if operation is None and group.members:
             self._due_s[group_id] = self._next_due_s(group)
         elif operation is None:
             del self._due_s[group_id]
         return operation
+
+    def is_assigning(self, group_id: int, now_s: float) -> bool:
+        """Return whether a group may soon get a new assignment."""
+        return group_id in self._unsettled or self._due_s.get(group_id, float("inf")) <= now_s
+
+    def forget_former_members(self) -> None:
+        """Drop the session timeouts of members that have left."""
+        members = {member_id for group in self._groups.active() for member_id in group.members}
+        self._leases = {member_id: at_s for member_id, at_s in self._leases.items() if member_id in members}
 
     def refused(self, group_id: int, now_s: float) -> None:
         """Postpone a group's next rebalance attempt, because the last one exceeded a cluster-wide limit."""
@@ -166,29 +177,47 @@ class Coordinator:
         for member in group.members.values():  # one that joined just now, and may have disconnected meanwhile
             self._leases.setdefault(member.member_id, now_s + min(GONE_S, member.lease_ms / 1000))
         gone = [member_id for member_id in group.members if self._leases[member_id] <= now_s]
-        if not gone:
-            return None
-        leaving = entry_pb2.LeaveGroup(
-            group_id=group.group_id, member_ids=gone, reason="its session timed out"
-        )
-        return entry_pb2.Operation(leave_group=leaving)
+        return _remove(group, gone, "its session timed out")
 
     # Partitions that were not released.
 
     def _taking(self, group: Group, now_s: float) -> entry_pb2.Operation | None:
-        asked: dict[tuple[int, PartitionKey, int], float] = {}
+        asked = {
+            ((topic_id, partition), ownership.granted_at[partition]): GIVE_BACK_S
+            for topic_id, ownership in group.topics.items()
+            for partition, waiting in enumerate(ownership.pending)
+            if waiting
+        }
         late: dict[int, list[tuple[int, int]]] = {}
-        for topic_id, ownership in group.topics.items():
-            for partition, waiting in enumerate(ownership.pending):
-                if waiting:
-                    granted_at = ownership.granted_at[partition]
-                    key = group.group_id, (topic_id, partition), granted_at
-                    asked[key] = self._asked.get(key, now_s + GIVE_BACK_S)
-                    if asked[key] <= now_s:
-                        late.setdefault(topic_id, []).append((partition, granted_at))
-        others = {key: at_s for key, at_s in self._asked.items() if key[0] != group.group_id}
-        self._asked = others | asked
+        for (topic_id, partition), granted_at in self._overdue(group, asked, now_s):
+            late.setdefault(topic_id, []).append((partition, granted_at))
         return _take(group, late, f"not released within {GIVE_BACK_S:.0f} s")
+
+    def _fencing(self, group: Group, now_s: float) -> entry_pb2.Operation | None:
+        """Remove the Kafka consumers that hold up a partition for longer than their rebalance timeout."""
+        asked: dict[tuple[PartitionKey, int], float] = {}
+        for topic_id, ownership in group.topics.items():
+            for partition, owner in enumerate(ownership.owners):
+                member, granted_at = group.members.get(owner), ownership.granted_at[partition]
+                if member and (
+                    ownership.pending[partition] or (member.has_deleted and granted_at > member.announced)
+                ):
+                    # Taking a partition and revoking it each get the timeout, from the next heartbeat.
+                    stage = granted_at if granted_at <= member.acknowledged else -granted_at
+                    wait_ms = member.rebalance_ms + member.lease_ms / HEARTBEATS
+                    asked[(topic_id, partition), stage] = wait_ms / 1000
+        late = self._overdue(group, asked, now_s)
+        owners = {group.topics[topic_id].owners[partition] for (topic_id, partition), _ in late}
+        return _remove(group, sorted(owners), "it did not revoke its partitions within its rebalance timeout")
+
+    def _overdue(
+        self, group: Group, asked: Mapping[tuple[PartitionKey, int], float], now_s: float
+    ) -> list[tuple[PartitionKey, int]]:
+        """Start the timeouts of a group's new revocations, and return those that have ended."""
+        ends = {key: self._asked.get((group.group_id, *key), now_s + wait_s) for key, wait_s in asked.items()}
+        self._asked = {key: at_s for key, at_s in self._asked.items() if key[0] != group.group_id}
+        self._asked |= {(group.group_id, *key): at_s for key, at_s in ends.items()}
+        return [key for key, at_s in ends.items() if at_s <= now_s]
 
     def _taking_over(self, group: Group) -> entry_pb2.Operation | None:
         """Revoke the partitions of members that have stopped polling, if others can read them."""
@@ -244,7 +273,7 @@ class Coordinator:
             return dict.fromkeys(self._unread(group, read), 0)
         current = dict(_effective(group))
         partitions = {topic_id: self._readable(group, topic_id) for topic_id in read}
-        assign = ASSIGNORS.get(group.settings.assignor, ASSIGNORS["sticky"])
+        assign = ASSIGNORS.get(group.assignor, ASSIGNORS["sticky"])
         wanted = assign(partitions, read, current)
         moves = {place: member for place, member in wanted.items() if current.get(place, 0) != member}
         moves |= {place: 0 for place in current if place not in wanted}
@@ -264,6 +293,11 @@ class Coordinator:
         assert topic is not None, f"cannot assign partitions of topic {topic_id}: it does not exist"
         stopped = group.topics[topic_id].stopped_at if topic_id in group.topics else {}
         return [number for number in range(len(topic.partitions)) if number not in stopped]
+
+
+def _remove(group: Group, member_ids: Sequence[int], reason: str) -> entry_pb2.Operation | None:
+    leaving = entry_pb2.LeaveGroup(group_id=group.group_id, member_ids=member_ids, reason=reason)
+    return entry_pb2.Operation(leave_group=leaving) if member_ids else None
 
 
 def _take(

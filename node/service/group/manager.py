@@ -95,6 +95,10 @@ class GroupManager:
         ):
             self._awake.fire()
 
+    def is_assigning(self, group_id: int) -> bool:
+        """Return whether a group may soon get a new assignment."""
+        return self._clock is None or self._coordinator.is_assigning(group_id, self._clock())
+
     def held_by(self, group: Group, member_id: int) -> Sequence[tuple[int, int]]:
         """Return the (topic id, partition) pairs that a member owns, cached until the group changes."""
         assignments = self._assignments.get(group.group_id)
@@ -173,6 +177,7 @@ class GroupManager:
         """Delete the groups and producer names that have long been unused."""
         while True:
             await asyncio.sleep(_EXPIRY_S)
+            self._coordinator.forget_former_members()
             now_ms = self._raft_group.consensus.retention_time_ms
             async for group in sliced(self._machine.groups, each_us=5):
                 for deletion in expired([group], self._machine, now_ms):

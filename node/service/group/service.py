@@ -149,7 +149,8 @@ class GroupService:
                 response.given_up.add(topic=name, dead=ownership.dead, expired=ownership.expired)
         for member in group.members.values():
             described = member.to_state()
-            for name in ("uuid", "metadata", "assignment"):  # the uuid would allow impersonating this member
+            # The uuid would allow impersonating this member, and the others can name hidden topics.
+            for name in ("uuid", "metadata", "assignment", "regex", "matched"):
                 described.ClearField(name)
             response.members.append(described)
         budget, most = YieldBudget(), group.settings.max_attempts or MAX_ATTEMPTS
@@ -163,7 +164,7 @@ class GroupService:
                     if stops and partition not in ownership.stopped_at:
                         each.stopped_at = each.offset
                     each.offset = start
-                if each.HasField("offset") or not group.is_classic:  # as Group.lag
+                if each.HasField("offset") or not group.is_kafka:  # as Group.lag
                     each.waiting_since_ms = await self._appended_ms(topic, each)
                 await budget.spend(_DESCRIBE_US)
         _hide_topics(response, call.caller)

@@ -121,7 +121,7 @@ class MemberSession:
             settings = None  # only a new group takes them; a worker may outlive its dead-letter topic
         wanted = entry_pb2.CreateGroup(name=join.group, kind=join.kind, settings=settings)
         group = await group_named(self._raft_group, wanted, caller, PROPOSAL_S)
-        if (entry_pb2.GROUP_ORDERED if group.is_classic else group.kind) != join.kind:
+        if (entry_pb2.GROUP_ORDERED if group.is_kafka else group.kind) != join.kind:
             how = "client.queue()" if group.kind == entry_pb2.GROUP_QUEUE else "client.consumer()"
             problem = f"{group.name} cannot be both a queue and a consumer group: use {how} or another name"
             raise Refusal(Reason.BAD_REQUEST, problem)

@@ -27,6 +27,8 @@ TIMEOUT_S = 30 * UNIT_S
 
 
 class Confluent:
+    protocol = "classic"
+
     def produce(self, servers, topic, records, idempotent):
         errors = []
         producer = confluent_kafka.Producer({"bootstrap.servers": servers, "enable.idempotence": idempotent})
@@ -37,12 +39,16 @@ class Confluent:
 
     def consume(self, servers, topic, read, stop):
         settings = {"bootstrap.servers": servers, "group.id": GROUP, "auto.offset.reset": "earliest"}
-        with closing(confluent_kafka.Consumer(settings)) as consumer:
+        with closing(confluent_kafka.Consumer(settings | {"group.protocol": self.protocol})) as consumer:
             consumer.subscribe([topic])
             while not stop.is_set():
                 for message in consumer.consume(100, 0.05):
                     assert message.error() is None
                     read.append(message.value())
+
+
+class ConfluentIncremental(Confluent):
+    protocol = "consumer"
 
 
 class KafkaPython:

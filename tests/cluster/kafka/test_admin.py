@@ -221,7 +221,7 @@ def test_configs_become_settings_and_are_echoed(wire, client, api, configs, sett
         {"retention.ms": str(2**63)},
         {"retention.ms": None},
         {"preallocate": "maybe"},
-        {"max.message.bytes": str((8 << 20) + 1)},
+        {"max.message.bytes": "0"},
         {"leader.replication.throttled.replicas": "0:1," * 5_000},
     ],
     ids=lambda configs: str(configs)[:50],
@@ -399,3 +399,24 @@ def test_every_node_has_one_log_directory(quorumlog_kafka_cluster):
             assert len(wire.call("DescribeLogDirs", 4, topics=[]).results) == 1
             (directory,) = wire.call("DescribeLogDirs", 4, topics=None).results
         assert [each.partition_size >= 1_000 for each in directory.topics[0].partitions] == [True, False]
+
+
+def test_common_configs_of_other_brokers_are_accepted_unless_they_protect_records(quorumlog_kafka):
+    harmless = {"confluent.value.schema.validation": "false", "confluent.placement.constraints": ""}
+    harmless |= {"remote.log.copy.disable": "false", "max.message.bytes": "10485760"}
+    with Wire(quorumlog_kafka.bootstrap_servers) as wire:
+        created = {each.name: each.value for each in wire.create("t", configs=harmless).configs}
+        assert created["max.message.bytes"] == wire.configs("t")["max.message.bytes"].value == str(8 << 20)
+        assert not [name for name in wire.configs("t") if name.startswith("confluent.")]
+        changes = [{"name": name, "value": value} for name, value in harmless.items()]
+        resource = {"resource_type": TOPIC_RESOURCE, "resource_name": "t", "configs": changes}
+        assert not errors_of(wire.call("IncrementalAlterConfigs", 1, resources=[resource]))
+        for name, value in {
+            "confluent.placement.constraints": '{"version": 1}',
+            "redpanda.remote.write": "true",
+            "redpanda.remote.delete": "false",
+            "remote.log.copy.disable": "true",
+            "max.message.bytes": str(2**31),
+        }.items():
+            response = wire.call("CreateTopics", 7, topics=[creation("u", configs={name: value})])
+            assert errors_of(response) == {"invalid_config"}, name

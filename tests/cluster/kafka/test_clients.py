@@ -8,13 +8,20 @@ import logging
 import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 
-import confluent_kafka
 import pytest
 
-from tests.cluster.kafka.clients import GROUP, TIMEOUT_S, Aiokafka, Confluent, FastStream, KafkaPython, Kcat
-from tests.support.waiting import NeverHappened, eventually
+from tests.cluster.kafka.clients import (
+    GROUP,
+    TIMEOUT_S,
+    Aiokafka,
+    Confluent,
+    ConfluentIncremental,
+    FastStream,
+    KafkaPython,
+    Kcat,
+)
+from tests.support.waiting import eventually
 from tests.support.web import fetch
 
 KEYS = 4
@@ -22,7 +29,16 @@ KEYS = 4
 LEAKS = pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")
 
 
-@pytest.fixture(params=[Confluent, pytest.param(KafkaPython, marks=LEAKS), Aiokafka, FastStream, Kcat])
+@pytest.fixture(
+    params=[
+        Confluent,
+        ConfluentIncremental,
+        pytest.param(KafkaPython, marks=LEAKS),
+        Aiokafka,
+        FastStream,
+        Kcat,
+    ]
+)
 def library(request):
     """Each client. Leaked sockets are collected after the test; captured log records would keep them."""
     logger = logging.getLogger("kafka")
@@ -112,15 +128,3 @@ def test_a_client_produces_and_consumes_through_a_kill_of_the_leader(quorumlog_k
     assert set(read) == {*plain.sent, *idempotent.sent}
     assert by_key(read, idempotent) == by_key(idempotent.sent, idempotent)
     eventually(lambda: not described(client).members, "the consumer has left")
-
-
-@pytest.mark.xfail(
-    raises=NeverHappened, reason="librdkafka retries silently unless ConsumerGroupHeartbeat is advertised"
-)
-def test_a_consumer_with_the_group_protocol_of_kip_848_gets_an_error(quorumlog_kafka):
-    servers = quorumlog_kafka.bootstrap_servers
-    settings = {"bootstrap.servers": servers, "group.id": GROUP, "group.protocol": "consumer"}
-    with closing(confluent_kafka.Consumer(settings)) as consumer:
-        consumer.subscribe([quorumlog_kafka.topic()])
-        errors = eventually(lambda: [each.error() for each in consumer.consume(1, 0.1)], "an error", 3)
-    assert "not supported" in errors[0].str()

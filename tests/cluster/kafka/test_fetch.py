@@ -355,11 +355,12 @@ def test_a_node_that_is_cut_off_sends_its_clients_elsewhere(quorumlog_kafka_clus
         assert wire.fetch(name, **POLLING).error_code == elsewhere
         assert wire.fetch(name, 5).error_code == wire.fetch("absent").error_code == elsewhere
         assert wire.list_offset(name, LATEST).error_code == elsewhere
-        assert wire.describe("absent").error_code == ErrorCode.leader_not_available
         response = wire.call("Metadata", 12, topics=[{"name": name}])
         addresses = {each.node_id: f"{each.host}:{each.port}" for each in response.brokers}
-        assert response.topics[0].partitions[0].leader_id in addresses
-        assert cluster.kafka_address(follower) not in addresses.values()
+        assert addresses[response.topics[0].partitions[0].leader_id] != cluster.kafka_address(follower)
+        with Wire(cluster.kafka_address(follower)) as asker:
+            assert asker.describe("absent").error_code == ErrorCode.leader_not_available
+            assert asker.is_closed()
         cluster.heal()
         eventually(lambda: wire.fetch(name).error_code == ErrorCode.none)
 
@@ -409,22 +410,18 @@ def test_a_stale_follower_returns_its_consumers_to_the_leader(tmp_path):
 
 
 @pytest.mark.sample(2)
-def test_a_stale_follower_omits_itself_from_metadata(tmp_path):
+def test_a_stale_follower_sends_a_client_away_that_asks_for_a_missing_topic(tmp_path):
     with RackedCluster(tmp_path, 3) as cluster:
         name = cluster.topic()
         leader, follower = roles(cluster)
-        cluster.wait_caught_up()
+        cluster.fill_disk(follower)
         with Wire(cluster.kafka_address(leader)) as wire, Wire(cluster.kafka_address(follower)) as near:
-
-            def racks():
-                return {each.rack for each in near.call("Metadata", 12).brokers}
-
-            everyone = racks()
-            cluster.fill_disk(follower)
-            wire.produce(name, batch(b"v"))
-            eventually(lambda: racks() == everyone - {follower})
-            cluster.repair_disk(follower)
-            eventually(lambda: racks() == everyone)
+            wire.create("new")
+            eventually(lambda: near.fetch(name).error_code)
+            for _ in range(2):
+                assert len(near.call("Metadata", 12, topics=[{"name": name}]).brokers) == 3
+            assert near.describe("new").error_code == ErrorCode.leader_not_available
+            assert near.is_closed()
 
 
 def test_reconnecting_does_not_escape_the_consume_quota(quorumlog_kafka):

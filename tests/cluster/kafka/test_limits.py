@@ -12,9 +12,9 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 import quorumlog.node
+from quorumlog.node.kafka.apis import FRAME_BYTES_MAX
 from quorumlog.node.kafka.codec import errors
 from quorumlog.node.kafka.codec.reader import ELEMENTS_MAX
-from quorumlog.node.kafka.connection import FRAME_BYTES_MAX
 from quorumlog.node.kafka.listener import HELD_BYTES_MAX
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.proto.reason import Reason

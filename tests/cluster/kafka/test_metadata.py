@@ -2,6 +2,7 @@
 
 import pytest
 
+from quorumlog.testing.kafka import KafkaCluster
 from tests.cluster.kafka.wire import (
     Wire,
     batch,
@@ -73,3 +74,42 @@ def test_authorized_operations_are_given_if_asked_for(wire, is_asked):
         wire.call("DescribeGroups", 5, groups=["g"], **flags).groups[0].authorized_operations,
     ):
         assert operations > 0 if is_asked else operations == NOT_REQUESTED
+
+
+@pytest.mark.sample(4)
+def test_no_response_omits_a_member_that_is_down(quorumlog_kafka_cluster):
+    """librdkafka discards an omitted broker, and hangs if that was its coordinator."""
+    cluster = quorumlog_kafka_cluster
+    everyone, (leader, follower) = set(cluster.bootstrap_servers.split(",")), roles(cluster)
+    (other,) = set(cluster.node_ids) - {leader, follower}
+
+    def listed(node):
+        with Wire(cluster.kafka_address(node)) as wire:
+            return set(addresses(wire.call("Metadata", 12, topics=[])).values())
+
+    cluster.kill(other)
+    assert listed(leader) == listed(follower) == everyone
+    cluster.kill(follower)
+    cluster.start(follower)  # it has no handshake with the third node
+    assert listed(follower) == everyone
+    cluster.partition([leader], [follower])
+    assert listed(leader) == listed(follower) == everyone
+
+
+@pytest.mark.slow
+def test_a_member_that_is_down_is_omitted_only_for_clients_that_cannot_hang(tmp_path):
+    with KafkaCluster(tmp_path, 3) as cluster:
+        leader, follower = roles(cluster)
+        cluster.kill(follower)
+
+        def count_for(software):
+            with Wire(cluster.kafka_address(leader)) as wire:
+                wire.call("ApiVersions", 3, client_software_name=software)
+                return len(wire.call("Metadata", 12, topics=[]).brokers)
+
+        eventually(lambda: count_for("confluent-kafka-python") == 2)
+        with Wire(cluster.kafka_address(leader)) as wire:
+            assert not errors_of(
+                wire.call("InitProducerId", 4, transactional_id="tx", transaction_timeout=1_000)
+            )
+        assert [count_for(each) for each in ("confluent-kafka-python", "new", "kafka-python")] == [3, 3, 2]

@@ -13,6 +13,7 @@ import pytest
 
 from quorumlog.client import Client
 from quorumlog.node.kafka.apis import APIS
+from quorumlog.node.security.access import PERMISSIONS
 from quorumlog.proto.identity import DESCRIBE, ROLES
 from tests.cluster.kafka.test_versions import ERRORS, NAMED, values_for, versions
 from tests.cluster.kafka.transactional import Transactional
@@ -31,25 +32,30 @@ from tests.support.nodes import NodeCluster, free_ports
 
 BEFORE_SIGN_IN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
 WITHOUT_GRANT = BEFORE_SIGN_IN | {"DescribeCluster"}  # as in Kafka, every client may list the brokers
-UNTHROTTLED = BEFORE_SIGN_IN | {"JoinGroup", "SyncGroup", "Heartbeat"}
+HEARTBEATS = {"Heartbeat", "ConsumerGroupHeartbeat", "ShareGroupHeartbeat"}
+UNTHROTTLED = BEFORE_SIGN_IN | HEARTBEATS | {"JoinGroup", "SyncGroup"}
+ACLS = {"DescribeAcls", "CreateAcls", "DeleteAcls"}  # all are refused
 FILTERED = {"ListGroups", "ListConfigResources"}  # may omit names in place of an error
-READ_ONLY = FILTERED | {
-    "DescribeAcls",
-    "DescribeConfigs",
-    "DescribeGroups",
-    "DescribeLogDirs",
-    "DescribeQuorum",
-    "DescribeTopicPartitions",
-    "FindCoordinator",
-    "ListOffsets",
-    "ListPartitionReassignments",
-    "Metadata",
-    "OffsetFetch",
-    "OffsetForLeaderEpoch",
-}
+READ_ONLY = (
+    FILTERED
+    | ACLS
+    | {
+        "ConsumerGroupDescribe",
+        "DescribeConfigs",
+        "DescribeGroups",
+        "DescribeLogDirs",
+        "DescribeQuorum",
+        "DescribeTopicPartitions",
+        "FindCoordinator",
+        "ListOffsets",
+        "ListPartitionReassignments",
+        "Metadata",
+        "OffsetFetch",
+        "OffsetForLeaderEpoch",
+    }
+)
 # Any scope of a grant suffices for these.
-UNSCOPED = {
-    "DescribeAcls",
+UNSCOPED = ACLS | {
     "DescribeLogDirs",
     "DescribeQuorum",
     "InitProducerId",
@@ -119,6 +125,7 @@ def ask(wire, api, topic, version=None, **values):
     usual |= {"committed_offset": 1, "offset": 1, "partition_max_bytes": 1024}
     if api == "DescribeGroups":
         usual["groups"] = [name]
+    usual["group_ids"] = [name]
     kind = message_class(api, version, "Request")
     return wire.call(api, version, **filled(kind, values_for(api, topic) | usual | values))
 
@@ -134,12 +141,12 @@ def is_denied(response):
 
 
 def roles_for(api):
-    return NAMED[api].method.permission.roles - {DESCRIBE} | ({DESCRIBE} if api in READ_ONLY else set())
+    return PERMISSIONS[NAMED[api].permission].roles - {DESCRIBE} | ({DESCRIBE} if api in READ_ONLY else set())
 
 
 def test_the_table_documents_what_describe_and_strangers_may_call():
-    assert {api.name for api in APIS.values() if api.method is None} == BEFORE_SIGN_IN
-    assert [api for api in GUARDED if NAMED[api].method.permission.roles != roles_for(api)] == []
+    assert {api.name for api in APIS.values() if api.permission is None} == BEFORE_SIGN_IN
+    assert [api for api in GUARDED if PERMISSIONS[NAMED[api].permission].roles != roles_for(api)] == []
 
 
 @pytest.mark.parametrize("api", GUARDED)
@@ -177,7 +184,8 @@ def test_each_documented_role_suffices(node, api):
         topic = node.fill(uuid4().hex)
         with node.wire("observer" if api in ("AddOffsetsToTxn", "TxnOffsetCommit") else role) as wire:
             response = ask(wire, api, topic)
-        assert errors_of(response) == ERRORS.get(api, set()) - {"group_id_not_found"}, (role, response)
+        exists = {"group_id_not_found"} if api != "ConsumerGroupDescribe" else set()  # as a classic group
+        assert errors_of(response) == ERRORS.get(api, set()) - exists, (role, response)
         assert (SECRET in str(response)) == (api == "Fetch")
         assert api not in FILTERED or topic.name in str(response)
 

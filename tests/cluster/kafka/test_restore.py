@@ -9,7 +9,7 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.clients import Aiokafka, Confluent
+from tests.cluster.kafka.clients import Aiokafka, Confluent, ConfluentIncremental
 from tests.cluster.kafka.test_clients import committed
 from tests.cluster.kafka.wire import Record, Wire, batch
 from tests.support.waiting import eventually
@@ -29,7 +29,9 @@ def send(client, prefix, count):
 
 
 @pytest.mark.sample(8)
-@pytest.mark.parametrize("library", [Confluent(), Aiokafka()], ids=["confluent", "aiokafka"])
+@pytest.mark.parametrize(
+    "library", [Confluent(), ConfluentIncremental(), Aiokafka()], ids=["confluent", "incremental", "aiokafka"]
+)
 def test_a_group_member_resumes_at_the_restored_offset(tmp_path, library):
     read, stop, data = [], threading.Event(), tmp_path / "cluster" / "n1"
     with KafkaCluster(tmp_path / "cluster", 1) as cluster, ThreadPoolExecutor() as pool:

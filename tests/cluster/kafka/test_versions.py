@@ -8,7 +8,7 @@ from uuid import uuid4
 import pytest
 from kio.schema.errors import ErrorCode
 
-from quorumlog.node.kafka.apis import APIS, PRODUCE_LOWEST_SERVED
+from quorumlog.node.kafka.apis import APIS
 from quorumlog.node.kafka.codec.reader import Cursor, reader_of
 from tests.cluster.kafka.wire import (
     TOPIC_RESOURCE,
@@ -36,7 +36,9 @@ TRANSACTIONAL = "AddPartitionsToTxn", "AddOffsetsToTxn", "TxnOffsetCommit", "End
 ERRORS = {
     **{api: {"invalid_producer_id_mapping"} for api in TRANSACTIONAL},
     "DescribeTransactions": {"transactional_id_not_found"},
-    "DescribeAcls": {"security_disabled"},
+    **{f"{verb}Acls": {"security_disabled"} for verb in ("Describe", "Create", "Delete")},
+    "ShareGroupHeartbeat": {"unsupported_version"},
+    "ConsumerGroupDescribe": {"group_id_not_found"},
     "Heartbeat": {"unknown_member_id"},
     "JoinGroup": {"invalid_session_timeout"},
     "LeaveGroup": {"unknown_member_id"},
@@ -54,8 +56,8 @@ ERRORS_OF_VERSIONS = {
 
 def versions(name):
     api = NAMED[name]
-    # kio has no classes for CreateTopics 0 and 1.
-    return range({"Produce": PRODUCE_LOWEST_SERVED, "CreateTopics": 2}.get(name, api.lowest), api.highest + 1)
+    # kio has no classes for the older versions.
+    return range({"Produce": 3, "CreateTopics": 2}.get(name, api.lowest), api.highest + 1)
 
 
 def values_for(api, topic):
@@ -70,6 +72,9 @@ def values_for(api, topic):
         values |= {"transactional_id": "tx", "v3_and_below_transactional_id": "tx", "member_id": ""}
     return values | {
         "CreateTopics": {"name": f"new-{name}", "num_partitions": 1, "replication_factor": 1},
+        "ConsumerGroupDescribe": {"group_ids": [group]},
+        "ConsumerGroupHeartbeat": {"subscribed_topic_names": [name], "topic_partitions": []}
+        | {"rebalance_timeout": 1_000},
         "CreatePartitions": {"count": 2},
         "DeleteTopics": {"name": None},
         "DescribeGroups": {"groups": [group]},
@@ -106,15 +111,6 @@ def test_the_reader_takes_a_request_to_its_last_byte(api):
         cursor = Cursor(body(api, version, **filled(kind, {"name": "name", "records": b"records"})))
         reader_of(kind)(cursor)
         assert cursor.at == len(cursor.data)
-
-
-@pytest.mark.parametrize("version", range(PRODUCE_LOWEST_SERVED))
-def test_produce_with_an_old_message_format_closes_the_connection(quorumlog_kafka, version):
-    with Wire(quorumlog_kafka.bootstrap_servers) as wire:
-        wire.socket.sendall(
-            framed(struct.pack(">hhih hii", 0, version, 1, -1, 1, 1_000, 0))
-        )  # kio has no class
-        assert wire.is_closed()
 
 
 @pytest.mark.parametrize("version", versions("Produce"))

@@ -24,6 +24,7 @@ The parts, from the ground up; those without I/O take randomness and time as arg
     store.py      the object store of tiered topics, if `weed` is on PATH
     processes.py  a target of local processes; containers.py: of deploy/compose.yaml
     transactional_clients.py   a Kafka producer whose requests are delayed, and readers of its records
+    incremental_clients.py     members of a group with Kafka's consumer protocol, which check each other
     worker.py     a process of clients
     nemesis.py    does the faults and undoes them
     run.py        a whole run: start, load, faults, heal, read all, judge, report

@@ -146,6 +146,7 @@ def roles(load: float, *, is_tiered: bool = False) -> list[list[dict[str, Any]]]
             {"role": "kafka-transact", "name": TRANSACTIONAL_IDS[0], "rate": 5 * load},
             {"role": "kafka-read-committed"},
             {"role": "transactions", "name": TRANSACTIONAL_IDS[1], "rate": 10 * load},
+            {"role": "incremental"},
         ],
     ]
 

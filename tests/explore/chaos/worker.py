@@ -28,6 +28,7 @@ from quorumlog.client.base.errors import ConnectionFailed, QuorumlogError
 from quorumlog.proto import batch, service_pb2, service_pb2_grpc
 from tests.explore.chaos import compaction, kafka_clients, teams, transaction_checker, transactional_clients
 from tests.explore.chaos.history import Event, Outcome, Place, Read, Write, runs_of, to_json, value_of
+from tests.explore.chaos.incremental_clients import IncrementalGroup
 from tests.support.tokens import raft_index_of, token_of
 
 UNDER_WAY_MAX = 64  # records or batches of one producer
@@ -442,6 +443,21 @@ async def transactions(worker: Worker, role: dict[str, Any]) -> None:
             task.cancel()
 
 
+async def incremental(worker: Worker, role: dict[str, Any]) -> None:
+    """Members of a group with Kafka's consumer protocol, which check each other."""
+    clients = transactional_clients.over_tcp(worker.kafka_by_node, worker.dice, worker.note)
+    group = IncrementalGroup(clients, worker.dice, safe_s=40)  # the default session timeout is 45 s
+    async with worker.client("any") as client, asyncio.TaskGroup() as tasks:
+        await group.create_topic(client)
+        running = [tasks.create_task(group.work(each)) for each in (None, None, "static")]
+        await worker.stopping.wait()
+        for task in running:
+            task.cancel()
+    print(f"incremental group: {dict(group.counts)}", file=sys.stderr, flush=True)
+    assert not group.problems, group.problems
+    assert group.counts["taken"], "no member of the incremental group has got a partition"
+
+
 ROLES: dict[str, Callable[[Worker, dict[str, Any]], Awaitable[None]]] = {
     "produce": produce,
     "probe": probe,
@@ -456,6 +472,7 @@ ROLES: dict[str, Callable[[Worker, dict[str, Any]], Awaitable[None]]] = {
     "kafka-transact": kafka_clients.in_thread(kafka_clients.transact),
     "kafka-read-committed": kafka_clients.in_thread(kafka_clients.read_committed),
     "transactions": transactions,
+    "incremental": incremental,
 }
 
 

@@ -39,6 +39,7 @@ from quorumlog.proto.protocol import SOUGHT
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.offset_index import BatchRow
+from tests.explore.chaos.incremental_clients import GROUP as INCREMENTAL_GROUP
 from tests.explore.chaos.transaction_checker import TOPICS as KAFKA_TOPICS
 from tests.explore.simulation.groups import GROUPS, PROCESSORS, GroupHistory
 from tests.explore.simulation.queues import DEAD, QUEUE, QueueHistory
@@ -264,6 +265,8 @@ class History:
                 start = self._start_of(settle.topic_id, settle.partition)
                 self.queue.settled(settle, values, start, copied, frame.index)
             for commit in commits:
+                if self._group_names[commit.group_id] == INCREMENTAL_GROUP:  # its members check it
+                    continue
                 group = self.groups[self._group_names[commit.group_id]]
                 group.committed(commit, self._topic_names(), self._start_of, frame.index)
 

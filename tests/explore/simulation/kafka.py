@@ -1,8 +1,9 @@
-"""Kafka transactions in random runs: the real listener, with the clients and the checker of chaos."""
+"""Kafka transactions and groups in random runs: the real listener, with the clients and checkers of chaos."""
 
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Final
 
@@ -13,6 +14,7 @@ from quorumlog.node.kafka.listener import KafkaListener
 from quorumlog.node.service.response_budget import ResponseBudget
 from tests.explore.chaos import transaction_checker
 from tests.explore.chaos.history import History
+from tests.explore.chaos.incremental_clients import IncrementalGroup
 from tests.explore.chaos.transactional_clients import Clients, create_topics
 from tests.explore.simulation.program import Program
 
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
 
 FIRST_SEED: Final = 40_000_000  # with a named mix, lower seeds keep their meaning: tests name many of them
 _IDS: Final = "tx-a", "tx-b"
+_SESSION_S: Final = 9.0
 _END_TXN: Final = (26).to_bytes(2)
 
 
@@ -38,6 +41,7 @@ class KafkaClients:
         self._history = History()
         self._clients = Clients(lambda: cluster.names, self._dial, program.random, self._note)
         self.counts = self._clients.counts
+        self.group = IncrementalGroup(self._clients, program.random, _SESSION_S / 2)
         self._created = program.loop.spawn(create_topics(program.client))
         self._task = program.loop.spawn(self._work())
 
@@ -58,7 +62,17 @@ class KafkaClients:
             *(clients.produce(name, clients.dice.choice((0.5, 2.0))) for name in _IDS),
             *(clients.follow_natively(client, place) for place in places),
             clients.follow_kafka(0.3),
+            self._run_group(),
         )
+
+    async def _run_group(self) -> None:
+        await self.group.create_topic(self._program.client)
+        await asyncio.gather(*map(self.group.work, (None, None, "static")))
+
+    async def _audit(self, members: list[str]) -> None:
+        await self._clients.audit(self._program.client, _IDS, members)
+        await self.group.create_topic(self._program.client)
+        await self.group.audit()
 
     def finish(self) -> None:
         """End all clients at once. Their transactions stay open."""
@@ -69,20 +83,29 @@ class KafkaClients:
         cluster, history = self._cluster, self._history
         cluster.run_until(self._created.done, within_s)
         members = [node.name for node in cluster.members()]
-        task = self._program.loop.spawn(self._clients.audit(self._program.client, _IDS, members))
+        task = self._program.loop.spawn(self._audit(members))
         until_s = cluster.events.now + within_s
         cluster.run_until(lambda: task.done() or cluster.events.now > until_s, 2 * within_s)
         for kind, text in transaction_checker.check(history.transactions, history.committed_reads):
             cluster.history.fail(f"Kafka transactions: {kind}: {text}")
+        for problem in self.group.problems:
+            cluster.history.fail(f"Kafka group: {problem}")
+        self.counts.update({f"group-{name}": count for name, count in self.group.counts.items()})
         if not task.done():
-            cluster.history.fail("Kafka transactions: a read_committed consumer does not reach the end")
+            cluster.history.fail("Kafka: a consumer does not reach the end, or does not get all partitions")
         cluster.run(0.0)
 
 
 def _listener(config, raft_group, services, statuses) -> KafkaListener:
     address = Address(raft_group.consensus.node_id, 9092)
-    kafka = KafkaConfig((Endpoint(address, address),), "", auto_create_topics=False, default_partitions=1)
-    config = SimpleNamespace(**vars(config) | {"kafka": kafka})
+    kafka = KafkaConfig(
+        (Endpoint(address, address),),
+        "",
+        auto_create_topics=False,
+        default_partitions=1,
+        group_session_timeout_s=_SESSION_S,
+    )
+    config = SimpleNamespace(**vars(config) | {"kafka": kafka, "data": Path()})
     budget = ResponseBudget(config.limits.write_timeout_s, lambda peer: None)
     return KafkaListener(config, raft_group, services, budget, None, None, statuses.unready_peers)
 
