@@ -88,6 +88,7 @@ API_VERSIONS: Final = Api(18, "ApiVersions", 0, 4, None, api_versions)
 RETIRED: Final = {
     0: Api(0, "Produce", 0, 2, Method.PRODUCE, refusals.old_produce, lists=True),
     1: Api(1, "Fetch", 0, 3, Method.FETCH, refusals.old_fetch, lists=True),
+    2: Api(2, "ListOffsets", 0, 0, Method.LIST_OFFSETS, refusals.old_list_offsets, lists=True),
 }
 
 _TABLE: Final = (

@@ -259,7 +259,7 @@ class KafkaConnection(asyncio.Protocol):
         try:
             waits = self._begin_all()
         except (BadRequest, Refusal) as error:
-            self.close(str(error))
+            self.close(str(error), logging.DEBUG if self.is_unauthenticated else logging.INFO)
             return
         finally:
             self._is_advancing = False
@@ -395,7 +395,9 @@ class KafkaConnection(asyncio.Protocol):
             return ANYONE
         if self.is_unauthenticated:
             means = "SASL" if self._context.kafka.sasl_plaintext else "a client certificate or SASL"
-            raise BadRequest(f"authentication is required: use {means}")
+            problem = f"authentication is required: use {means}"
+            self._context.unserved.report(self._client_id, self.peer, problem)
+            raise BadRequest(problem)
         return self._listener.caller(api.permission, self.sasl.user or self._certificate, self.peer)
 
     def _owner(self, caller: Caller) -> str:

@@ -32,7 +32,7 @@ KAFKA_LEAVE_GROUP: Final = "/kafka/LeaveGroup"
 # By RPC method, Kafka request and HTTP path. Anything that is not listed is denied.
 PERMISSIONS: Final[dict[str, Permission]] = {
     **{method.value: method.permission for method in Method},
-    KAFKA_OFFSET_COMMIT: Permission(Scope.TOPIC, frozenset({CONSUME, ADMIN})),
+    KAFKA_OFFSET_COMMIT: Permission(Scope.ROLE, frozenset({CONSUME, ADMIN})),
     KAFKA_LEAVE_GROUP: Permission(Scope.ROLE, frozenset({CONSUME, ADMIN})),
     # For container health probes, with any certificate.
     "/grpc.health.v1.Health/Check": Permission(Scope.OPEN, nodes=True),

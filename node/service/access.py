@@ -27,7 +27,9 @@ _LIFETIME_MS_MAX = 1000 * 365 * 86_400_000
 class AccessService:
     """Changes, lists and explains grants, roles and users."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter, *, has_sasl: bool = False) -> None:
+        """`has_sasl`: the Kafka ports identify users even if TLS is off."""
+        self._has_sasl = has_sasl
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._router = router
@@ -132,15 +134,19 @@ class AccessService:
         given = [kind for kind in _KINDS if getattr(request, kind)]
         if len(given) > 1:
             raise Refusal(Reason.BAD_REQUEST, "specify at most one of topic, group and producer")
-        if grants is None:
+        kind = given[0] if given else ""
+        name = getattr(request, kind) if kind else ""
+        if grants is None and client and self._has_sasl:
+            table = GrantTable.agreed(self._machine.access.grants, self._machine.access.roles)
+            answer.allowed, reason = why_allowed(table.of(client), client, request.role, kind, name)
+            answer.reason = f"{reason}; TLS is off, so this applies only to the Kafka ports"
+        elif grants is None:
             answer.reason = "TLS is off, so clients are not identified and have full access"
         elif client != own_name and not self._machine.access.grants and caller.grants_in_file() is None:
             answer.reason = "no grants are defined, so only the roles in the client's certificate apply"
             if client in self._machine.access.users:
                 answer.allowed, answer.reason = False, f"no grant applies to the user {client}"
         else:
-            kind = given[0] if given else ""
-            name = getattr(request, kind) if kind else ""
             answer.allowed, answer.reason = why_allowed(grants, client, request.role, kind, name)
         return answer.SerializeToString()
 

@@ -141,7 +141,7 @@ class Services:
             UpgradeService(raft_group, router, statuses, config.log.retention),
             DelayService(raft_group, router),
             DiagnosisService(config.data),
-            AccessService(raft_group, router),
+            AccessService(raft_group, router, has_sasl=bool(config.kafka and config.kafka.sasl_plaintext)),
             SettingsService(raft_group, router, config, BucketSetting(raft_group, self.cleaner)),
             TieringService(raft_group, router, self.cleaner),
             QuotaService(raft_group, router),

@@ -40,6 +40,8 @@ class Field(NamedTuple):
 @cache
 def message_class(api: str, version: int, side: str) -> Any:
     """Return a message class. `api` is a name such as "JoinGroup"; `side` is "Request" or "Response"."""
+    if (api, version) == ("ListOffsets", 0):
+        return _list_offsets_0(side)
     if (absent := _ABSENT_FIELDS.get((api, version))) is not None:
         return _without(message_class(api, version + 1, side), absent)
     package = "".join(f"_{letter.lower()}" if letter.isupper() else letter for letter in api).lstrip("_")
@@ -62,6 +64,23 @@ def fields_of(kind: Any) -> dict[str, Field]:
             default=each.default,
         )
     return fields
+
+
+def _list_offsets_0(side: str) -> Any:
+    """Return a class of ListOffsets 0. Its partitions end with a count of offsets, which may be zero."""
+
+    def struct(**types: Any) -> Any:
+        fields = [
+            (name, str, dataclasses.field(metadata={"kafka_type": kind}))
+            if isinstance(kind, str)
+            else (name, GenericAlias(tuple, (kind, ...)), dataclasses.field())
+            for name, kind in types.items()
+        ]
+        return dataclasses.make_dataclass(f"ListOffsets{side}", fields, namespace={"__flexible__": False})
+
+    middle = {"timestamp": "int64"} if side == "Request" else {"error_code": "error_code"}
+    topic = struct(name="string", partitions=struct(partition_index="int32", **middle, count="int32"))
+    return struct(replica_id="int32", topics=topic) if side == "Request" else struct(topics=topic)
 
 
 def _without(kind: Any, absent: set[str]) -> Any:

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from quorumlog.node.kafka.brokers import topic_id_of
-from quorumlog.node.kafka.call import KafkaCall
+from quorumlog.node.kafka.call import HEARTBEATS_US, KafkaCall
 from quorumlog.node.kafka.codec.errors import GROUPS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, outcome
@@ -32,7 +32,7 @@ from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
-from quorumlog.node.raft_group.yield_budget import sliced
+from quorumlog.node.raft_group.yield_budget import sliced, yield_now
 from quorumlog.node.service.group.requests import group_named, require_quota
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
@@ -40,7 +40,8 @@ from quorumlog.proto.reason import Reason
 from quorumlog.storage.offset_index import PartitionKey
 
 ASSIGNORS: Final = {"uniform": "sticky", "range": "range"}  # Kafka's names, and the native ones
-# The interval of a member that waits for partitions. librdkafka also uses it as the timeout of a heartbeat.
+# The interval of a member that waits for its first partitions. librdkafka also uses it as the timeout of
+# a heartbeat. So others do not get it: with slow disks, their heartbeats would expire behind their commits.
 _SOON_MS: Final = 1_000
 _JOIN_POLLS: Final = 25  # a join waits this often for the coordinator's assignment
 _POLL_S: Final = 0.02
@@ -72,6 +73,7 @@ async def _heartbeat(call: KafkaCall, request: Fields) -> Fields:
         beat.member.CopyFrom(await _described(call, request, None))
     group = await _group(call, name, beat, barrier)
     beat.group_id = group.group_id
+    await _take_turn(call, group)
     if isinstance(sender_of(groups, group, beat), Refused):
         await barrier()
     member = _sender(call, group, beat)
@@ -83,13 +85,21 @@ async def _heartbeat(call: KafkaCall, request: Fields) -> Fields:
         member = _sender(call, group, beat)
     if beat.HasField("member"):
         _check_limits(call, group, beat.member, is_new=member is None)
-    elif member is not None and beat.epoch > JOINS and manager.is_assigning(group.group_id):
+    elif member is not None and beat.epoch > JOINS and manager.is_full(group.group_id):
         _check_limits(call, group, member, is_new=False)  # one of its topics may have been created since
     if member is None or has_effect(beat, member, Holding.of(group, member)):
         await _propose(call, beat)
     if beat.epoch == JOINS:
         await _announce_first(call, name, beat.kafka_id)
+    await _take_turn(call, group)
     return _response(call, name, beat)
+
+
+async def _take_turn(call: KafkaCall, group: Group) -> None:
+    """Wait until this turn of the event loop has time for a scan of the group's partitions."""
+    work_us = min(_TOPIC_US * len(group.topics) + group.partition_count // 4, HEARTBEATS_US)
+    while not call.context.heartbeats.take(work_us):
+        await yield_now()
 
 
 async def _propose(call: KafkaCall, beat: entry_pb2.ConsumerHeartbeat) -> None:
@@ -209,8 +219,10 @@ async def _described(call: KafkaCall, request: Fields, known: Member | None) -> 
     )
     if request.get("subscribed_topic_regex") is not None:
         described.regex = request["subscribed_topic_regex"]
-    found = await call.context.patterns.names(described.regex) if described.regex else ()
-    matched = [x async for x in sliced(found, each_us=_TOPIC_US) if x not in names and call.caller.sees(x)]
+    found = await call.context.patterns.names(described.regex) if described.regex else []
+    if call.caller.identity is not None:
+        found = [each async for each in sliced(found, each_us=_TOPIC_US) if call.caller.sees(each)]
+    matched = [each for each in found if each not in names]
     described.topics[:], described.matched = [*sorted(names), *matched], len(matched)
     return described
 
@@ -247,8 +259,11 @@ def _response(call: KafkaCall, name: str, beat: entry_pb2.ConsumerHeartbeat) -> 
     if group is None or member is None or member.epoch == STOPS:
         raise KafkaError(ErrorCode.unknown_member_id, "the member was removed")
     held, interval_ms = Holding.of(group, member), member.lease_ms // HEARTBEATS
-    is_awaited = any(member.member_id in each.pending for each in group.topics.values())
-    if is_awaited or held.unannounced or manager.is_assigning(group.group_id):
+    if not (held.assignment or held.revoking) and (
+        held.unannounced
+        or manager.is_assigning(group.group_id)
+        or any(member.member_id in each.pending for each in group.topics.values())
+    ):
         interval_ms = min(interval_ms, _SOON_MS)
     return {
         "member_id": member.kafka_id,

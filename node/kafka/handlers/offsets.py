@@ -108,8 +108,9 @@ async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
     if (group := incremental_group(call, name)) is not None:
         if call.version < 9 and group.with_kafka_id(request["member_id"]) is not None:
             raise KafkaError(ErrorCode.unsupported_version)
-        stale = ErrorCode.stale_member_epoch
-        return incremental_member(group, request["member_id"], generation, stale).member_id, generation
+        known = incremental_member(group, request["member_id"], generation, ErrorCode.stale_member_epoch)
+        call.context.services.group_manager.on_heartbeat(known)  # slow commits can hold up its heartbeats
+        return known.member_id, generation
     rebalancer, group = manager.rebalancer(name), call.context.raft_group.machine.groups.named(name)
     if generation < 0 and not rebalancer.members:
         return 0, 0

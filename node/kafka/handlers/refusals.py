@@ -61,6 +61,18 @@ async def old_produce(call: KafkaCall, request: Fields) -> Fields:
     }
 
 
+async def old_list_offsets(call: KafkaCall, request: Fields) -> Fields:
+    """Refuse each partition of ListOffsets 0, which a client of the old formats sends before it fetches."""
+    refusal = _refusal(call, ErrorCode.unsupported_version, OLD_FORMATS)
+    check_partition_count(sum(len(topic["partitions"]) for topic in request["topics"]))
+    topics = request["topics"]
+    return {
+        "topics": [
+            x | {"partitions": [each | refusal | {"count": 0} for each in x["partitions"]]} for x in topics
+        ]
+    }
+
+
 async def old_fetch(call: KafkaCall, request: Fields) -> Fields:
     """Refuse each partition of a Fetch version that has only the old message formats."""
     refusal = _refusal(call, ErrorCode.unsupported_version, OLD_FORMATS) | {"records": b""}

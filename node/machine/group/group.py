@@ -56,8 +56,8 @@ class Member(NamedTuple):
     @property
     def size(self) -> int:
         """The total length of this consumer's ids, subscription, metadata and assignment."""
-        texts = *self.topics, *self.globs, self.client_id, self.identity, self.host, self.kafka_id
-        return sum(map(len, (*texts, self.regex, self.rack, self.metadata, self.assignment)))
+        texts = *self.globs, self.client_id, self.identity, self.host, self.kafka_id, self.regex, self.rack
+        return len("".join(self.topics + texts)) + len(self.metadata) + len(self.assignment)
 
     @property
     def named_topics(self) -> tuple[str, ...]:

@@ -54,7 +54,8 @@ class Holding(NamedTuple):
     def of(cls, group: Group, member: Member) -> Holding:
         """Collect the partitions that a member owns."""
         held = cls(set(), set(), set(), set(), set())
-        for topic_id, ownership in group.topics.items():
+        owning = [(x, each) for x, each in group.topics.items() if member.member_id in each.owners]
+        for topic_id, ownership in owning:
             for partition in ownership.owned_by(member.member_id):
                 granted_at, is_moving = ownership.granted_at[partition], ownership.pending[partition]
                 if granted_at > member.announced:

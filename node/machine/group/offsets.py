@@ -312,9 +312,10 @@ def _why_not_current(group: Group, commit: entry_pb2.CommitOffsets) -> Refused |
         return Refused(
             Reason.FENCED_MEMBER, f"group {group.name}: generation {commit.generation} is outdated"
         )
-    # Commits name their topics, so the position in a deleted one could be stored for its successor.
+    # Commits name their topics, so the position in a deleted one could be stored for its successor. Clients
+    # would retry other errors, instead of revoking the partition.
     if member.has_deleted and any(each.topic_id > member.announced >> STAMP_BITS for each in commit.topics):
-        return Refused(Reason.TOPIC_REPLACED, f"group {group.name}: the topic was recreated")
+        return Refused(Reason.UNKNOWN_MEMBER, f"group {group.name}: the topic was recreated")
     return None
 
 

@@ -59,10 +59,11 @@ class _Loads:
     """Counts each member's partitions, and finds the least loaded reader of a topic."""
 
     def __init__(self, subscribers: _Subscribers) -> None:
-        self.of = dict.fromkeys((member for members in subscribers.values() for member in members), 0)
         self._sides = {topic_id: tuple(members) for topic_id, members in subscribers.items()}
         # One heap for all topics with the same readers. Entries with a stale load are skipped.
-        self._heaps = {side: [(0, member) for member in side] for side in self._sides.values()}
+        sides = dict.fromkeys(self._sides.values())
+        self._heaps = {side: [(0, member) for member in side] for side in sides}
+        self.of = dict.fromkeys((member for side in sides for member in side), 0)
 
     def add(self, member: int, count: int) -> None:
         self.of[member] += count
@@ -82,7 +83,8 @@ class _Loads:
 
 def _even_out(owners: Owners, loads: _Loads) -> None:
     """Move partitions from the most loaded members to the least loaded, while that improves the balance."""
-    by_load = sorted(owners, key=lambda place: (-loads.of[owners[place]], place))
+    # As in Kafka, a member gives up its highest partitions.
+    by_load = sorted(owners, key=lambda place: (loads.of[owners[place]], place), reverse=True)
     has_moved = True
     while has_moved:
         has_moved = False

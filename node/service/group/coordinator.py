@@ -62,8 +62,10 @@ class Coordinator:
         self._topics = topics
         self._leases: dict[int, float] = {}  # member id -> when it ends
         self._due_s: dict[int, float] = {}  # group id -> next evaluation; idle groups are absent
-        self._epochs: dict[int, tuple[int, float]] = {}  # group id -> epoch, and since when it is known
+        self._epochs: dict[int, tuple[int, float]] = {}  # of gathering groups: the epoch, and since when
         self._unsettled: dict[int, float] = {}  # group id -> since when it has needed a rebalance
+        self._balanced: dict[int, object] = {}  # group id -> the state in which it last needed no move
+        self.full: set[int] = set()  # ids of the groups whose last assignment exceeded a limit
         self._subscribers = subscribers
         # Group, place, grant -> when it is revoked.
         self._asked: dict[tuple[int, PartitionKey, int], float] = {}
@@ -74,6 +76,8 @@ class Coordinator:
         self._leases.clear()
         self._epochs.clear()
         self._unsettled.clear()
+        self._balanced.clear()
+        self.full.clear()
         self._asked.clear()
         self._stalled.clear()
         for group in self._groups.active():
@@ -116,6 +120,8 @@ class Coordinator:
         if isinstance(self._groups.find(group_id), Refused):
             self._due_s.pop(group_id, None)
             self._unsettled.pop(group_id, None)
+            self._balanced.pop(group_id, None)
+            self.full.discard(group_id)
             self._epochs.pop(group_id, None)
             self._stalled.pop(group_id, None)
         else:
@@ -163,6 +169,7 @@ class Coordinator:
         """Postpone a group's next rebalance attempt, because the last one exceeded a cluster-wide limit."""
         if group_id in self._due_s:
             self._due_s[group_id] = now_s + _FULL_S
+            self.full.add(group_id)
 
     def _next_due_s(self, group: Group) -> float:
         times = [self._leases[member_id] for member_id in group.members]
@@ -238,15 +245,22 @@ class Coordinator:
     # Assignment.
 
     def _assignment(self, group: Group, now_s: float) -> entry_pb2.Operation | None:
+        group_id, basis = group.group_id, (group.epoch, self._topics.version)
+        if group.is_incremental and self._balanced.get(group_id) == basis:  # it changes with every release
+            return None
+        if group_id in self._epochs and self._is_gathering(group, now_s):
+            return None
         moves = self._moves(group)
         if not moves:
-            self._unsettled.pop(group.group_id, None)
+            self._unsettled.pop(group_id, None)
+            self._epochs.pop(group_id, None)
+            self.full.discard(group_id)
+            self._balanced[group_id] = basis
             return None
-        self._unsettled.setdefault(group.group_id, now_s)
-        if self._epochs.get(group.group_id, (0, 0.0))[0] != group.epoch:
-            self._epochs[group.group_id] = group.epoch, now_s
-        if len(group.members) > 1 and now_s < self._settles_s(group):
+        self._unsettled.setdefault(group_id, now_s)
+        if self._is_gathering(group, now_s):
             return None
+        del self._epochs[group_id]
         assignment = entry_pb2.AssignPartitions(group_id=group.group_id, expected_epoch=group.epoch)
         by_topic: dict[int, list[tuple[int, int]]] = {}
         for (topic_id, partition), member_id in sorted(moves.items())[:MOVES_MAX]:
@@ -258,6 +272,12 @@ class Coordinator:
                 members=[member_id for _, member_id in places],
             )
         return entry_pb2.Operation(assign_partitions=assignment)
+
+    def _is_gathering(self, group: Group, now_s: float) -> bool:
+        """Return whether an assignment that is due should wait for further members."""
+        if self._epochs.get(group.group_id, (0, 0.0))[0] != group.epoch:
+            self._epochs[group.group_id] = group.epoch, now_s
+        return len(group.members) > 1 and now_s < self._settles_s(group)
 
     def _settles_s(self, group: Group) -> float:
         """Return when to rebalance: shortly after the group's last change, but within GATHER_S_MAX."""

@@ -99,6 +99,10 @@ class GroupManager:
         """Return whether a group may soon get a new assignment."""
         return self._clock is None or self._coordinator.is_assigning(group_id, self._clock())
 
+    def is_full(self, group_id: int) -> bool:
+        """Return whether a group's last assignment was refused, because it exceeded a limit."""
+        return group_id in self._coordinator.full
+
     def held_by(self, group: Group, member_id: int) -> Sequence[tuple[int, int]]:
         """Return the (topic id, partition) pairs that a member owns, cached until the group changes."""
         assignments = self._assignments.get(group.group_id)

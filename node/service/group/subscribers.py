@@ -28,7 +28,7 @@ class Subscribers:
         """Record the current subscriptions of a group's members. None means that the group was deleted."""
         before, now = self._subscriptions.pop(group_id, set()), set[str]()
         if group is not None and group.members:
-            now = {topic_of(group_id)}.union(*(each.topics + each.globs for each in group.members.values()))
+            now = {topic_of(group_id)}.union(*{each.topics + each.globs for each in group.members.values()})
             self._subscriptions[group_id] = now
         for text in before ^ now:
             index = self._by_glob if "*" in text else self._by_name
@@ -46,15 +46,19 @@ class Subscribers:
 
     def of(self, group: Group) -> dict[int, list[int]]:
         """Return the ids of the subscribed members by topic, including a queue's topic of delayed jobs."""
-        subscribers: dict[int, list[int]] = {}
+        alike: dict[tuple[tuple[str, ...], tuple[str, ...]], list[int]] = {}  # members by subscription
         for member in group.members.values():
-            named = (self._topics.named(name) for name in member.topics)
-            ids = {topic.topic_id for topic in named if topic is not None}
-            matching = set[int]().union(*map(self.matching, member.globs))
+            alike.setdefault(member.subscription, []).append(member.member_id)
+        subscribers: dict[int, list[int]] = {}
+        for (names, globs), members in alike.items():
+            ids = {topic.topic_id for topic in map(self._topics.named, names) if topic is not None}
+            matching = set[int]().union(*map(self.matching, globs))
             # A pattern that matched the dead-letter topic would create a loop.
             matching.discard(group.settings.dead_letters)
             for topic_id in sorted(ids | matching):
-                subscribers.setdefault(topic_id, []).append(member.member_id)
+                subscribers.setdefault(topic_id, []).extend(members)
+        for members in subscribers.values() if len(alike) > 1 else ():
+            members.sort()
         later = self._topics.named(topic_of(group.group_id))
         if later is not None and group.members:
             subscribers[later.topic_id] = list(group.members)

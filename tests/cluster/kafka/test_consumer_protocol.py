@@ -104,6 +104,8 @@ def test_a_partition_moves_only_after_its_owner_has_revoked_it(wire):
     assert (first.epoch, first.count, second.count) == (epoch, 2, 0)
     assert described(wire).group_state == "Reconciling"
     assert first.commit(1) == set(), "it may commit while it revokes"
+    # librdkafka takes the interval for a timeout, which a heartbeat behind a slow commit must not exceed.
+    assert [each.response.heartbeat_interval.total_seconds() for each in (first, second)] == [5, 1]
 
     assert first.beat(first.assigned) == second.beat() == ErrorCode.none
     assert first.epoch > epoch
@@ -244,7 +246,7 @@ def test_a_position_in_a_deleted_topic_is_not_committed_for_its_successor(wire):
     wire.create("t", 2)
     eventually(lambda: described(wire).members[0].assignment.topic_partitions)
     assert (member.beat(old), member.count) == (ErrorCode.none, 0)
-    assert member.commit(9) == {"unknown_topic_or_partition"}
+    assert member.commit(9) == {"unknown_member_id"}
     assert member.until(2).fetch_offset() == -1
     assert member.commit(0) == set()
 

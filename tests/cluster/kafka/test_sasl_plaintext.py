@@ -51,6 +51,11 @@ def test_a_user_signs_in_and_has_only_its_grants(cluster, mechanism):
     assert send(producer, "t-secret") == KafkaError.TOPIC_AUTHORIZATION_FAILED
 
 
+def test_an_access_check_gives_the_decision_of_the_kafka_ports(cluster):
+    checks = [cluster.client().check_access("consume", client="bob", topic=each) for each in ("u", "t")]
+    assert [each.allowed for each in checks] == [True, False]
+
+
 def test_nothing_is_served_without_the_password(cluster):
     assert first_error(settings_of(cluster, password="wrong")) == KafkaError._AUTHENTICATION
     with Wire(cluster.kafka_address("n1")) as wire:

@@ -43,6 +43,12 @@ def test_an_old_fetch_gets_an_error_for_each_partition(quorumlog_kafka, version)
     )
 
 
+def test_an_old_list_offsets_gets_an_error_for_each_partition(quorumlog_kafka):
+    request = struct.pack(">i", -1) + TOPIC + struct.pack(">qi", -2, 1)
+    result = TOPIC + struct.pack(">hi", ErrorCode.unsupported_version, 0)
+    assert ask_in_old_format(quorumlog_kafka.bootstrap_servers, 2, 0, request) == result
+
+
 def test_a_share_consumer_gets_an_error(quorumlog_kafka):
     settings = {"bootstrap.servers": quorumlog_kafka.bootstrap_servers, "group.id": "g", "log_level": 0}
     with closing(confluent_kafka.ShareConsumer(settings)) as consumer:

@@ -934,6 +934,25 @@ OURS: Final[Sequence[Mutant]] = (
         tests=("tests/unit/node/test_planner.py",),
         runs=Runs("compact", 60),
     ),
+    # Kafka's consumer protocol.
+    Mutant(
+        name="a-partition-is-revoked-before-it-is-acknowledged",
+        path="node/machine/group/incremental.py",
+        function="Holding.of",
+        before="elif granted_at > member.acknowledged:",
+        after="elif granted_at > member.acknowledged and not is_moving:",
+        tests=("tests/cluster/kafka/test_consumer_protocol.py",),
+        runs=Runs("transactions"),
+    ),
+    Mutant(
+        name="a-partition-is-released-while-its-owner-reports-it",
+        path="node/machine/group/incremental.py",
+        function="_Report.of",
+        before="held.revoking - owned",
+        after="held.revoking",
+        tests=("tests/cluster/kafka/test_consumer_protocol.py",),
+        runs=Runs("transactions"),
+    ),
     # Kafka transactions.
     Mutant(
         name="a-delayed-request-joins-the-next-transaction",

@@ -12,6 +12,7 @@ from quorumlog.node.machine import feature_level
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import encode_columns
 from quorumlog.proto.methods import Method
+from tests.cluster.kafka.test_consumer_protocol import Member
 from tests.cluster.kafka.test_fetch import LARGEST
 from tests.cluster.kafka.wire import Record, Wire, batch, batches_of, creation, pairs, records_of
 from tests.unit.node.conftest import start_node  # noqa: F401
@@ -131,6 +132,17 @@ async def test_transactions_are_advertised_from_feature_level_4(start_node, addr
             await client.upgrade()
         assert await asyncio.to_thread(wire.is_closed), "clients cache the versions"
     assert await ask(address, offered) == (True, ErrorCode.none)
+
+
+async def test_the_consumer_protocol_needs_feature_level_5(start_node, address, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(feature_level, "NEWEST_LEVEL", 4)
+    node = await start_node(kafka__listen=address)
+    await ask(address, lambda wire: wire.create("t"))
+    assert await ask(address, lambda wire: Member(wire).join()) == ErrorCode.unsupported_version
+    node.raft_group.machine.parts[feature_level.FeatureLevel].newest = 5
+    async with AsyncClient(node.address) as client:
+        await client.upgrade()
+    assert await ask(address, lambda wire: Member(wire).join()) == ErrorCode.none
 
 
 async def test_a_lookup_skips_a_malformed_batch(start_node, address):  # noqa: F811

@@ -20,7 +20,7 @@ from quorumlog.client.grpc.credentials import credentials
 from quorumlog.node.grpc.auth import AuthInterceptor
 from quorumlog.node.peers.forwarding import CALLER
 from quorumlog.node.security import grants as grants_module
-from quorumlog.node.security.access import PERMISSIONS
+from quorumlog.node.security.access import KAFKA_LEAVE_GROUP, KAFKA_OFFSET_COMMIT, PERMISSIONS
 from quorumlog.node.security.grants import Grants
 from quorumlog.proto import service_pb2, service_pb2_grpc
 from quorumlog.proto.methods import Scope
@@ -220,6 +220,7 @@ def test_every_method_has_a_permission_and_a_line_in_the_matrix() -> None:
     """A method that is added needs both."""
     newer = {"/grpc.health.v1.Health/List"}  # some versions of the library have it
     paths = {name for name in PERMISSIONS if name.startswith("GET ")}  # see test_http_access.py
+    paths |= {KAFKA_LEAVE_GROUP, KAFKA_OFFSET_COMMIT}  # see tests/cluster/kafka/test_permissions.py
     assert set(METHODS) | newer == set(PERMISSIONS) - paths == set(MATRIX)
 
 

@@ -7,14 +7,15 @@ from kio.schema.errors import ErrorCode
 
 from quorumlog.client import AsyncClient, InvalidRequest
 from quorumlog.local.addresses import free_addresses
-from quorumlog.node.machine.group import groups
+from quorumlog.node.machine.group import groups, memberships
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.service.group import manager
 from quorumlog.node.service.group.classic import manager as classic_manager
 from quorumlog.node.service.group.classic import rebalance
 from quorumlog.proto import entry_pb2 as pb
+from tests.cluster.kafka.test_consumer_protocol import Member
 from tests.cluster.kafka.test_groups import commit, fetch_offsets, join
-from tests.cluster.kafka.wire import Wire
+from tests.cluster.kafka.wire import Wire, eventually
 from tests.support.local_node import until
 
 
@@ -87,3 +88,25 @@ async def test_an_idle_group_shows_a_trim_in_a_table_of_any_size(
     (partition,) = (await client.describe_group("idle")).partitions
     assert (partition.offset, partition.stopped_at) == (1, 0)
     assert await asyncio.to_thread(fetch_offsets, wire, 8, None, "idle") == (0, [("t", 0, 1, 0)])
+
+
+@pytest.mark.parametrize(
+    ("module", "limit"),
+    [
+        (groups, "MAX_GROUPS"),
+        (groups, "MAX_PARTITIONS"),
+        (memberships, "MAX_MEMBERS"),
+        (memberships, "MAX_MEMBERS_PER_GROUP"),
+    ],
+)
+async def test_a_join_with_the_consumer_protocol_obeys_the_limits(wire, monkeypatch, module, limit):
+    monkeypatch.setattr(module, limit, 0)
+    assert await asyncio.to_thread(Member(wire).join) == ErrorCode.group_max_size_reached
+
+
+async def test_a_member_is_told_if_a_topic_that_is_created_later_does_not_fit(client, wire, monkeypatch):
+    monkeypatch.setattr(groups, "MAX_PARTITIONS", 2)
+    member = Member(wire, subscribed_topic_names=["later"])
+    assert await asyncio.to_thread(member.join) == ErrorCode.none
+    await client.create_topic("later", 2)
+    assert await asyncio.to_thread(eventually, member.beat) == ErrorCode.group_max_size_reached
