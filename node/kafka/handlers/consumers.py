@@ -204,7 +204,8 @@ async def _described(call: KafkaCall, request: Fields, known: Member | None) -> 
                 raise
             raise KafkaError(ErrorCode.topic_authorization_failed, refusal.refused.message) from None
         topic = call.context.raft_group.machine.topics.named(name)
-        if topic is None or queue_id_of(topic) is None:
+        # No topic has an asterisk in its name, and the coordinator would take it for a pattern.
+        if "*" not in name and (topic is None or queue_id_of(topic) is None):
             names[name] = None
     described.MergeFrom(
         entry_pb2.GroupMember(
