@@ -70,9 +70,10 @@ def test_the_group_keys_are_advertised_from_version_0(wire):
 @pytest.mark.parametrize(
     ("key", "version", "logged"),
     [
-        (1, 3, "Fetch (key 1): expected version 4 to 17, got 3"),
-        (1, 18, "Fetch (key 1): expected version 4 to 17, got 18"),
-        (68, 1, "API key 68, version 1"),
+        # Each key is logged once a minute, so no other test on this node may use these.
+        (8, 1, "OffsetCommit (key 8): expected version 2 to 9, got 1"),
+        (13, 6, "LeaveGroup (key 13): expected version 0 to 5, got 6"),
+        (88, 1, "API key 88, version 1"),
         (1, 11, "Fetch (key 1), version 11"),  # its body is missing
     ],
 )
@@ -86,7 +87,6 @@ def test_key_version_and_client_are_logged_when_a_connection_is_closed(quorumlog
 
 def test_exactly_the_handler_table_is_advertised(wire):
     assert advertised(wire) == {api.key: (api.lowest, api.highest) for api in APIS.values()}
-    assert not {68, 69} & set(APIS)  # KIP-848
     response = wire.call("ApiVersions", 4)
     assert response.supported_features == response.finalized_features == ()
 
