@@ -51,7 +51,14 @@ async def test_two_running_clusters_delete_nothing_even_after_an_adoption(tiered
     await tiered.restart(**RECLAIMS)
     await tiered.log.adopt_objects()
     await tiered.log.delete_topic("events")
-    await until(lambda: not (tiered.keys() or tiered.alarms))
+
+    async def is_deleted():
+        # A closed log's last write may still arrive. It is disputed, so it counts as another cluster's.
+        if DISPUTE in tiered.alarms:
+            await tiered.log.adopt_objects()
+        return not (tiered.keys() or tiered.alarms)
+
+    await until(is_deleted)
 
 
 @pytest.mark.sample(3)
