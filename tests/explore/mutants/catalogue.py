@@ -905,7 +905,7 @@ OURS: Final[Sequence[Mutant]] = (
         before="archived.alone_before if are_old else 0",
         after="1 << 40",
         tests=("tests/unit/node/test_planner.py", "tests/unit/node/test_compaction.py"),
-        runs=Runs("compact", 60, first=11),
+        runs=Runs("compact", 20),
     ),
     Mutant(
         name="a-file-is-named-before-a-majority-has-it",

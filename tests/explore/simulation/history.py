@@ -75,7 +75,7 @@ class Partition:
 
     values: list[bytes] = field(default_factory=list)
     keys: list[bytes | None] = field(default_factory=list)  # of a compacted topic
-    deletions: set[int] = field(default_factory=set)  # offsets of records without a value
+    deletions: dict[int, int] = field(default_factory=dict)  # by offset of a tombstone: its append time
     newest: dict[bytes, int] = field(default_factory=dict)  # by key: offset
     redacted: dict[int, int] = field(default_factory=dict)  # by offset: raft index
     indexes: list[int] = field(default_factory=list)
@@ -88,7 +88,7 @@ class Partition:
         number = bisect_right(self.indexes, index)
         return self.ends[number - 1] if number else 0
 
-    def appended(self, columns: BatchColumns) -> None:
+    def appended(self, columns: BatchColumns, time_ms: int) -> None:
         """Note keys and deletions of the records that were just appended."""
         offset = len(self.keys)
         for key, value in zip(columns.keys or [None] * len(columns), columns.values, strict=True):
@@ -96,7 +96,7 @@ class Partition:
             if key is not None:
                 self.newest[key] = offset
             if value is None:
-                self.deletions.add(offset)
+                self.deletions[offset] = time_ms
             offset += 1
 
     def may_be_gone(self, offset: int) -> bool:
@@ -139,7 +139,7 @@ class History:
         self.trims = 0  # moves of the starts of topics by their own limits
         self.kept_records = 0  # by the limit of every topic that has one
         self.keys = 0  # that producers draw from, for compacted topics
-        self.compacted: set[int] = set()  # ids of topics
+        self.compacted: dict[int, int] = {}  # by topic id: delete_retention_ms
         self.compactions = 0
         self.restarts = 0  # of readers that may have missed a deletion
         self.unknown_count = 0
@@ -228,6 +228,7 @@ class History:
                     self._key_id = operation.use_key.key_id
                 elif kind == "archive_topic" and isinstance(result, tuple):
                     self.compactions += 1
+                    self._check_tombstones(operation.archive_topic, frame.index)
                 elif kind == "redact" and not operation.redact.done and isinstance(result, tuple):
                     partition = self.partitions[operation.redact.topic_id, operation.redact.partition]
                     for offset in operation.redact.offsets:
@@ -248,7 +249,7 @@ class History:
                 elif kind == "create_topic" and isinstance(result, tuple):
                     self.topics[operation.create_topic.name] = frame.index
                     if operation.create_topic.settings.cleanup == entry_pb2.CLEANUP_COMPACT:
-                        self.compacted.add(frame.index)
+                        self.compacted[frame.index] = operation.create_topic.settings.delete_retention_ms
             self.transactions.appended(appended, frame.index)
             for value, _ in appended:
                 if value.startswith(b"="):
@@ -316,6 +317,14 @@ class History:
                         f"entry {index}: the log's limit moves the start of a compacted topic to {start}"
                     )
 
+    def _check_tombstones(self, change: entry_pb2.ArchiveTopic, index: int) -> None:
+        """A tombstone stays for delete_retention. The last removed one of a partition is the youngest."""
+        for number, end in enumerate(change.deletes_gone):
+            if end and change.topic_id in self.compacted:
+                age_ms = self._time_ms - self.partitions[change.topic_id, number].deletions[end - 1]
+                if age_ms < self.compacted[change.topic_id]:
+                    self.fail(f"entry {index}: the tombstone at {end - 1} is removed after {age_ms} ms")
+
     def _take_starts(self, topics: Iterable[entry_pb2.TopicStart], index: int, kept: int = 0) -> None:
         """`kept`: so many of the newest records must stay."""
         for topic in topics:
@@ -352,7 +361,7 @@ class History:
             self.in_log.add(value)
             partition.values.append(value)
             appended.append((value, len(partition.values) - 1))
-        partition.appended(columns)
+        partition.appended(columns, self._time_ms)
         partition.indexes.append(index)
         partition.ends.append(len(partition.values))
         return appended
