@@ -29,7 +29,7 @@ from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.offset_index import PartitionKey
 
-JOINS, LEAVES, STOPS = 0, -1, -2  # epochs; a static member that stops keeps its partitions
+JOINS, STOPS = 0, -2  # epochs; -1 leaves, whereas a static member that stops keeps its partitions
 HEARTBEATS: Final = 9  # per session timeout, as in Kafka
 MAX_SUBSCRIPTION_BYTES: Final = 1 << 20  # of one member, with the topics that its pattern matches
 KAFKA_ERROR: Final = "kafka_error"  # in Refused.metadata: the name of Kafka's error code
@@ -48,7 +48,7 @@ class Holding(NamedTuple):
     unacknowledged: set[PartitionKey]
     kept: set[PartitionKey]
     revoking: set[PartitionKey]
-    moving: set[PartitionKey]  # those of the others that have a next owner
+    moving: set[PartitionKey]  # the partitions of any stage that have a next owner
 
     @classmethod
     def of(cls, group: Group, member: Member) -> Holding:
