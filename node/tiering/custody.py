@@ -9,7 +9,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from quorumlog.node import threads
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -173,4 +172,4 @@ class Custody:
     async def _remove_claims(self, names: Iterable[str]) -> None:
         """Remove the claims of 0.3.0, which wrote no manifests, now that it has left nothing unexplained."""
         for name in names:
-            await threads.in_own_thread(partial(self._store.bucket.erase, name))
+            await self.keeper.erase(name)

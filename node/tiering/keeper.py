@@ -48,8 +48,9 @@ class ManifestKeeper:
     def __init__(self, raft_group: RaftGroup, config: Config) -> None:
         self.ownership: Ownership | None = None
         self.ledger = Ledger(BucketManifest())
-        self.earlier: set[str] = set()  # manifests of this history, from before a start from disk
-        self.foreign: set[str] = set()  # manifests of other histories, and claims of 0.3.0
+        # Immutable, because they may change only within a turn: see `erase`.
+        self.earlier = frozenset[str]()  # manifests of this history, from before a start from disk
+        self.foreign = frozenset[str]()  # manifests of other histories, and claims of 0.3.0
         self.problem = ""  # why the last attempt failed
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
@@ -118,6 +119,12 @@ class ManifestKeeper:
             self.problem = ""
             return ownership
 
+    async def erase(self, name: str) -> None:
+        """Erase an earlier manifest or a claim. Raises StorageError."""
+        async with self._turn:  # a listing that is under way would take it for a new one
+            await threads.in_own_thread(partial(self._bucket.erase, name))
+            self.earlier, self.foreign = self.earlier - {name}, self.foreign - {name}
+
     # Reading
 
     async def _look(self, *, is_trusted: bool) -> None:
@@ -170,7 +177,8 @@ class ManifestKeeper:
                 ownership = ownership.adopted()
             earlier, foreign, unseen = earlier | own, foreign | unseen, set()
         claims = {name for name in unseen if not manifest.index_of(name)}  # of an earlier leader with 0.3.0
-        self.ownership, self.earlier, self.foreign = ownership, earlier - foreign, foreign | claims
+        self.ownership = ownership
+        self.earlier, self.foreign = frozenset(earlier - foreign), frozenset(foreign | claims)
         self.ledger, self._serial = Ledger(base), base.serial
         if base.state.raft_index <= first_index:
             self.ledger.follow(first_lists, range(2**64), self._machine.time_ms)
@@ -185,11 +193,11 @@ class ManifestKeeper:
                 self._superseded.add(name)
                 return
             if is_in_history:
-                self.earlier.add(name)
+                self.earlier |= {name}
                 return
         await self._confirm_leadership()  # a deposed leader would take its successor for another cluster
         self.ownership = self.ownership.disputed(self._now_ms)
-        self.foreign.add(name)
+        self.foreign |= {name}
 
     async def _is_in_history(self, found: BucketManifest) -> bool | None:
         """Return whether the log has the entry that a manifest describes; None if that entry was deleted."""

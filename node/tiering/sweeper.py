@@ -197,8 +197,7 @@ class Sweeper:
     async def _delete_manifests(self) -> None:
         for name in self._expired_manifests():
             assert index_of(name), f"{name} must be a manifest"
-            await threads.in_own_thread(partial(self._bucket.erase, name))
-            self._keeper.earlier.discard(name)
+            await self._keeper.erase(name)
 
     # Erasing
 

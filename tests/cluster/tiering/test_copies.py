@@ -1,12 +1,13 @@
 """Copies, rollbacks and restarts: who may delete an object, and when."""
 
+import asyncio
 import time
 
 import pytest
 
 from quorumlog.client import InvalidRequest
 from quorumlog.node.cleaner import cleaner
-from quorumlog.node.tiering import sweeper
+from quorumlog.node.tiering import keeper, sweeper
 from quorumlog.storage.tiering import manifest
 from tests.cluster.tiering.conftest import until
 from tests.support.waiting import UNIT_S
@@ -51,14 +52,7 @@ async def test_two_running_clusters_delete_nothing_even_after_an_adoption(tiered
     await tiered.restart(**RECLAIMS)
     await tiered.log.adopt_objects()
     await tiered.log.delete_topic("events")
-
-    async def is_deleted():
-        # A closed log's last write may still arrive. It is disputed, so it counts as another cluster's.
-        if DISPUTE in tiered.alarms:
-            await tiered.log.adopt_objects()
-        return not (tiered.keys() or tiered.alarms)
-
-    await until(is_deleted)
+    await until(lambda: not (tiered.keys() or tiered.alarms))
 
 
 @pytest.mark.sample(3)
@@ -74,6 +68,26 @@ async def test_a_manifest_that_is_replaced_before_it_is_read_is_a_sign(tiered, m
     monkeypatch.setattr(manifest, "read_manifest", read_late)
     tiered.group.reader.store.bucket.write(other, b"of a running copy")
     await until(lambda: DISPUTE in tiered.alarms)
+
+
+@pytest.mark.sample(3)
+async def test_a_manifest_that_the_cluster_erases_during_a_listing_is_no_sign(tiered, monkeypatch):
+    await tiered.begin()
+    await tiered.restart()
+    await tiered.sweeps()
+    manifests, bucket = tiered.custody.keeper, tiered.group.reader.store.bucket
+    (earlier,), check, erase = manifests.earlier, keeper.check_bucket, type(bucket).erase
+
+    async def check_slowly(*given, **options):
+        names = await check(*given, **options)
+        await asyncio.sleep(0.6)
+        return names
+
+    monkeypatch.setattr(keeper, "check_bucket", check_slowly)
+    monkeypatch.setattr(type(bucket), "erase", lambda *given: time.sleep(0.3) or erase(*given))
+    await tiered.log.adopt_objects()
+    await until(lambda: not tiered.keys(earlier))
+    assert (await tiered.log.describe_tiering()).is_owner
 
 
 @pytest.mark.sample(3)
