@@ -44,6 +44,8 @@ for _module, _names in _ONLY_LINUX.items():
     for _name in _names:
         if hasattr(_module, _name):
             delattr(_module, _name)
+    if hasattr(_module, "__all__"):  # gevent copies every name in it
+        _module.__all__ = [_name for _name in _module.__all__ if _name not in _names]
 
 if hasattr(os, "process_cpu_count"):  # its definition used a function that is gone
     os.process_cpu_count = os.cpu_count

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -30,8 +31,9 @@ def test_opening_that_is_interrupted_anywhere_leaves_nothing_open(path: Path) ->
 
 
 @pytest.mark.slow
-async def test_a_log_that_is_closed_while_it_opens_is_free_when_close_returns(path: Path) -> None:
-    """As an interrupted open() does: it cancels the opening, and closes without waiting for its end."""
+@pytest.mark.parametrize("closes", [False, True])
+async def test_opening_that_is_cancelled_in_any_turn_frees_the_directory(path: Path, *, closes: bool) -> None:
+    """`closes`: as an interrupted open() does, without waiting for the end of the opening."""
     # Opening waits for threads, so the number of turns that it takes has no bound.
     for turns in itertools.chain(range(100), (int(100 * 1.1**each) for each in itertools.count())):
         log = quorumlog.open_async(path)
@@ -40,10 +42,11 @@ async def test_a_log_that_is_closed_while_it_opens_is_free_when_close_returns(pa
             await asyncio.sleep(0)
         was_open = opening.done()
         opening.cancel()
-        await log.close()
+        await (log.close() if closes or was_open else asyncio.wait([opening]))
         async with quorumlog.open_async(path):
             pass
-        await asyncio.gather(opening, return_exceptions=True)
+        with suppress(asyncio.CancelledError):
+            await opening
         if was_open:
             break
     assert turns > 2

@@ -234,21 +234,3 @@ async def test_two_who_open_one_object_at_once_share_it(path: Path) -> None:
     log = quorumlog.open_async(path)
     await asyncio.gather(log.connect(), log.connect())
     await log.close()
-
-
-@pytest.mark.slow
-async def test_opening_that_is_cancelled_in_any_turn_of_the_loop_lets_go_of_the_directory(path: Path) -> None:
-    for turns in range(1000):
-        log = quorumlog.open_async(path)
-        opening = asyncio.ensure_future(log.connect())
-        for _ in range(turns):
-            await asyncio.sleep(0)
-        is_open = opening.done()
-        opening.cancel()
-        await asyncio.gather(opening, return_exceptions=True)
-        if is_open:
-            await log.close()
-            break
-    assert 2 < turns < 999
-    async with quorumlog.open_async(path) as log:
-        await log.ensure_topic("orders")
