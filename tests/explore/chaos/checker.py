@@ -95,6 +95,11 @@ class Contents:
 
     def holds(self, wanted: Run) -> bool:
         """Whether exactly these records stand there; what lies before the log's start cannot be asked."""
+        if wanted.offset < 0:  # anywhere
+            ours = (run for run in self.runs if run.producer == wanted.producer)
+            found_numbers = {number for run in ours for number in range(run.first, run.first + run.count)}
+            numbers = range(wanted.first, wanted.first + wanted.count)
+            return self.start_offset > 0 or found_numbers.issuperset(numbers)
         skipped = max(0, min(self.start_offset - wanted.offset, wanted.count))
         offset, first = wanted.offset + skipped, wanted.first + skipped
         left = wanted.count - skipped

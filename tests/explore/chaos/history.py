@@ -40,7 +40,7 @@ class Write:
     invoked_s: float
     ended_s: float
     outcome: Outcome
-    offset: int = -1  # of the first record; acknowledged ones have it, and the next two
+    offset: int = -1  # of the first record; acknowledged ones have it, unless librdkafka does not know it
     raft_index: int = 0
     raft_term: int = 0  # of the answer: a repeat is answered in a later term than its first append
     duplicate: bool = False

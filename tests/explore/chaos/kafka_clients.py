@@ -53,6 +53,11 @@ def in_thread(role):
     return run
 
 
+def _offset_of(delivered):
+    """-1 if librdkafka inferred the delivery from the acknowledgement of a later batch."""
+    return -1 if delivered.offset() is None else delivered.offset()
+
+
 def produce(worker, role, note, dice):
     """Bursts of records. Kafka does not say whether a failed write was appended."""
     options = {"enable.idempotence": True, "compression.type": role["compression"], "linger.ms": 2}
@@ -60,7 +65,7 @@ def produce(worker, role, note, dice):
 
     def delivered(number, error, message):
         write = replace(waiting.pop(number), ended_s=time.monotonic(), error=str(error or ""))
-        note(write if error else replace(write, outcome=Outcome.OK, offset=message.offset()))
+        note(write if error else replace(write, outcome=Outcome.OK, offset=_offset_of(message)))
 
     while not worker.stopping.is_set():
         topic, partition = dice.choice(worker.places)
@@ -182,7 +187,7 @@ def _transactional(worker, name):
 def _write(producer, transaction, group, dice):
     def delivered(error, message):
         if not error:
-            acknowledge(transaction, message.value(), message.offset())
+            acknowledge(transaction, message.value(), _offset_of(message))
 
     producer.begin_transaction()
     for place in dice.choices(PLACES, k=dice.randint(1, 20)):

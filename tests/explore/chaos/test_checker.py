@@ -98,6 +98,13 @@ def test_a_good_history_passes() -> None:
     assert verdict.good, verdict
 
 
+@pytest.mark.parametrize(("first", "lost"), [(2, 0), (4, 1)])
+def test_a_record_that_was_acknowledged_without_an_offset_is_somewhere(first: int, lost: int) -> None:
+    history = good_history()
+    history.writes.append(write("b", first, 1, at=6))
+    assert check(history).count("lost") == lost
+
+
 # Each breaks one promise of the good history.
 
 
