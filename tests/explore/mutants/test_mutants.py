@@ -125,7 +125,7 @@ def test_a_transcript_that_changes_notices_nothing(workshop):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1200)  # up to 80 seeds of about 5 s
+@pytest.mark.timeout(1200)  # up to 100 seeds of about 5 s
 @pytest.mark.parametrize(
     "mutant", [each for each in MUTANTS if each.runs.seeds < Runs().seeds], ids=lambda each: each.name
 )
