@@ -110,11 +110,11 @@ class Channels:
         self._options = [*_OPTIONS, ("grpc.primary_user_agent", user_agent)]
         self._tls = tls
         self._looked_s = time.monotonic()
-        self._stamp: Stamp | None = None  # of the files that `_credentials` were made of
+        self.stamp: Stamp | None = None  # of the files that `_credentials` were made of
         self._credentials: grpc.ChannelCredentials | None = None
         if tls is not None:
             tls.check(time.time())
-            self._stamp, self._credentials = tls.stamp(), credentials(tls)
+            self.stamp, self._credentials = tls.stamp(), credentials(tls)
         self._channels: dict[tuple[str, int], tuple[Any, Methods]] = {}
         self._retiring: dict[asyncio.Task[None], grpc.aio.Channel] = {}
 
@@ -142,12 +142,11 @@ class Channels:
         """Make the next call check for replaced TLS files, because a node rejected the current ones."""
         self._looked_s = float("-inf")
 
-    def renew(self) -> bool:
-        """Reload the TLS files now, and return whether they have changed."""
-        before = self._stamp
+    def renew(self, used: Stamp | None) -> bool:
+        """Reload the TLS files now, and return whether they differ from those that a call has used."""
         self.recheck_tls()
         self._renew()
-        return self._stamp != before
+        return self.stamp != used
 
     async def close(self) -> None:
         """Close all channels; calls on them end as cancelled."""
@@ -183,13 +182,13 @@ class Channels:
         self._looked_s = now_s
         try:
             stamp = self._tls.stamp()
-            if stamp == self._stamp:
+            if stamp == self.stamp:
                 return
             self._tls.check(time.time())
             self._credentials = credentials(self._tls)
         except UnknownOption:
             return  # the files are being replaced, or the new ones are invalid
-        self._stamp = stamp
+        self.stamp = stamp
         for channel, _ in self._channels.values():
             self._retire(channel)
         self._channels = {}

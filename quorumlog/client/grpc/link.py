@@ -27,7 +27,7 @@ from quorumlog.client.connection.link import (
     record_bytes,
     refusal,
 )
-from quorumlog.client.connection.tls import Tls
+from quorumlog.client.connection.tls import Stamp, Tls
 from quorumlog.client.grpc.channels import Channels, OpenChannel, StreamSlots
 from quorumlog.client.grpc.credentials import login_metadata
 from quorumlog.client.grpc.methods import Methods
@@ -102,12 +102,13 @@ class GrpcLink:
             if target.no_forward:
                 self._watch.add(self._dialled(target), call)
                 self._watch.mark(call, target.address, is_read=False)
+        stamp = self._channels.stamp
         try:
             message = await call
             self._watch.heard(self._dialled(target))
         except grpc.aio.AioRpcError as error:
             refused = from_rpc(error, target.address)
-            if self._has_renewed(refused):
+            if self._has_renewed(refused, stamp):
                 return await self.call(target, request, timeout_s)
             raise refused from error
         except asyncio.CancelledError:
@@ -186,14 +187,16 @@ class GrpcLink:
     def _cancelled(self, call: Any, address: str, noun: str) -> QuorumlogError:
         return lost(address, causes.NO_PONG if call in self._watch.ended else f"the {noun} was cancelled")
 
-    def _has_renewed(self, error: QuorumlogError) -> bool:
+    def _has_renewed(self, error: QuorumlogError, used: Stamp | None) -> bool:
         """Return whether a node rejected a certificate whose files have been replaced since."""
-        return isinstance(error, errors.Unauthenticated) and self._channels.renew()
+        return isinstance(error, errors.Unauthenticated) and self._channels.renew(used)
 
-    def _ended(self, error: grpc.aio.AioRpcError, address: str, *, accepted: bool) -> QuorumlogError:
+    def _ended(
+        self, error: grpc.aio.AioRpcError, address: str, used: Stamp | None, *, accepted: bool
+    ) -> QuorumlogError:
         """Convert a stream's gRPC error to a client error, retriable if a renewed certificate may help."""
         translated = from_rpc(error, address)
-        if self._has_renewed(translated):
+        if self._has_renewed(translated, used):
             return lost(address, translated.message)
         if accepted and self._tls is not None and isinstance(translated, errors.Unauthenticated):
             self._channels.recheck_tls()  # it was good when the stream began
@@ -209,6 +212,7 @@ class GrpcStream(ProduceStream):
         self._call = call
         self._address = address
         self._dialled = dialled
+        self._stamp = link._channels.stamp
         self._accepted = False
         self._has_written = False
         self._is_open = False  # the last write succeeded, and write() is not running
@@ -239,7 +243,7 @@ class GrpcStream(ProduceStream):
         except grpc.aio.AioRpcError as error:
             if _cancellations() > cancellations:  # gRPC swallows one that comes while a stream fails to open
                 raise asyncio.CancelledError from None
-            raise self._link._ended(error, self._address, accepted=self._accepted) from error
+            raise self._link._ended(error, self._address, self._stamp, accepted=self._accepted) from error
         except asyncio.CancelledError:
             if being_cancelled():
                 raise

@@ -73,6 +73,7 @@ CALLS: dict[str, Callable[[AsyncClient], Awaitable[Any]]] = {
     "read backwards": read_backwards,
     "status": lambda client: client.status(),
     "sum": lambda client: client.sum_segments("n1"),
+    "several": lambda client: asyncio.gather(*(client.create_topic(name) for name in "abcd")),
 }
 
 
