@@ -48,7 +48,7 @@ class ManifestKeeper:
     def __init__(self, raft_group: RaftGroup, config: Config) -> None:
         self.ownership: Ownership | None = None
         self.ledger = Ledger(BucketManifest())
-        # Immutable, because they may change only within a turn: see `erase`.
+        # Immutable, because they may change only under the lock: see `erase`.
         self.earlier = frozenset[str]()  # manifests of this history, from before a start from disk
         self.foreign = frozenset[str]()  # manifests of other histories, and claims of 0.3.0
         self.problem = ""  # why the last attempt failed
@@ -121,7 +121,7 @@ class ManifestKeeper:
 
     async def erase(self, name: str) -> None:
         """Erase an earlier manifest or a claim. Raises StorageError."""
-        async with self._turn:  # a listing that is under way would take it for a new one
+        async with self._turn:  # a listing in flight would report it as another cluster's
             await threads.in_own_thread(partial(self._bucket.erase, name))
             self.earlier, self.foreign = self.earlier - {name}, self.foreign - {name}
 

@@ -174,6 +174,8 @@ def _written(writes: Iterable[Write], held: Sequence[Held]) -> Iterator[Violatio
         if write.outcome is not Outcome.OK:
             continue
         wanted = Run(write.offset, write.producer, write.first, write.count)
+        if write.raft_index and write.offset < 0:
+            yield Violation("lost", f"{write.place}: the native acknowledgement of {wanted} has no offset")
         for node, contents in replicas.get(write.place, []):
             if not contents.holds(wanted):
                 found = list(contents.at(wanted.offset, wanted.count))[:3]

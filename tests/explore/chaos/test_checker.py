@@ -105,6 +105,12 @@ def test_a_record_that_was_acknowledged_without_an_offset_is_somewhere(first: in
     assert check(history).count("lost") == lost
 
 
+def test_a_native_acknowledgement_must_have_an_offset() -> None:
+    history = good_history()
+    history.writes.append(write("b", 2, 1, at=6, raft_index=13))
+    assert check(history).count("lost") == 1
+
+
 # Each breaks one promise of the good history.
 
 
