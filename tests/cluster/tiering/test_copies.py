@@ -75,8 +75,10 @@ async def test_a_manifest_that_the_cluster_erases_during_a_listing_is_no_sign(ti
     await tiered.begin()
     await tiered.restart()
     await tiered.sweeps()
-    manifests, bucket = tiered.custody.keeper, tiered.group.reader.store.bucket
-    (earlier,), check, erase = manifests.earlier, keeper.check_bucket, type(bucket).erase
+    earlier = tiered.custody.keeper.earlier  # several if the stop came between a write and its cleanup
+    assert earlier
+    bucket = tiered.group.reader.store.bucket
+    check, erase = keeper.check_bucket, type(bucket).erase
 
     async def check_slowly(*given, **options):
         names = await check(*given, **options)
@@ -86,7 +88,7 @@ async def test_a_manifest_that_the_cluster_erases_during_a_listing_is_no_sign(ti
     monkeypatch.setattr(keeper, "check_bucket", check_slowly)
     monkeypatch.setattr(type(bucket), "erase", lambda *given: time.sleep(0.3) or erase(*given))
     await tiered.log.adopt_objects()
-    await until(lambda: not tiered.keys(earlier))
+    await until(lambda: not any(map(tiered.keys, earlier)))
     assert (await tiered.log.describe_tiering()).is_owner
 
 
@@ -138,7 +140,8 @@ async def test_a_rolled_back_cluster_finds_successors_and_keeps_newer_objects(ti
         assert newer <= tiered.keys()
         assert status.unlisted_objects >= len(newer)
         await snapshot.log.purge_objects()
-        assert (len(tiered.keys()), len(tiered.keys("manifest-"))) == (len(snapshot.archived.remote), 1)
+        assert len(tiered.keys()) == len(snapshot.archived.remote)
+        await until(lambda: len(tiered.keys("manifest-")) == 1)  # two exist while one replaces the other
         assert await snapshot.read() == snapshot.expected(without={7})
 
 
