@@ -222,6 +222,15 @@ class Load:
             if process.stdin is not None and not process.stdin.closed:
                 process.stdin.close()
 
+    def wait_until_started(self) -> None:
+        """Wait until every process has imported its modules, which is no part of the cluster's latency."""
+
+        def has_started() -> bool:
+            self.look()
+            return all(path.exists() for path in self.paths)
+
+        eventually(has_started, "the clients have started", units=60)
+
     def look(self) -> None:
         """Take note of what the clients have written down; raises when one has ended."""
         for process in self._processes:
@@ -279,7 +288,8 @@ class Run:
         create_topics(self._target)
         with Load(self._directory, self._target, self._options) as self._load:
             try:
-                self._resumes("the load begins", self._began_s)
+                self._load.wait_until_started()
+                self._resumes("the load begins", time.monotonic())
                 self._do_faults()
             finally:
                 self._revive()
