@@ -1,4 +1,4 @@
-"""Makes supervised tasks fail. As a node's entry point, it fails the first task of every duty."""
+"""Makes supervised tasks fail. As a node's entry point, it fails one task of every duty."""
 
 import asyncio
 import sys
@@ -25,10 +25,15 @@ def fail_each_duty_once():
     start, failed = tasks._start, set()
 
     async def run(duty, work):
-        if duty not in failed:
-            failed.add(duty)
-            work = failing(work, asyncio.ensure_future(asyncio.sleep(0.2)))
-        await work
+        if duty in failed:
+            await work
+            return
+        failed.add(duty)
+        try:
+            await failing(work, asyncio.ensure_future(asyncio.sleep(0.2)))
+        except asyncio.CancelledError:  # its owner ended it first, so the next one fails
+            failed.remove(duty)
+            raise
 
     tasks._start = lambda duty, work: start(duty, run(duty, work))
 

@@ -1,5 +1,6 @@
 """Each long-lived task of a node fails once, in a cluster that uses them all."""
 
+from contextlib import suppress
 from pathlib import Path
 
 from confluent_kafka import Consumer
@@ -8,7 +9,7 @@ from quorumlog.proto.tasks import NodeDuty
 from quorumlog.testing.kafka import KafkaCluster
 from tests.cluster.tiering.conftest import value_of
 from tests.support.keys import OLD, write_keys
-from tests.support.waiting import UNIT_S, eventually
+from tests.support.waiting import UNIT_S, NeverHappened, eventually
 
 COUNT = 300
 
@@ -29,9 +30,11 @@ def test_every_task_is_reported_and_restarted(tmp_path, seaweed):
         FailingCluster(tmp_path, settings=settings, tls=True) as cluster,
     ):
         client, alarms = cluster.client(), set()
+        expected = {f"TASK_FAILED {duty}" for duty in NodeDuty}
 
-        def collect_alarms():
-            alarms.update(alarm for node in client.status().nodes for alarm in node.alarms)
+        def collect_alarms():  # after each step, because an alarm clears after 30 s
+            alarms.update(alarm for node in client.status().nodes for alarm in node.alarms if "TASK" in alarm)
+            return alarms
 
         def is_uploaded():
             collect_alarms()
@@ -43,8 +46,10 @@ def test_every_task_is_reported_and_restarted(tmp_path, seaweed):
         with client.producer() as producer:
             for number in range(COUNT):
                 producer.send("events", value_of(number))
+        collect_alarms()
         with client.queue("events", group="workers") as queue:
             assert next(iter(queue)).value == value_of(0)
+        collect_alarms()
         config = {
             "bootstrap.servers": cluster.bootstrap_servers,
             "group.id": "g",
@@ -59,7 +64,9 @@ def test_every_task_is_reported_and_restarted(tmp_path, seaweed):
         finally:
             consumer.close()
         eventually(is_uploaded, "the upload", units=90)
-        assert {alarm for alarm in alarms if "TASK" in alarm} == {f"TASK_FAILED {duty}" for duty in NodeDuty}
+        with suppress(NeverHappened):  # the assertion shows which are missing
+            eventually(lambda: collect_alarms() >= expected, "all alarms")
+        assert alarms == expected
         eventually(lambda: not any(node.stale for node in client.status().nodes), "current reads")
         cluster.stop(cluster.wait_leader())
         with client.consumer("events", group="readers") as records:
