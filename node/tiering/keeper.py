@@ -12,7 +12,6 @@ import logging
 import math
 import secrets
 import time
-from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -39,7 +38,6 @@ from quorumlog.storage.tiering.remote_file import ObjectName, prefix_of
 logger = logging.getLogger(__name__)
 
 CHECK_S: Final = 10.0  # well below sweeper.DELAY_S, within which another cluster must be able to answer
-_ATTEMPTS_KEPT: Final = 1_000  # a write that seemed to fail may still arrive
 
 
 class ManifestKeeper:
@@ -66,7 +64,7 @@ class ManifestKeeper:
         self._index = self._wanted_index = 0
         self._written: tuple[object, object] | None = None  # its `_content`; None: a new one is due
         self._superseded: set[str] = set()  # manifests of this epoch, deleted after the next write
-        self._attempts = deque[str](maxlen=_ATTEMPTS_KEPT)
+        self._attempts = raft_group.reader.store.manifest_attempts
 
     @property
     def limits(self) -> RetentionLimits:
@@ -134,7 +132,8 @@ class ManifestKeeper:
         if self._name not in names:
             self._written = None
         self.earlier, self.foreign = self.earlier & names, self.foreign & names
-        self._superseded |= names.intersection(self._attempts) - {self._name}
+        attempts = {name for term, name in self._attempts if term == self._term}
+        self._superseded |= (names & attempts) - {self._name}
         new = sorted(names - {marker, self._name} - self.earlier - self.foreign - self._superseded)
         found = await threads.in_own_thread(partial(self._read, new)) if new else {}
         if self.ownership is None:
@@ -250,9 +249,10 @@ class ManifestKeeper:
         encode = partial(_encode, head, machine.capture_for_bucket(), topic_ids, self.ledger.save())
         head.chain = await self._chain_at(index)
         await self._confirm_leadership()
-        self._attempts.append(name := manifest.new_name(self._folder, index))
+        name = manifest.new_name(self._folder, index)
+        self._attempts.append((self._term, name))
         await threads.in_own_thread(lambda: self._bucket.write(name, encode()))
-        self._attempts.pop()
+        self._attempts.remove((self._term, name))
         self._superseded.update(filter(None, [self._name]))
         self._name, self._index, self._written = name, index, content
 

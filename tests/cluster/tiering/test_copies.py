@@ -1,6 +1,7 @@
 """Copies, rollbacks and restarts: who may delete an object, and when."""
 
 import asyncio
+import threading
 import time
 
 import pytest
@@ -90,6 +91,40 @@ async def test_a_manifest_that_the_cluster_erases_during_a_listing_is_no_sign(ti
     await tiered.log.adopt_objects()
     await until(lambda: not any(map(tiered.keys, earlier)))
     assert (await tiered.log.describe_tiering()).is_owner
+
+
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("cause", ["failed cleaner", "changed bucket"])
+async def test_a_late_manifest_of_the_same_leader_is_no_sign(tiered, monkeypatch, cause):
+    await tiered.log.set_setting("tiering.bucket", tiered.url)
+    await tiered.sweeps()
+    bucket, first = tiered.group.reader.store.bucket, tiered.custody
+    write, held, released, arrived = type(bucket).write, [], threading.Event(), threading.Event()
+
+    def write_late(self, name, content):
+        if held or not manifest.index_of(name):
+            return write(self, name, content)
+        held.append(name)
+        released.wait(60 * UNIT_S)
+        write(self, name, content)
+        return arrived.set()
+
+    monkeypatch.setattr(type(bucket), "write", write_late)
+    await tiered.log.create_topic("other")
+    await first.keeper.flush(tiered.group.machine.applied_index, 0.01)
+    await until(lambda: held)
+    if cause == "failed cleaner":
+        next(each for each in asyncio.all_tasks() if each.get_name() == "quorumlog cleaner").cancel()
+    else:
+        await tiered.log.set_setting("tiering.bucket", "none")
+        await until(lambda: tiered.custody is None)
+        await tiered.log.set_setting("tiering.bucket", tiered.url)
+    await until(lambda: tiered.custody is not first)
+    await tiered.sweeps()
+    released.set()
+    await until(arrived.is_set)
+    assert (await tiered.log.describe_tiering()).is_owner
+    assert not tiered.keys(held[0])
 
 
 @pytest.mark.sample(3)
