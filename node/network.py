@@ -20,7 +20,7 @@ from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.node.wire.listener import WireListener
-from quorumlog.proto import service_pb2
+from quorumlog.proto.methods import Method
 
 if TYPE_CHECKING:
     from quorumlog.node.kafka.listener import KafkaListener
@@ -124,5 +124,5 @@ def _reflect(server: grpc.aio.Server) -> None:
     """Let tools such as grpcurl list the services."""
     from grpc_reflection.v1alpha import reflection
 
-    services = [service.full_name for service in service_pb2.DESCRIPTOR.services_by_name.values()]
+    services = sorted({method.split("/")[1] for method in Method})
     reflection.enable_server_reflection((*services, HEALTH_NAME, reflection.SERVICE_NAME), server)
