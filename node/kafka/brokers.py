@@ -15,6 +15,7 @@ from quorumlog.node.config.parse import BadValue, parse_address
 from quorumlog.node.kafka.address_book import AddressBook
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
 from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.freshness import LINEARIZABLE_READ
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
@@ -133,9 +134,7 @@ class Brokers:
             return False
         deadline = Deadline.after(self._raft_group.leader_wait_s, asyncio.get_running_loop().time)
         try:
-            await self._raft_group.freshness.wait_until_fresh(
-                service_pb2.CONSISTENCY_LINEARIZABLE, 0, deadline
-            )
+            await self._raft_group.freshness.admit(LINEARIZABLE_READ, deadline)
         except (Refusal, RaftError):
             return False
         return True

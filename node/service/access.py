@@ -12,7 +12,7 @@ from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session_tokens import raft_index_after, token_at
+from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.proto import entry_pb2
 from quorumlog.proto import service_pb2 as pb
@@ -99,11 +99,7 @@ class AccessService:
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """List all replicated grants, named roles and users, from this node's state."""
         request = await parse(pb.DescribeAccessRequest, raw)
-        deadline = deadline_of(call, WAIT_S)
-        asked = raft_index_after(self._raft_group.consensus, request.after)
-        await self._raft_group.freshness.ensure_current(request, deadline)
-        await self._raft_group.freshness.applied(asked, deadline)
-        await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)
+        await self._raft_group.freshness.admit(request, deadline_of(call, WAIT_S))
         return pb.DescribeAccessResponse(
             grants=self._machine.access.grants,
             roles=self._machine.access.roles,
@@ -115,9 +111,7 @@ class AccessService:
     async def check(self, raw: bytes, call: Call) -> bytes:
         """Report the caller's identity, or whether a client has a permission and why."""
         request = await parse(pb.CheckAccessRequest, raw)
-        asked = raft_index_after(self._raft_group.consensus, request.after)
-        await self._raft_group.freshness.ensure_current(request, deadline_of(call, WAIT_S))
-        await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))
+        await self._raft_group.freshness.admit(request, deadline_of(call, WAIT_S))
         caller = call.caller
         own_name = caller.identity.name if caller.identity is not None else ""
         client = request.client or own_name

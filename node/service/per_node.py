@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from quorumlog.node.logs.output import recent
-from quorumlog.node.raft_group.freshness import WAIT_S
+from quorumlog.node.raft_group.freshness import LINEARIZABLE_READ, WAIT_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Reader
 from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
@@ -220,9 +220,7 @@ class SnapshotExport:
         if request.lease_step != service_pb2.LEASE_STEP_TAKE:
             await call.write(service_pb2.StatePiece(is_leased=is_leased).SerializeToString())
             return
-        await self._freshness.wait_until_fresh(
-            service_pb2.CONSISTENCY_LINEARIZABLE, 0, deadline_of(call, WAIT_S)
-        )
+        await self._freshness.admit(LINEARIZABLE_READ, deadline_of(call, WAIT_S))
         state = await asyncio.to_thread(self._machine.capture().to_bytes)
         for position in range(0, len(state), PIECE_BYTES):
             piece = service_pb2.StatePiece(data=state[position : position + PIECE_BYTES], is_leased=is_leased)

@@ -17,7 +17,7 @@ from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal, require
-from quorumlog.node.raft_group.session_tokens import raft_index_after, token_at
+from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.clock_monitor import rewind
@@ -104,9 +104,8 @@ class SettingsService:
     async def describe(self, raw: bytes, call: Call) -> bytes:
         """List the replicated settings, and those of this node's configuration."""
         request = await parse(service_pb2.DescribeSettingsRequest, raw)
-        asked = raft_index_after(self._raft_group.consensus, request.after)
-        await self._raft_group.freshness.ensure_current(request, deadline_of(call, WAIT_S))
-        await self._raft_group.freshness.applied(asked, deadline_of(call, WAIT_S))
+        # An operator needs the configuration of a node that cannot join or recover, too.
+        await self._raft_group.freshness.admit(request, deadline_of(call, WAIT_S), needs_state=False)
         (policy,) = (name for name, number in _POLICIES.items() if number == self._machine.sync_policy)
         sync = service_pb2.Setting(
             key=SYNC,
@@ -229,11 +228,7 @@ class QuotaService:
     async def list(self, raw: bytes, call: Call) -> bytes:
         """List all quotas from this node's state."""
         request = await parse(pb.ListQuotasRequest, raw)
-        deadline = deadline_of(call, WAIT_S)
-        asked = raft_index_after(self._raft_group.consensus, request.after)
-        await self._raft_group.freshness.ensure_current(request, deadline)
-        await self._raft_group.freshness.applied(asked, deadline)
-        await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)
+        await self._raft_group.freshness.admit(request, deadline_of(call, WAIT_S))
         return pb.ListQuotasResponse(
             quotas=[entry_pb2.SetQuota(**quota._asdict()) for quota in self._machine.quotas],
             token=token_at(self._machine, self._machine.applied_index),

@@ -9,19 +9,18 @@ from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.result import TopicCreated, TopicDeleted
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, check_name, unknown_partition
-from quorumlog.node.raft_group.freshness import WAIT_S
+from quorumlog.node.raft_group.freshness import COMMITTED_READ, WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
-from quorumlog.node.raft_group.session_tokens import RAFT_GROUP, raft_index_after, token_at
+from quorumlog.node.raft_group.session_tokens import RAFT_GROUP, token_at
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.authorization import require_changeable, require_topic
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.redaction import offsets_to_redact
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.identity import AUDIT_TOPIC
 from quorumlog.proto.methods import Method
@@ -204,7 +203,7 @@ class TopicService:
         request = await parse(service_pb2.DescribeTopicRequest, raw)
         require_topic(call.caller, self._machine, request.name)
         deadline = deadline_of(call, WAIT_S)
-        await self._fresh(request, deadline)
+        await self._freshness.admit(request, deadline)
         topic = await self._freshness.find(lambda: self._reader.topic(request.name), deadline)
         return self._answer(self._describe(topic), self._machine.applied_index)
 
@@ -218,22 +217,20 @@ class TopicService:
 
     async def visible(self, call: Call) -> Sequence[Topic]:
         """Return the topics that the caller may see, sorted by name. Raises NotConfirmed."""
-        await self._freshness.wait_until_fresh(
-            service_pb2.CONSISTENCY_COMMITTED, 0, deadline_of(call, WAIT_S)
-        )
+        await self._freshness.admit(COMMITTED_READ, deadline_of(call, WAIT_S))
         return [topic for topic in self._machine.topics.by_name() if call.caller.sees(topic.name)]
 
     async def _found(self, name: str, call: Call, lookup: Callable[[], _T]) -> _T:
         call.caller.require(name)
         deadline = deadline_of(call, WAIT_S)
-        await self._freshness.wait_until_fresh(service_pb2.CONSISTENCY_COMMITTED, 0, deadline)
+        await self._freshness.admit(COMMITTED_READ, deadline)
         return await self._freshness.find(lookup, deadline)
 
     @handles(Method.LIST_TOPICS)
     async def list(self, raw: bytes, call: Call) -> bytes:
         """Describe all topics from this node's state."""
         request = await parse(service_pb2.ListTopicsRequest, raw)
-        await self._fresh(request, deadline_of(call, WAIT_S))
+        await self._freshness.admit(request, deadline_of(call, WAIT_S))
         applied_index = self._machine.applied_index
         topics, budget = [], YieldBudget()
         for topic in self._machine.topics.by_name():  # one that is deleted meanwhile is still listed
@@ -249,9 +246,7 @@ class TopicService:
         """Return how much of a topic this node stores, and its time range."""
         request = await parse(service_pb2.MeasureTopicRequest, raw)
         call.caller.require(request.name)
-        asked = raft_index_after(self._raft_group.consensus, request.after)
-        await self._freshness.ensure_current(request, deadline_of(call, WAIT_S))
-        await self._freshness.applied(asked, deadline_of(call, WAIT_S))
+        await self._freshness.admit(request, deadline_of(call, WAIT_S))
         topic = await self._freshness.find(
             lambda: self._reader.topic(request.name), deadline_of(call, WAIT_S)
         )
@@ -260,14 +255,6 @@ class TopicService:
             for number in range(len(topic.partitions))
         ]
         return service_pb2.MeasureTopicResponse(partitions=partitions).SerializeToString()
-
-    async def _fresh(
-        self, request: service_pb2.DescribeTopicRequest | service_pb2.ListTopicsRequest, deadline: Deadline
-    ) -> None:
-        asked = max(raft_index_after(self._raft_group.consensus, request.after), request.min_raft_index)
-        await self._freshness.ensure_current(request, deadline)
-        await self._freshness.applied(asked, deadline)
-        await self._freshness.wait_until_fresh(request.consistency, asked, deadline)
 
     def _describe(self, topic: Topic) -> service_pb2.TopicDescription:
         described = describe(topic, self._machine.archives.topics.get(topic.topic_id))

@@ -8,7 +8,7 @@ from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session_tokens import RAFT_GROUP, raft_index_after, token_at
+from quorumlog.node.raft_group.session_tokens import RAFT_GROUP, token_at
 from quorumlog.node.raft_group.yield_budget import sliced
 from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
@@ -66,10 +66,7 @@ class ProducerService:
     async def list(self, raw: bytes, call: Call) -> bytes:
         """List the named producers, each with its id, epoch and last published row of a database outbox."""
         request = await parse(service_pb2.ListProducersRequest, raw)
-        deadline = deadline_of(call, WAIT_S)
-        asked = raft_index_after(self._raft_group.consensus, request.after)
-        await self._raft_group.freshness.ensure_current(request, deadline)
-        await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)
+        await self._raft_group.freshness.admit(request, deadline_of(call, WAIT_S))
         response = service_pb2.ListProducersResponse()
         named = [*self._machine.producers.named(), *self._machine.kafka_transactions]
         async for producer in sliced(sorted(named, key=lambda each: each.name), each_us=3):

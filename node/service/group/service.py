@@ -22,7 +22,7 @@ from quorumlog.node.raft_group.reserved_topics import (
     unsubscribed_jobs,
     visible_lag,
 )
-from quorumlog.node.raft_group.session_tokens import raft_index_after, token_at
+from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.authorization import hiding_names, require_queue_topics, sees_topic
 from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
@@ -128,7 +128,7 @@ class GroupService:
         """Describe a group's members, offsets and lag, from a consistent view of this node's state."""
         request = await parse(pb.DescribeGroupRequest, raw)
         call.caller.require_group(request.group)
-        await self._fresh(request, call)
+        await self._raft_group.freshness.admit(request, deadline_of(call, WAIT_S))
         group = await self._raft_group.freshness.find(
             lambda: self._named(request.group), deadline_of(call, WAIT_S)
         )
@@ -175,7 +175,7 @@ class GroupService:
     async def list(self, raw: bytes, call: Call) -> bytes:
         """List all groups, with members and lag."""
         request = await parse(pb.ListGroupsRequest, raw)
-        await self._fresh(request, call)
+        await self._raft_group.freshness.admit(request, deadline_of(call, WAIT_S))
         response = pb.ListGroupsResponse(token=token_at(self._machine, self._machine.applied_index))
         budget = YieldBudget()
         for group in sorted(self._machine.groups, key=lambda each: each.name):
@@ -282,15 +282,6 @@ class GroupService:
             for topic in sorted(topics, key=lambda topic: topic.name)
             if not names or topic.name in names
         ]
-
-    async def _fresh(
-        self, request: service_pb2.DescribeGroupRequest | service_pb2.ListGroupsRequest, call: Call
-    ) -> None:
-        deadline = deadline_of(call, WAIT_S)
-        asked = raft_index_after(self._raft_group.consensus, request.after)
-        await self._raft_group.freshness.ensure_current(request, deadline)
-        await self._raft_group.freshness.applied(asked, deadline)
-        await self._raft_group.freshness.wait_until_fresh(request.consistency, asked, deadline)
 
     async def _change(
         self,
