@@ -1262,7 +1262,8 @@ class Client(Surface):
         `end`: where to stop, exclusive, in the same forms. It is resolved when the consumer starts. None
         follows the topic indefinitely.
         `from_node`: the replica to read: "any", "leader", a node's id or address, or "nearest", which
-        measures round trips when a stream starts.
+        measures round trips when a stream starts. "follower" uses the leader only while no follower can
+        serve, and leaves a node that becomes the leader.
         `consistency`: "session" reads this client's own writes on any replica; "committed" reads whatever the
         replica has; "linearizable" reads every record acknowledged before reading began. A majority confirms
         the latter once per stream, not per record.

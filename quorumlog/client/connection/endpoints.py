@@ -197,10 +197,19 @@ class Endpoints:
         hint_is_fresh = now_s - leader.failed_s < STALE_HINT_S
         return Target(self._in_order(now_s, self._turn, avoid=leader).address, no_forward=hint_is_fresh)
 
-    def for_reads(self, now_s: float, start: int = 0) -> list[str]:
-        """Return node addresses for a read, healthy ones first, rotated by `start` to spread the load."""
+    def for_reads(
+        self, now_s: float, start: int = 0, prefers: Callable[[str], bool] | None = None
+    ) -> list[str]:
+        """Return node addresses for a read, healthy ones first, rotated by `start` to spread the load.
+
+        Among the healthy ones, the addresses that `prefers` accepts come first.
+        """
         table = list(self._table.values())
-        turned = table[start % len(table) :] + table[: start % len(table)]
+        turned = _rotated(table, start)
+        if prefers is not None:
+            preferred = [each for each in table if prefers(each.address)]
+            others = [each for each in turned if not prefers(each.address)]
+            turned = _rotated(preferred, start) + others
         turned.sort(key=lambda each: max(each.not_before_s, each.quiet_until_s, now_s))  # stable
         return [endpoint.address for endpoint in turned]
 
@@ -229,6 +238,11 @@ class Endpoints:
         table = [endpoint for endpoint in self._table.values() if endpoint is not avoid]
         if not table:
             return next(iter(self._table.values()))
-        turned = table[start % len(table) :] + table[: start % len(table)]
+        turned = _rotated(table, start)
         # min() is stable: it picks the first available endpoint, or else the one whose backoff ends first.
         return min(turned, key=lambda endpoint: max(endpoint.not_before_s, now_s))
+
+
+def _rotated(endpoints: list[Endpoint], start: int) -> list[Endpoint]:
+    first = start % max(len(endpoints), 1)
+    return endpoints[first:] + endpoints[:first]

@@ -37,13 +37,21 @@ class Targets:
 
     For a request that needs the leader, pass the client's routing mode as `leader_by`. While the leader is
     slow, the other nodes are polled in case they elect a new one. Without `leader_by`, any node may respond,
-    and `spread` rotates the order of the nodes to balance the load.
+    and `spread` rotates the order of the nodes to balance the load. `prefers` selects those to try first.
     """
 
-    def __init__(self, endpoints: Endpoints, *, leader_by: Route | None = None, spread: int = 0) -> None:
+    def __init__(
+        self,
+        endpoints: Endpoints,
+        *,
+        leader_by: Route | None = None,
+        spread: int = 0,
+        prefers: Callable[[str], bool] | None = None,
+    ) -> None:
         self._endpoints = endpoints
         self._leader_by = leader_by
         self._spread = spread
+        self._prefers = prefers
         self._asked: dict[str, float] = {}  # address -> the time at which it may be asked again
         self._waiting_since_s: dict[str, float] = {}
 
@@ -86,7 +94,8 @@ class Targets:
             if self._may_ask(target.address, now_s):
                 return target
             no_forward = target.no_forward  # a redirect to an unreachable leader would end all attempts
-        left = (each for each in self._endpoints.for_reads(now_s, self._spread) if self._may_ask(each, now_s))
+        addresses = self._endpoints.for_reads(now_s, self._spread, self._prefers)
+        left = (each for each in addresses if self._may_ask(each, now_s))
         # Prefer nodes that were not asked yet.
         address = min(left, key=self._asked.__contains__, default=None)
         return None if address is None else Target(address, no_forward=no_forward)

@@ -54,7 +54,7 @@ class ConsumerOptions:
     partitions: Sequence[int] | None = None  # None: all
     start: Start = "earliest"
     end: End = None  # None: follow; in reverse: the records there now
-    from_node: str | None = None  # "any", "leader", "nearest", a node id or address; None: any
+    from_node: str | None = None  # "any", "leader", "follower", "nearest", an id or address; None: any
     consistency: Consistency = "session"
     after: After = None  # a write that must be visible, besides this client's own
     max_buffered_bytes: int = 16 * 1024 * 1024

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from quorumlog.command.shell.common_options import CONNECTION, CONSISTENCY
-from quorumlog.command.shell.completions import complete_groups, complete_nodes, complete_topics
+from quorumlog.command.shell.completions import complete_groups, complete_replicas, complete_topics
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import MAX_INT32, MAX_INT63, whole
@@ -126,8 +126,8 @@ _READING = (
     click.Option(
         ["--from", "node"],
         metavar="NODE",
-        shell_complete=complete_nodes,
-        help="replica to read from: any (default), leader, nearest, a node's id, or host:port",
+        shell_complete=complete_replicas,
+        help="replica to read from: any (default), leader, follower, nearest, a node's id, or host:port",
     ),
     *CONSISTENCY,
     click.Option(

@@ -53,6 +53,12 @@ def complete_nodes(ctx: click.Context, param: click.Parameter, incomplete: str) 
     return _starting_with(incomplete, _look_up("nodes", options_of(ctx)))
 
 
+def complete_replicas(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Return the values of a reader's --from that start with the text."""
+    words = _starting_with(incomplete, ("any", "leader", "follower", "nearest"))
+    return list(dict.fromkeys(words + complete_nodes(ctx, param, incomplete)))
+
+
 def _starting_with(text: str, names: Iterable[str]) -> list[str]:
     return [name for name in names if name.startswith(text)]
 

@@ -231,7 +231,7 @@ class Reader:
             for other in streams:
                 if other is not stream:
                     other.cancel()
-            with self._noting_failures(target):
+            with self._noting_failures(target), self._fetching.replicas.watching(stream, target):
                 await self._take_in(stream, cursor, target)
         finally:
             for each in streams:

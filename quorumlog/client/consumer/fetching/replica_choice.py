@@ -1,14 +1,16 @@
-"""Which replica a consumer reads: any, the leader, the nearest, or one that is named."""
+"""Which replica a consumer reads: any, the leader, a follower, the nearest, or one that is named."""
 
 from __future__ import annotations
 
 import asyncio
 import time
 from collections.abc import Callable, Coroutine
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar
 
 from quorumlog.client.connection.connection import Connection, Node
 from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.connection.link import ResponseStream
 from quorumlog.proto.deadline import Deadline
 
 _Answer = TypeVar("_Answer")
@@ -24,6 +26,8 @@ class ReplicaChoice:
     None or "any" selects any responsive node, "leader" the current leader, and "nearest" the node with the
     shortest round trip. Any other value is a node's id or address. An open stream stays on its node until
     that node fails or falls behind.
+
+    "follower" selects any node but the leader, as long as one can serve, unless a node has that id.
     """
 
     def __init__(self, connection: Connection, name: str | None) -> None:
@@ -31,6 +35,7 @@ class ReplicaChoice:
         self._name = name or "any"
         self._spread = int(connection.random() * 1000)  # so that consumers do not all read the same node
         self._named = ""
+        self._prefers_followers: bool | None = None  # decided by the first read with "follower"
         self._nearest = ""
         self._measured_s = 0.0
         self._measuring = asyncio.Lock()
@@ -45,9 +50,11 @@ class ReplicaChoice:
         return await self._connection.ask(attempt, node=await self.node(deadline), spread=self._spread)
 
     async def node(self, deadline: Deadline) -> Node:
-        """Return the node to read from: "" for any, an address, or a function that picks one per attempt."""
+        """Return the node to read from, in one of the forms that Connection.ask() takes."""
         if self._name == "any":
             return ""
+        if self._name == "follower" and await self._means_any_follower(deadline):
+            return self._connection.followers
         if self._name not in ("leader", "nearest"):
             self._named = self._named or await self._connection.address_of(self._name, deadline)
             return self._named
@@ -64,10 +71,23 @@ class ReplicaChoice:
 
         return choose
 
+    def watching(self, stream: ResponseStream, target: Target) -> AbstractContextManager[None]:
+        """Return the context in which to read a stream. It ends early if another node should serve it."""
+        if self._prefers_followers:
+            return self._connection.followers.watching(stream, target)
+        return nullcontext()
+
     def failed(self) -> None:
         """Record that the chosen node has failed, so that the next stream chooses again."""
         self._spread += 1
         self._named = self._nearest = ""
+
+    async def _means_any_follower(self, deadline: Deadline) -> bool:
+        async with self._measuring:
+            if self._prefers_followers is None:
+                await self._connection.learn_followers(deadline)
+                self._prefers_followers = self._connection.endpoints.address_of("follower") is None
+            return self._prefers_followers
 
     async def _nearest_address(self, deadline: Deadline) -> str:
         async with self._measuring:

@@ -1,0 +1,133 @@
+"""Which node serves `from_node="follower"`, as the nodes' own metrics report it."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import urllib.request
+
+import pytest
+
+import quorumlog
+from quorumlog.client import AsyncClient, Client, ConnectionFailed
+from quorumlog.client.connection import followers
+from quorumlog.testing.cluster import LocalCluster
+from tests.support.waiting import eventually
+
+
+@pytest.fixture(scope="module")
+def processes(tmp_path_factory):
+    with LocalCluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster(processes):
+    yield processes
+    processes.reset()
+
+
+@pytest.fixture(autouse=True)
+def frequent_checks(monkeypatch):
+    monkeypatch.setattr(followers, "CHECK_S", 0.1)
+
+
+def streams(cluster, node_id):
+    with urllib.request.urlopen(f"http://{cluster.http_address(node_id)}/metrics", timeout=20) as response:
+        found = re.search(r'\nquorumlog_streams\{method="Consume"\} (\d+)', response.read().decode())
+    return int(found[1]) if found else 0
+
+
+def wait_for_reader(cluster, among):
+    def only_reader():
+        serving = [each for each in cluster.node_ids if streams(cluster, each)]
+        return len(serving) == 1 and serving[0] in among and serving[0]
+
+    return eventually(only_reader, f"one of {among} serves the stream")
+
+
+def followers_of(cluster):
+    return set(cluster.node_ids) - {cluster.wait_leader()}
+
+
+@pytest.mark.parametrize(("fast_wire", "group"), [(True, None), (False, "billing")])
+def test_an_idle_reader_leaves_each_node_that_becomes_the_leader(cluster, fast_wire, group):
+    topic = cluster.topic()
+    admin = cluster.client()
+    alias = cluster.address(cluster.wait_leader()).replace("127.0.0.1", "localhost")
+    with Client(alias, fast_wire=fast_wire) as client, admin.producer() as producer:
+        consumer = client.consumer(topic, from_node="follower", group=group)
+        producer.send(topic, b"first")
+        assert consumer.getone().offset == 0
+        for offset in (1, 2):
+            admin.transfer_leadership(wait_for_reader(cluster, followers_of(cluster)))
+            wait_for_reader(cluster, followers_of(cluster))
+            producer.send(topic, b"next")
+            assert consumer.getone().offset == offset
+
+
+@pytest.mark.parametrize("fast_wire", [True, False])
+async def test_a_busy_reader_that_moves_gets_each_record_once(cluster, fast_wire):
+    topic = cluster.topic()
+
+    def move():
+        cluster.client().transfer_leadership(wait_for_reader(cluster, followers_of(cluster)))
+        wait_for_reader(cluster, followers_of(cluster))
+
+    async with AsyncClient(cluster.servers, fast_wire=fast_wire) as client, client.producer() as producer:
+        consumer = client.consumer(topic, from_node="follower")
+        await consumer.start()
+        moving = asyncio.create_task(asyncio.to_thread(move))
+        while not moving.done():
+            await producer.send(topic, b"during")
+        await moving
+        last = await producer.send(topic, b"after")
+        for offset in range(last.offset + 1):
+            assert (await consumer.getone()).offset == offset
+
+
+@pytest.mark.sample(2)
+def test_the_leader_serves_only_until_there_is_a_follower(cluster):
+    topic = cluster.topic()
+    leader = cluster.wait_leader()
+    others = sorted(followers_of(cluster))
+    with cluster.client() as client, client.producer() as producer:
+        consumer = client.consumer(topic, from_node="follower")
+        producer.send(topic, b"three nodes")
+        assert consumer.getone().offset == 0
+        for each in others:
+            cluster.remove(each)
+        producer.send(topic, b"one node")
+        assert consumer.getone().offset == 1
+        wait_for_reader(cluster, {leader})
+        cluster.rejoin(others[0])
+        wait_for_reader(cluster, {others[0]})
+        producer.send(topic, b"two nodes")
+        assert consumer.getone().offset == 2
+
+
+@pytest.mark.sample(2)
+def test_a_node_named_follower_has_no_substitute(start_cluster):
+    cluster = start_cluster(1)
+    topic = cluster.topic()
+    named = cluster.another("follower")
+    cluster.start("follower")
+    with cluster.client() as admin, admin.producer() as producer:
+        admin.add_member("follower", named.addresses.peer)
+        producer.send(topic, b"milk")
+        assert admin.consumer(topic, from_node="follower").getone().value == b"milk"
+    cluster.kill("follower")
+    with Client(cluster.address("n1"), request_timeout_ms=2000, require_leader=False) as client:
+        consumer = client.consumer(topic, from_node="follower")
+        with pytest.raises(ConnectionFailed) as caught:
+            consumer.getone()
+    assert {each.address for each in caught.value.attempts} == {named.client_address}
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_an_embedded_log_serves_follower_reads(tmp_path, reverse):
+    with quorumlog.open(tmp_path / "log") as log, log.producer() as producer:
+        log.ensure_topic("orders")
+        producer.send("orders", b"milk")
+        consumer = log.consumer("orders", from_node="follower", end="latest", reverse=reverse)
+        assert [record.value for record in consumer] == [b"milk"]
