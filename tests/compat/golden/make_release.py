@@ -4,6 +4,7 @@
 
 It has several segments, snapshots and archive files, and the state of the programs in tests/compat/previous.
 From feature level 4 it also has Kafka transactions and stubs, whose objects are in the folder `bucket`.
+From level 5 that folder has a manifest.
 Packing those needs SeaweedFS (tests/support/object_store.py); reading them does not.
 """
 

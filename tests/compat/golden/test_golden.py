@@ -20,9 +20,11 @@ from quorumlog.storage.files import OsFiles
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.log import Log
 from quorumlog.storage.offset_index import ActiveOffsetIndex
+from quorumlog.storage.tiering.manifest import index_of, read_manifest
+from quorumlog.storage.tiering.remote_file import ObjectName
 from tests.compat.golden import make, make_archive, make_cleaned, make_tiered, make_transactions
 from tests.compat.previous import records
-from tests.explore.model.store import Store, StoreClient
+from tests.explore.model.store import URL, Store, StoreClient
 
 HERE = Path(__file__).parent
 VERSIONS = sorted(path for path in HERE.iterdir() if path.name.startswith("version-"))
@@ -157,15 +159,33 @@ def check_transactions(log: quorumlog.Client, topic: str) -> None:
     assert found == {2: b"commit"} | dict.fromkeys((5, 6, 7), make_transactions.LATER)
 
 
-def test_a_directory_of_format_version_4_opens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    unpack("format-4.tar.gz", tmp_path)
-    store, bucket = Store(tmp_path / "store"), tmp_path / "bucket"
-    for path in bucket.rglob("*.data"):
+def unpack_with_bucket(version: int, directory: Path) -> Store:
+    unpack(f"format-{version}.tar.gz", directory)
+    store, bucket = Store(directory / "store"), directory / "bucket"
+    for path in filter(Path.is_file, bucket.rglob("*")):
         store.add(path.relative_to(bucket).as_posix(), path.read_bytes())
+    return store
+
+
+def test_a_bucket_manifest_of_format_version_5_lists_its_objects(tmp_path: Path) -> None:
+    store = unpack_with_bucket(5, tmp_path)
+    (name,) = filter(index_of, store.current)
+    manifest = read_manifest(StoreClient(store, "read", URL), name)
+    assert manifest.ownership.is_owner
+    assert [topic.name for topic in manifest.state.topics] == ["history"]
+    (stored,) = filter(None, map(ObjectName.parse, store.current))
+    assert manifest.state.archived[0].remote == [stored.stub]
+
+
+@pytest.mark.parametrize("version", [4, 5])
+def test_a_directory_with_tiered_storage_opens(
+    version: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = unpack_with_bucket(version, tmp_path)
     monkeypatch.setattr(object_store, "Bucket", partial(StoreClient, store, "read"))
     assert verify.main([str(tmp_path / "data")]) == 0
     with quorumlog.open(tmp_path / "data") as log:
-        assert log.status().feature_level == 4
+        assert log.status().feature_level == version
         records.resume(log)
         check_transactions(log, "payments")
         assert ("relay", 41) in [(each.name, each.mark) for each in log.list_producers()]

@@ -9,6 +9,7 @@ RELEASES = {
     "35a39b74bb27d303cdc70f958a340e1b05c355b5": 2,
     "f248bb038e4c1a61f305bd532a1d3e0c3be63043": 3,
     "42e0e66e2ad7fb336fbac9e116196a61aadcbef9": 4,
+    "9b4750eef6b86912b98b4e90803a83fc50c944ff": 5,
 }
 
 COMMITS = [commit[:7] for commit in RELEASES]  # short, for the names of tests
