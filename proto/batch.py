@@ -1,6 +1,6 @@
 """Encodes and decodes record batches: columns, codecs, checksums, limits.
 
-A batch is a BatchHeader, which servers read, and a body, which they never do: the producer's bytes are
+A batch is a BatchHeader, which servers read, and a body, which they only validate: the producer's bytes are
 stored, travel between peers and reach the consumer unchanged. The body is a BatchBody (columns) under a
 codec; the header's crc32c covers the stored bytes, so it can be verified without decoding.
 A batch of a Kafka producer keeps its own format as encoding 2: see kafka/records.py.
@@ -15,11 +15,11 @@ Nodes merge small batches into encoding 3: see storage/archive/merging.py.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Mapping, MutableSequence, Sequence
+from collections.abc import Iterable, Iterator, Mapping, MutableSequence, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
 from operator import attrgetter, lt, sub
-from typing import NamedTuple, TypeAlias, cast
+from typing import NamedTuple, TypeAlias, TypeVar, cast
 
 from google.protobuf.message import DecodeError
 
@@ -48,7 +48,13 @@ _MIN_COMPRESSED_BYTES = 128
 _ITEM_BYTES = 32
 _HEADERS_BYTES = 320
 
+# For ParsedBatch.check_in_steps: a step takes at most about a millisecond.
+_STEP_ITEMS = 512
+_NUMBERS_PER_US = 8
+_HEADERS_US = 2
+
 Header: TypeAlias = tuple[str, bytes]
+_T = TypeVar("_T")
 
 
 class BatchError(ValueError):
@@ -157,7 +163,15 @@ class BatchColumns:
 class ParsedBatch:
     """A parsed batch that creates Python objects only for the records that are requested."""
 
-    __slots__ = ("body", "count", "first_timestamp_ms", "memory_bytes", "offset_deltas", "parts")
+    __slots__ = (
+        "body",
+        "count",
+        "first_timestamp_ms",
+        "largest_timestamp_ms",
+        "memory_bytes",
+        "offset_deltas",
+        "parts",
+    )
 
     def __init__(
         self, header: batch_pb2.BatchHeader, body: Buffer, *, max_batch_bytes: int = BATCH_BYTES_MAX
@@ -174,12 +188,37 @@ class ParsedBatch:
             parsed, size = _parse(unpacked, header.count), len(unpacked)
         self.body = parsed
         self.count, self.first_timestamp_ms = header.count, header.first_timestamp_ms
+        self.largest_timestamp_ms = self.first_timestamp_ms  # until `check_in_steps` finds a larger one
         self.offset_deltas = _offset_deltas(parsed.offset_deltas, header)
         items = self.count + len(parsed.keys) + len(parsed.timestamp_deltas)
         self.parts = Parts.read(parsed.parts) if header.encoding == ENCODING_MERGED else None
         if self.parts is not None:
             items += sum(map(len, self.parts))
         self.memory_bytes = size + items * _ITEM_BYTES + len(parsed.headers) * _HEADERS_BYTES
+
+    def check_in_steps(self) -> Iterator[int]:
+        """Check what the constructor leaves to readers, so that all of them can decode this produced batch.
+
+        Yields each step's estimated duration in microseconds. Raises BadBatch.
+        """
+        body = self.body
+        if body.HasField("parts"):
+            raise BadBatch("parts: must be absent in a produced batch")
+        for nulls in _steps(body.null_values):
+            _check_positions(nulls, self.count, "null_values")
+            yield len(nulls) // _NUMBERS_PER_US
+        for nulls in _steps(body.null_keys if body.keys else ()):
+            _check_positions(nulls, self.count, "null_keys")
+            yield len(nulls) // _NUMBERS_PER_US
+        for headers in _steps(body.headers):
+            _check_headers(headers, self.count)
+            yield len(headers) * _HEADERS_US
+        for deltas in _steps(body.timestamp_deltas):
+            largest_ms = self.first_timestamp_ms + max(deltas)
+            if self.first_timestamp_ms + min(deltas) < -(2**63) or largest_ms >= 2**63:
+                raise BadBatch("timestamp_deltas: a record's timestamp exceeds 64 bits")
+            self.largest_timestamp_ms = max(self.largest_timestamp_ms, largest_ms)
+            yield len(deltas) // _NUMBERS_PER_US
 
     def keys(self, first: int, last: int) -> Sequence[bytes | None] | None:
         """Return the keys at positions [first, last), or None if no record has a key. Raises BadBatch."""
@@ -577,13 +616,23 @@ def _offset_deltas(deltas: Sequence[int], header: batch_pb2.BatchHeader) -> Sequ
 
 
 def _headers(headers: Sequence[batch_pb2.RecordHeaders], count: int) -> dict[int, tuple[Header, ...]]:
+    _check_headers(headers, count)
+    return {each.position: tuple(zip(each.names, each.values, strict=True)) for each in headers if each.names}
+
+
+def _check_headers(headers: Sequence[batch_pb2.RecordHeaders], count: int) -> None:
     _check_positions([each.position for each in headers], count, "headers")
     for each in headers:
         if len(each.names) != len(each.values):
             raise BadBatch(
                 f"headers of record {each.position}: {len(each.names)} names but {len(each.values)} values"
             )
-    return {each.position: tuple(zip(each.names, each.values, strict=True)) for each in headers if each.names}
+
+
+def _steps(column: Sequence[_T]) -> Iterator[Sequence[_T]]:
+    """Yield a column in slices that overlap by one item, so that all neighbours can be compared."""
+    for first in range(0, len(column), _STEP_ITEMS):
+        yield column[first : first + _STEP_ITEMS + 1]
 
 
 def _check_positions(positions: Sequence[int], count: int, name: str) -> None:

@@ -37,7 +37,7 @@ def topic_batch(
     expected_end: int | None = None,
     layout: tuple[int, int] = (0, 0),
 ) -> Pieces:
-    """Encode one batch of a ProduceRequest as a list of byte strings. batch.py must have made the header.
+    """Encode one batch of a ProduceRequest as a list of byte strings. batch.py must have made the batch.
 
     `layout` is the topic id and the partition count that the batch was prepared for.
     """
@@ -52,7 +52,9 @@ def topic_batch(
 
 @lru_cache(maxsize=1024)
 def _addressed(topic: str, partition: int, layout: tuple[int, int]) -> bytes:
-    batch = TopicBatch(topic=topic, partition=partition, topic_id=layout[0], partition_count=layout[1])
+    batch = TopicBatch(
+        topic=topic, partition=partition, topic_id=layout[0], partition_count=layout[1], is_well_formed=True
+    )
     return batch.SerializeToString()
 
 

@@ -56,7 +56,7 @@ class RequestTraces(_message.Message):
     def __init__(self, traces: _Optional[_Iterable[_Union[BatchTrace, _Mapping]]] = ...) -> None: ...
 
 class TopicBatch(_message.Message):
-    __slots__ = ("topic", "partition", "header", "body", "expected_end", "has_largest_timestamp", "is_kafka", "topic_id", "partition_count")
+    __slots__ = ("topic", "partition", "header", "body", "expected_end", "has_largest_timestamp", "is_kafka", "topic_id", "partition_count", "is_well_formed")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
@@ -66,6 +66,7 @@ class TopicBatch(_message.Message):
     IS_KAFKA_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
+    IS_WELL_FORMED_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     header: _batch_pb2.BatchHeader
@@ -75,7 +76,8 @@ class TopicBatch(_message.Message):
     is_kafka: bool
     topic_id: int
     partition_count: int
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., expected_end: _Optional[int] = ..., has_largest_timestamp: bool = ..., is_kafka: bool = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ...) -> None: ...
+    is_well_formed: bool
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., header: _Optional[_Union[_batch_pb2.BatchHeader, _Mapping]] = ..., body: _Optional[bytes] = ..., expected_end: _Optional[int] = ..., has_largest_timestamp: bool = ..., is_kafka: bool = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., is_well_formed: bool = ...) -> None: ...
 
 class ProduceResponse(_message.Message):
     __slots__ = ("results", "correlation", "sync_policy", "throttled_ms")

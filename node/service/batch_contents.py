@@ -58,14 +58,10 @@ class BatchContents:
                 yield position, name, value
                 await self._budget.spend(_HEADER_US)
 
-    async def largest_timestamp_delta(self) -> int:
-        """Return by how much the largest timestamp exceeds the header's first one; 0 if it does not."""
-        deltas, largest = self.batch.body.timestamp_deltas, 0
-        for first in range(0, len(deltas), _RECORDS_PER_STEP):
-            step = deltas[first : first + _RECORDS_PER_STEP]
-            largest = max(largest, *step)
-            await self._budget.spend(len(step) // _RECORDS_PER_US)
-        return largest
+    async def check_readable(self) -> None:
+        """Raise BadBatch unless every reader can decode this produced batch."""
+        for work_us in self.batch.check_in_steps():
+            await self._budget.spend(work_us)
 
     async def check_record_sizes(self, limit: int) -> None:
         """Raise BatchTooLarge if a record is above the topic's limit."""

@@ -5,7 +5,8 @@ A batch is validated in three steps:
 1. `writable_topic` checks the caller's permissions, and that the partition exists.
 2. The batch format's own parser checks the header and the checksum. `AppendRequest.checked` then applies the
    limits that need no decoding.
-3. If `needs_contents` is true, `check_contents` decodes the records and checks them.
+3. If `needs_contents` is true, `check_contents` decodes the records and checks them. That includes every
+   native batch that its sender does not vouch for: one that readers cannot decode would stop them all.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import accumulate
 from typing import Final
 
 from quorumlog.node.config.node_config import Limits
@@ -23,7 +25,7 @@ from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
-from quorumlog.node.raft_group.yield_budget import TurnAllowance, YieldBudget
+from quorumlog.node.raft_group.yield_budget import SLICE_US, TurnAllowance, YieldBudget
 from quorumlog.node.service.authorization import (
     is_restricted_in,
     require_changeable,
@@ -61,6 +63,7 @@ BATCH_US: Final = 15  # to check a batch without reading its records
 _HASH_US: Final = 2
 _COPIED_BYTES_PER_US: Final = 200
 _USUAL_RATIO, _USUAL_HEADERS = 8, 8  # upper bounds for compression, and for the headers of a record
+_SMALL_UNPACKED_BYTES: Final = 128 << 10  # protobuf parses any body of this size in about one slice
 # Per request, because hashes take space in the entry and time on the event loop. Without hashes, a key guard
 # is still safe but may refuse more writes.
 KEY_HASHES_MAX: Final = 8_192
@@ -89,7 +92,8 @@ class AppendRequest:
     expected_end: int | None = None  # append only if this is the partition's next offset
     key_hashes: tuple[int, ...] = ()
     key_id: int = 0  # of the encryption key that the hashes were made with
-    needs_scan: bool = False  # of its records: for the largest timestamp and, in a Kafka batch, for validity
+    needs_scan: bool = False  # of its records: for validity and the largest timestamp
+    needs_largest_timestamp: bool = False  # the scan of a native batch corrects its header
     append_time_ms: int = -1  # the timestamp that its records were given, in a topic with LogAppendTime
     transactional_id: str = ""  # of the Kafka producer whose open transaction it belongs to
 
@@ -136,7 +140,9 @@ class AppendRequest:
         if batch.HasField("expected_end"):
             append.expected_end = batch.expected_end
         if header.count > 2 and not batch.has_largest_timestamp:
-            append.needs_scan = not topic.name.startswith(PREFIX)  # there the header holds a job's delay
+            # The header of a delayed job holds its delay instead.
+            append.needs_largest_timestamp = not topic.name.startswith(PREFIX)
+        append.needs_scan = append.needs_largest_timestamp or not batch.is_well_formed
         return append
 
     @classmethod
@@ -174,6 +180,21 @@ class AppendRequest:
                     self.body, unpacked_max, _USUAL_HEADERS * header.count
                 )
                 self.packed_header, self.needs_scan = header.SerializeToString(), False
+
+    def scan_small(self) -> None:
+        """Check a small native batch's records if that takes one slice. If not, `check_contents` will."""
+        if not self.needs_scan:
+            return
+        with suppress(BadBatch, MissingExtra):  # or it exceeds the limit; the full scan decides
+            parsed = ParsedBatch(self.header, self.body, max_batch_bytes=_SMALL_UNPACKED_BYTES)
+            if all(spent_us <= SLICE_US for spent_us in accumulate(parsed.check_in_steps())):
+                self._end_scan(parsed)
+
+    def _end_scan(self, parsed: ParsedBatch) -> None:
+        self.needs_scan = False
+        if self.needs_largest_timestamp and parsed.largest_timestamp_ms > parsed.first_timestamp_ms:
+            self.header.last_timestamp_ms = parsed.largest_timestamp_ms
+            self.packed_header = self.header.SerializeToString()
 
     def needs_contents(self, caller: Caller) -> bool:
         """Return whether validating this batch requires decoding its records, and not only its header."""
@@ -229,10 +250,9 @@ class AppendRequest:
                 raft_group.executor, validation.check_records, self.body
             )
             return
-        with suppress(ValueError, MissingExtra):  # a native body is accepted even if it cannot be decoded
-            largest = await (await BatchContents.of(header, self.body, budget)).largest_timestamp_delta()
-            if largest > 0:
-                header.last_timestamp_ms = header.first_timestamp_ms + largest
+        contents = await BatchContents.of(header, self.body, budget)
+        await contents.check_readable()
+        self._end_scan(contents.batch)
 
     async def _decode(self, raft_group: RaftGroup, budget: YieldBudget) -> BatchContents:
         header = self.header
@@ -319,4 +339,5 @@ async def check_all_contents(
             appends[position] = error
             if isinstance(error, BatchError):  # its tracebacks hold the decompressed batch
                 drop_frames(error)
+                await budget.spend(SLICE_US)  # a parse that fails reports no work
         await budget.spend(BATCH_US)

@@ -168,6 +168,7 @@ def sequenced(
                 header=placed.header,
                 body=placed.body,
                 has_largest_timestamp=True,
+                is_well_formed=True,
                 topic_id=placed.layout[0],
                 partition_count=placed.layout[1],
             )

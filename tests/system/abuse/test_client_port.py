@@ -247,12 +247,14 @@ def test_batches_at_their_limits(plain: Abused) -> None:
             return code_of(channel, PRODUCE, service_pb2.ProduceRequest(batches=[batch]).SerializeToString())
 
     def sized(size: int) -> service_pb2.TopicBatch:
-        """A batch with a body of so many bytes, in records of less than a MiB. Servers look no deeper."""
+        """A batch with a body of so many bytes, in records of less than a MiB. It is not decoded."""
         count = max(1, -(-size // (900 * 1024)))
         header, body = encode_values([bytes(size // count - 100)] * count, timestamp_ms=1)
         body += bytes(size - len(body))
         header.body_size, header.body_crc32c = size, crc32c(body)
-        return service_pb2.TopicBatch(topic=TOPIC, header=header, body=body)
+        return service_pb2.TopicBatch(
+            topic=TOPIC, header=header, body=body, is_well_formed=True, has_largest_timestamp=True
+        )
 
     with plain.unharmed(256 * MIB):
         assert outcome(sized(BATCH_BYTES_MAX)) is OK

@@ -221,6 +221,7 @@ async def test_a_reader_skips_only_the_malformed_batch_of_a_run(start_node):
         if number == 9:
             batch.body = b"\x0a\x09x"
             batch.header.body_crc32c = crc32c(batch.body)
+            batch.is_well_formed = True
         await node.produce(batch)
     async with AsyncClient(node.address) as client, client.consumer(TOPIC, end="latest") as consumer:
         assert len(await consumer.getmany(None)) == 9

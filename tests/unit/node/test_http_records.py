@@ -148,6 +148,7 @@ async def test_large_and_undecodable_batches_do_not_end_a_search(node: LocalNode
     await node.produce(service_pb2.TopicBatch(topic="users", header=header, body=body))
     lying = batch_of("users")
     lying.header.codec = batch_pb2.CODEC_ZSTD
+    lying.is_well_formed = True
     await node.produce(lying)
     found = (await step(node, json="a")).json
     assert (len(found["records"]), found["too_large"], found["unreadable"]) == (1, 1, 1)

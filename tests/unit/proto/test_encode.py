@@ -28,6 +28,7 @@ def test_a_produce_request(values: list[list[bytes]], correlation: int) -> None:
                 header=header,
                 body=body,
                 has_largest_timestamp=header.count > 2,
+                is_well_formed=True,
             )
             for partition, (header, body) in enumerate(batches)
         ],
