@@ -63,6 +63,33 @@ async def wire(node: LocalNode, connect: Connect) -> RawWire:
     return await connect(node.wire.address)
 
 
+@pytest.mark.parametrize("last", [Kind.RESPONSE, Kind.REFUSED, Kind.END])
+async def test_a_number_is_free_once_its_last_frame_is_sent(
+    node: LocalNode, wire: RawWire, last: Kind, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = node.wire.runner.run
+    may_end = asyncio.Event()
+
+    async def lingering(*arguments: Any) -> None:
+        await run(*arguments)
+        await may_end.wait()
+
+    monkeypatch.setattr(node.wire.runner, "run", lingering)
+    if last == Kind.RESPONSE:
+        wire.begin(1, Method.STATUS, STATUS)
+    else:
+        topic = "orders" if last == Kind.END else "nowhere"
+        wire.begin(1, Method.CONSUME, service_pb2.ConsumeRequest(topic=topic, until_end=True), kind=Kind.OPEN)
+    while (await wire.read()).kind != last:
+        pass
+    wire.begin(1, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
+    assert (await wire.read()).kind == Kind.ACCEPTED
+    monkeypatch.setattr(node.wire.runner, "run", run)
+    may_end.set()  # the end of the first task must not close the second call's stream
+    await node.produce(batch_of("orders"))
+    assert (await wire.read()).kind == Kind.MESSAGE
+
+
 async def test_responses_come_in_any_order(node: LocalNode, wire: RawWire) -> None:
     fetch = service_pb2.FetchRequest(topic="orders", max_wait_ms=20_000)
     wire.begin(1, Method.FETCH, fetch)
