@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import grpc
-
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.grpc.auth import AuthInterceptor
-from quorumlog.node.grpc.health import SERVICE_NAME as HEALTH_NAME
 from quorumlog.node.grpc.listener import GrpcListener, open_external_port, open_port
 from quorumlog.node.grpc.login import LoginListener
+from quorumlog.node.grpc.reflection import reflect
 from quorumlog.node.node import Listener
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -20,7 +18,6 @@ from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.node.wire.listener import WireListener
-from quorumlog.proto.methods import Method
 
 if TYPE_CHECKING:
     from quorumlog.node.kafka.listener import KafkaListener
@@ -52,14 +49,14 @@ class Network:
         )
         self._port = open_port(config, interceptor, self.certificates)
         self.address = self._port.address
-        _reflect(self._port.server)
+        reflect(self._port.server)
         self._external = open_external_port(config, interceptor, self.certificates)
         if self._external is not None:
-            _reflect(self._external.server)
+            reflect(self._external.server)
         self._login: LoginListener | None = None
         if config.login is not None and self.certificates is not None:
             self._login = LoginListener(config, self._grants, self.certificates)
-            _reflect(self._login.port.server)
+            reflect(self._login.port.server)
 
     def listeners(
         self, raft_group: RaftGroup, services: Services, statuses: StatusCollector
@@ -118,11 +115,3 @@ class Network:
 
     def _is_member(self, node_id: str) -> bool:
         return self._raft_group is not None and node_id in self._raft_group.consensus.members
-
-
-def _reflect(server: grpc.aio.Server) -> None:
-    """Let tools such as grpcurl list the services."""
-    from grpc_reflection.v1alpha import reflection
-
-    services = sorted({method.split("/")[1] for method in Method})
-    reflection.enable_server_reflection((*services, HEALTH_NAME, reflection.SERVICE_NAME), server)
