@@ -65,16 +65,16 @@ def leader_refusal(error: grpc.aio.AioRpcError) -> Refusal | None:
     return None
 
 
-def no_response_refusal(error: grpc.aio.AioRpcError, address: str) -> Refusal:
+def no_response_refusal(error: grpc.aio.AioRpcError, leader_id: str | None) -> Refusal:
     """Map a forwarded call's gRPC failure to a client error: OUTCOME_UNKNOWN if it may have been applied."""
     if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
         # gRPC's own refusal (too many calls): the request did not reach the services.
-        return Refusal(Reason.BUSY, f"the leader at {address}: {error.details()}")
+        return Refusal(Reason.BUSY, f"the leader {leader_id}: {error.details()}")
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-        problem = f"the leader at {address} runs another version, which does not support this request"
+        problem = f"the leader {leader_id} runs another version, which does not support this request"
         return Refusal(Reason.UNSUPPORTED, f"{problem}: {UPGRADE_STEP}")
-    said = f"{error.code().name}: {error.details()}"
+    said = error.code().name  # gRPC's details have an address that the caller may be unable to reach
     return Refusal(
         Reason.OUTCOME_UNKNOWN,
-        f"the leader at {address} did not respond ({said}); the request may have been applied",
+        f"the leader {leader_id} did not respond ({said}); the request may have been applied",
     )

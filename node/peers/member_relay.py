@@ -40,7 +40,7 @@ class MemberRelay:
             if (address := self._address(request.node_id, call)) is None:
                 return await here(raw, call)
             channel, timeout_s = self._channels.to(address), _timeout_s(call)
-            with _translated(address):
+            with _translated(request.node_id):
                 if not method.is_stream:
                     send: UnaryCallable = channel.unary_unary(method)
                     return bytes(await send(raw, timeout=timeout_s, metadata=forwarded(call)))
@@ -73,10 +73,12 @@ def _timeout_s(call: Call) -> float | None:
 
 
 @contextmanager
-def _translated(address: str) -> Iterator[None]:
+def _translated(node_id: str) -> Iterator[None]:
     """Convert a forwarded call's gRPC error to the target node's Refusal, or to BUSY if it sent none."""
     try:
         yield
     except grpc.aio.AioRpcError as error:
-        silence = Refusal(Reason.BUSY, f"the node at {address} did not respond: {error.details()}")
+        silence = Refusal(
+            Reason.BUSY, f"{node_id} did not respond at its client address ({error.code().name})"
+        )
         raise leader_refusal(error) or silence from error

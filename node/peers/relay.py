@@ -100,7 +100,7 @@ class _Relay:
                     self._spans.answered()
         except grpc.aio.AioRpcError as error:
             refusal = leader_refusal(error) or self._translate_error(
-                no_response_refusal(error, "its client address")
+                no_response_refusal(error, self.leader_id)
             )
             raise refusal from error
         except asyncio.CancelledError:

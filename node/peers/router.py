@@ -157,19 +157,17 @@ class Router:
             self._forwarding_bytes -= size
 
     async def _ask_leader(self, method: Method, raw: bytes, call: Call, left_s: float) -> bytes:
-        address = self._leader_address()
-        channel = await self._channels.ready(address, min(left_s, _CONNECT_S))
+        leader_id = self._consensus.leader_id
+        channel = await self._channels.ready(self._leader_address(), min(left_s, _CONNECT_S))
         if channel is None:
-            raise Refusal(
-                Reason.NO_LEADER, f"cannot reach the leader {self._consensus.leader_id} at {address}"
-            )
+            raise Refusal(Reason.NO_LEADER, f"cannot reach the leader {leader_id} at its client address")
         send: UnaryCallable = channel.unary_unary(method)
         tracer = self._tracer
         try:
             with nullcontext(raw) if tracer is None else tracer.forwarding(method, raw) as sent:
                 return bytes(await send(sent, timeout=left_s, metadata=forwarded(call)))
         except grpc.aio.AioRpcError as error:
-            raise leader_refusal(error) or no_response_refusal(error, address) from error
+            raise leader_refusal(error) or no_response_refusal(error, leader_id) from error
 
     def _route(self) -> _Route:
         consensus = self._consensus

@@ -73,9 +73,10 @@ class CallRunner:
             call.admit(method, request)
             if method.is_throttled and self._machine.quotas:
                 await self._throttle.allow(call.owner, ASKING, 1)
-            response = await self.handlers[method](request, call)
-            if view is not None and method is Method.STATUS:
-                response = view.status(response or b"")
+            if view is None:
+                response = await self.handlers[method](request, call)
+            else:
+                response = await view.handle(method, self.handlers[method], request, call)
             await call.respond(response)
             code = "OK"
         except Exception as error:  # noqa: BLE001 - the boundary: refused_for knows each, or logs it
