@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable
-from struct import unpack_from
 from typing import TypeAlias
 
 from quorumlog.client.base import errors
@@ -13,32 +12,10 @@ from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.layout import PartitionCount, Slot
 from quorumlog.client.producer.batch import Batch, State
 from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.partitioning import partition_of_key
 
 # Maps a key (bytes or None) and the topic's partition count to a partition.
 Partitioner: TypeAlias = Callable[[bytes | None, int], int]
-
-_SEED = 0x9747B28C
-_M = 0x5BD1E995
-_MASK = 0xFFFFFFFF
-
-
-def murmur2(data: bytes) -> int:
-    """Return the 32-bit murmur2 hash of Kafka's Java client (org.apache.kafka.common.utils.Utils)."""
-    size = len(data)
-    whole = size & ~3
-    hashed = (_SEED ^ size) & _MASK
-    for given in unpack_from(f"<{size >> 2}I", data):
-        word = given * _M & _MASK
-        hashed = (hashed * _M ^ (word ^ word >> 24) * _M) & _MASK
-    if size > whole:
-        hashed = (hashed ^ int.from_bytes(data[whole:], "little")) * _M & _MASK
-    hashed = (hashed ^ (hashed >> 13)) * _M & _MASK
-    return hashed ^ (hashed >> 15)
-
-
-def partition_of_key(key: bytes, partitions: int) -> int:
-    """Return the partition of a keyed record, as Kafka's default partitioner does."""
-    return (murmur2(key) & 0x7FFFFFFF) % partitions
 
 
 class GivenPartitioner:

@@ -16,12 +16,12 @@ from quorumlog.client.base.surface import Surface
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.options import Consistency, ConsumerOptions
-from quorumlog.client.producer.partitioner import partition_of_key
 from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.client.table.follower import TableFollower
 from quorumlog.client.table.store import Store, TableEntry
 from quorumlog.client.transaction.commit import UNKNOWN_OFFSET
 from quorumlog.client.transaction.transaction import AsyncTransaction
+from quorumlog.proto.partitioning import partition_of_key
 
 _WAIT_MS: Final = 1000  # the delay before `changes()` notices new partitions
 

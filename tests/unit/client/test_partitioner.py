@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.client.producer.batch import Batch, State
-from quorumlog.client.producer.partitioner import StickyPartitioner, murmur2, partition_of_key
+from quorumlog.client.producer.partitioner import StickyPartitioner
 from quorumlog.proto import batch_pb2
+from quorumlog.proto.partitioning import murmur2, partition_of_key
 
 # From Kafka's own UtilsTest.testMurmur2, which gives them as signed numbers.
 KAFKA = {

@@ -20,8 +20,8 @@ from quorumlog.client import (
     StringSerializer,
 )
 from quorumlog.client.base import errors
-from quorumlog.client.producer.partitioner import partition_of_key
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.partitioning import partition_of_key
 from tests.support.fake_node import FakeCluster, Fault
 from tests.support.flavours import Connect
 from tests.unit.client.conftest import addresses

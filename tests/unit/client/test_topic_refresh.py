@@ -6,7 +6,7 @@ import pytest
 
 from quorumlog.client import AsyncClient, ProducerRecord, errors
 from quorumlog.client.connection import topics
-from quorumlog.client.producer.partitioner import partition_of_key
+from quorumlog.proto.partitioning import partition_of_key
 from tests.support.waiting import UNIT_S
 from tests.unit.client.conftest import addresses
 from tests.unit.node.conftest import node, start_node

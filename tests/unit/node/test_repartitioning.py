@@ -8,8 +8,8 @@ from quorumlog.client import AsyncClient, Client, DeliveryFailed, ProducerRecord
 from quorumlog.client.base.errors import ConnectionFailed
 from quorumlog.client.connection.layout import Layout, PartitionCount
 from quorumlog.client.producer.core import ProducerCore, ProducerOptions
-from quorumlog.client.producer.partitioner import partition_of_key
 from quorumlog.proto import service_pb2
+from quorumlog.proto.partitioning import partition_of_key
 
 KEYS = [b"%d" % (number % 23) for number in range(200)]
 
