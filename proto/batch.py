@@ -220,6 +220,10 @@ class ParsedBatch:
             self.largest_timestamp_ms = max(self.largest_timestamp_ms, largest_ms)
             yield len(deltas) // _NUMBERS_PER_US
 
+    def values(self, first: int, last: int) -> Sequence[bytes | None]:
+        """Return the values at positions [first, last). Raises BadBatch."""
+        return _part(self.body.values, self.body.null_values, first, last, "null_values")
+
     def keys(self, first: int, last: int) -> Sequence[bytes | None] | None:
         """Return the keys at positions [first, last), or None if no record has a key. Raises BadBatch."""
         body = self.body
@@ -234,7 +238,7 @@ class ParsedBatch:
             low, high = (bisect_left(body.headers, at, key=attrgetter("position")) for at in (first, last))
             headers = {at - first: each for at, each in _headers(body.headers[low:high], last).items()}
         return BatchColumns(
-            values=_part(body.values, body.null_values, first, last, "null_values"),
+            values=self.values(first, last),
             keys=self.keys(first, last),
             first_timestamp_ms=self.first_timestamp_ms,
             timestamp_deltas=body.timestamp_deltas[first:last],

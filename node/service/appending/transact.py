@@ -183,6 +183,16 @@ def _result(appended: object) -> service_pb2.TransactResult:
     return service_pb2.TransactResult(base_offset=appended.base_offset)
 
 
+def check_command_size(what: str, operations: int, body_bytes: int) -> None:
+    """Raise Refusal if an atomic write is too large for one log entry."""
+    if operations > TRANSACTION_BATCHES_MAX:
+        problem = f"expected at most {TRANSACTION_BATCHES_MAX} batches, guards, offsets and job acks in total"
+        raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"{what}: {problem}, got {operations}")
+    if body_bytes > TRANSACTION_BYTES_MAX:
+        problem = f"expected at most {TRANSACTION_BYTES_MAX // _MIB} MiB of batches, got {body_bytes} bytes"
+        raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"{what}: {problem}")
+
+
 def _check_size(request: service_pb2.TransactRequest) -> None:
     """Raise Refusal if a transaction is incomplete, or exceeds a limit on its batch count or size."""
     batches: Sequence[service_pb2.TopicBatch] = request.batches
@@ -191,13 +201,7 @@ def _check_size(request: service_pb2.TransactRequest) -> None:
     if not batches:
         raise Refusal(Reason.BAD_REQUEST, "a transaction must contain at least one batch")
     others = len(request.guards) + len(request.commit.offsets) + len(request.settles)
-    if len(batches) + others > TRANSACTION_BATCHES_MAX:
-        problem = f"expected at most {TRANSACTION_BATCHES_MAX} batches, guards, offsets and job acks in total"
-        raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"transaction: {problem}, got {len(batches) + others}")
-    size = sum(batch.header.body_size for batch in batches)
-    if size > TRANSACTION_BYTES_MAX:
-        problem = f"expected at most {TRANSACTION_BYTES_MAX // _MIB} MiB of batches, got {size} bytes"
-        raise Refusal(Reason.TRANSACTION_TOO_LARGE, f"transaction: {problem}")
+    check_command_size("transaction", len(batches) + others, sum(each.header.body_size for each in batches))
     ((topic, partition), most), *_ = Counter((each.topic, each.partition) for each in batches).most_common(1)
     if most > RECENT_BATCHES:
         problem = (
