@@ -5,7 +5,8 @@ The lowest layer: it imports nothing of ours, does no I/O and keeps no state.
     batch.proto    BatchHeader and the columnar BatchBody: built by producers, read by consumers
     entry.proto    EntryHeader, Command, Operation: the entries of the log; StateSnapshot: the resulting state
     peer.proto     messages between nodes
-    service.proto  the services for clients (gRPC)
+    records.proto  the Records service, for any gRPC client
+    service.proto  the other services: batches, topics, groups and the cluster
     methods.py     the table of RPC methods
     features.py    the table of features and their levels
     batch.py       records <-> batch bytes: codecs, checksums, limits

@@ -25,6 +25,7 @@ UNLIMITED_FIELDS: Final = frozenset(
     f"quorumlog.v1.{name}"
     for name in (
         *("TopicBatch.body", "TransactGuard.key", "FailedJob.reason"),
+        *("Record.value", "Record.key", "RecordHeader.value"),
         *("RedactRequest.records", "JobRanges.ranges", "MemberJoin.jobs"),
     )
 )

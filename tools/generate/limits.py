@@ -28,7 +28,7 @@ ROWS = {
     "members of a group": "node.machine.group.memberships:MAX_MEMBERS_PER_GROUP",
     "patterns with `*` in a subscription": "node.machine.group.memberships:MAX_GLOBS",
     "request or response": "proto.protocol:MESSAGE_BYTES_MAX",
-    "size of any string or bytes field, except a batch's body, a guard's key and a job's failure reason": (
+    "size of any string or bytes field, except record data, a guard's key and a job's failure reason": (
         "proto.request_limits:FIELD_BYTES_MAX"
     ),
     "elements of any repeated field, except records to redact and ranges of jobs": (

@@ -10,6 +10,7 @@ from pathlib import Path
 from tools.generate import ROOT, Files
 
 PROTO = ROOT / "proto"
+SERVICES = "records.proto", "service.proto"
 
 
 def files() -> Files:
@@ -18,6 +19,9 @@ def files() -> Files:
     sources = sorted(f"quorumlog/proto/{path.name}" for path in PROTO.glob("*.proto"))
     with tempfile.TemporaryDirectory() as target:
         subprocess.run([*protoc, f"--python_out={target}", f"--pyi_out={target}", *sources], check=True)
-        subprocess.run([*protoc, f"--grpc_python_out={target}", "quorumlog/proto/service.proto"], check=True)
+        subprocess.run(
+            [*protoc, f"--grpc_python_out={target}", *(f"quorumlog/proto/{name}" for name in SERVICES)],
+            check=True,
+        )
         for path in sorted(Path(target, "quorumlog", "proto").iterdir()):
             yield PROTO / path.name, path.read_text()
