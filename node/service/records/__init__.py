@@ -1,0 +1,11 @@
+"""The Records service: records in and out, for gRPC callers that know nothing of batches.
+
+It only converts. Grants, quotas, limits, routing, deduplication and consistency are those of the Log service.
+
+    produce.py      Produce and ProduceStream
+    packing.py      records to batches
+    sequencing.py   safe retries, as transactions of an idempotent producer
+    consume.py      Consume and ConsumeStream
+    unpacking.py    batches to records
+    pacing.py       the share of the event loop that conversions get
+"""

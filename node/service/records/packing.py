@@ -1,0 +1,111 @@
+"""Partitions the records of a request, and packs those of each partition into one batch."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Sequence
+from concurrent.futures import Executor
+from typing import Final
+
+from quorumlog.node.config.node_config import Limits
+from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
+from quorumlog.node.service.batch_contents import BatchContents
+from quorumlog.proto import batch_pb2
+from quorumlog.proto.batch import columns_body, last_timestamp, seal
+from quorumlog.proto.partitioning import partition_of_key
+from quorumlog.proto.reason import Reason
+from quorumlog.proto.records_pb2 import ProduceRecordsRequest, Record
+from quorumlog.storage.archive.merging import TIMESTAMP_MS_MAX
+
+_RECORD_US: Final = 2
+_HEADER_US: Final = 2
+_COPIED_BYTES_PER_US: Final = 500
+_HASHED_BYTES_PER_US: Final = 10
+_INLINE_KEY_BYTES: Final = 16 << 10  # hashing a longer key takes more than a slice
+
+
+class _Columns:
+    """The records of one batch."""
+
+    def __init__(self) -> None:
+        self.values: list[bytes | None] = []
+        self.keys: list[bytes | None] = []
+        self.timestamps_ms: list[int] = []
+        self.headers = batch_pb2.BatchBody()  # has only that column
+
+
+class Packer:
+    """Converts records to batches, in slices."""
+
+    def __init__(self, limits: Limits, budget: YieldBudget, executor: Executor) -> None:
+        self._limits = limits
+        self._budget = budget
+        self._executor = executor
+
+    async def partitions(self, request: ProduceRecordsRequest, count: int, default_key: bytes) -> list[int]:
+        """Return each record's partition, out of `count`. Records without a key follow `default_key`."""
+        if count == 1 or request.HasField("partition"):
+            return [request.partition] * len(request.records)
+        default = partition_of_key(default_key, count)
+        loop = asyncio.get_running_loop()
+        partitions = []
+        for record in request.records:
+            key = record.key
+            if not record.HasField("key"):
+                partitions.append(default)
+            elif len(key) <= _INLINE_KEY_BYTES:
+                partitions.append(partition_of_key(key, count))
+            else:
+                partitions.append(await loop.run_in_executor(self._executor, partition_of_key, key, count))
+            await self._budget.spend(_RECORD_US + len(key) // _HASHED_BYTES_PER_US)
+        return partitions
+
+    async def pack(
+        self, topic: Topic, records: Sequence[Record], partitions: Sequence[int], now_ms: int
+    ) -> list[AppendRequest]:
+        """Return one batch for each partition that has records. Raises Refusal, BatchTooLarge."""
+        batches: defaultdict[int, _Columns] = defaultdict(_Columns)
+        for record, partition in zip(records, partitions, strict=True):
+            columns = batches[partition]
+            if record.headers:
+                await self._add_headers(columns, record)
+            columns.values.append(record.value if record.HasField("value") else None)
+            columns.keys.append(record.key if record.HasField("key") else None)
+            columns.timestamps_ms.append(record.timestamp_ms if record.HasField("timestamp_ms") else now_ms)
+            await self._budget.spend(_RECORD_US)
+        return [await self._seal(topic, partition, columns) for partition, columns in batches.items()]
+
+    async def _add_headers(self, columns: _Columns, record: Record) -> None:
+        headers = columns.headers.headers.add(position=len(columns.values))
+        for header in record.headers:
+            headers.names.append(header.name)
+            headers.values.append(header.value)
+            await self._budget.spend(_HEADER_US)
+
+    async def _seal(self, topic: Topic, partition: int, columns: _Columns) -> AppendRequest:
+        limits = self._limits
+        times_ms = columns.timestamps_ms
+        _check_timestamp(min(times_ms))
+        _check_timestamp(max(times_ms))
+        whole = columns_body(columns.values, columns.keys, times_ms, {})
+        whole.MergeFrom(columns.headers)
+        last_ms = last_timestamp(times_ms)
+        header, body = seal(
+            whole, len(times_ms), times_ms[0], last_ms, batch_pb2.CODEC_NONE, limits.batch_bytes
+        )
+        await self._budget.spend(BATCH_US + len(body) // _COPIED_BYTES_PER_US)
+        append = AppendRequest.checked(topic, partition, header, body, limits, is_compressed=False)
+        if len(body) > limits.record_bytes:
+            contents = await BatchContents.of(header, body, self._budget)
+            await contents.check_record_sizes(limits.record_bytes)
+        return append
+
+
+def _check_timestamp(timestamp_ms: int) -> None:
+    if not -TIMESTAMP_MS_MAX <= timestamp_ms < TIMESTAMP_MS_MAX:
+        expected = f"{-TIMESTAMP_MS_MAX} to {TIMESTAMP_MS_MAX - 1}"
+        raise Refusal(Reason.BAD_REQUEST, f"timestamp_ms: expected {expected}, got {timestamp_ms}")

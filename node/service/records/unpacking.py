@@ -1,0 +1,166 @@
+"""Unpacks stored batches of any encoding into the records of a response."""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left
+from concurrent.futures import Executor
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Final
+
+from quorumlog.node.raft_group.conversion import can_run_inline
+from quorumlog.node.raft_group.reader import Batches
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.yield_budget import SLICE_US
+from quorumlog.node.service.records.pacing import Pacer
+from quorumlog.proto import batch_pb2
+from quorumlog.proto.batch import ParsedBatch
+from quorumlog.proto.protocol import MIB
+from quorumlog.proto.reason import Reason
+from quorumlog.proto.records_pb2 import ConsumeRecordsResponse, Record
+from quorumlog.storage.offset_index import BatchRow
+
+# The most that a record and a header take in a response, beside their content.
+_RECORD_BYTES: Final = 48
+_HEADER_BYTES: Final = 16
+_STEP_RECORDS: Final = 256
+_BATCH_US: Final = 20
+_RECORD_US: Final = 3
+_HEADER_US: Final = 2
+_PARSED_BYTES_PER_US: Final = 1_000
+_HEADER_BYTES_PER_US: Final = 8
+_CACHED_BYTES_MAX: Final = 8 * MIB
+
+
+@dataclass(slots=True)
+class Page:
+    """A response that is being filled with the records at `offsets`, and the space that it has left."""
+
+    partition: int
+    offsets: range
+    records_left: int
+    bytes_left: int
+    response: ConsumeRecordsResponse
+
+
+class Unpacker:
+    """Converts batches to records, in slices."""
+
+    def __init__(self, pacer: Pacer, executor: Executor) -> None:
+        self._pacer = pacer
+        self._budget = pacer.budget
+        self._executor = executor
+        # The last batch that was parsed: a reader with small pages, and other readers, need it again.
+        self._cached: tuple[BatchRow, bytes, ParsedBatch] | None = None
+
+    async def fill(self, page: Page, batches: Batches) -> int:
+        """Add records until the page is full, and return the offset to continue from.
+
+        An undecodable batch ends the page. Raises Refusal (DATA_DAMAGED) if no record precedes it.
+        """
+        records = page.response.records
+        async with self._pacer.turn(_work_us(batches)):
+            for row, body in batches:
+                count = len(records)
+                try:
+                    left_out = await self._add_batch(page, row, await self._parse(row, body))
+                except ValueError as error:  # BadBatch, or a timestamp beyond 64 bits
+                    if not count:
+                        raise _undecodable(row, error) from error
+                    del records[count:]
+                    return row.base_offset
+                if left_out is not None:
+                    return left_out
+        return page.offsets.stop
+
+    async def _parse(self, row: BatchRow, body: bytes) -> ParsedBatch:
+        if self._cached is not None and self._cached[:2] == (row, body):
+            return self._cached[2]
+        if can_run_inline([(row, body)]):
+            batch = ParsedBatch(row.header(), body)
+        else:
+            loop = asyncio.get_running_loop()
+            batch = await loop.run_in_executor(self._executor, ParsedBatch, row.header(), body)
+        if batch.count > 1 and batch.memory_bytes <= _CACHED_BYTES_MAX:
+            self._cached = row, body, batch
+        await self._budget.spend(_BATCH_US + batch.memory_bytes // _PARSED_BYTES_PER_US)
+        return batch
+
+    async def _add_batch(self, page: Page, row: BatchRow, batch: ParsedBatch) -> int | None:
+        """Add a batch's records. Return the offset of the first that does not fit, if any."""
+        deltas = batch.offset_deltas
+        position = bisect_left(deltas, page.offsets.start - row.base_offset)
+        end = bisect_left(deltas, page.offsets.stop - row.base_offset)
+        while position < end and page.records_left > 0 and page.bytes_left > 0:
+            count = min(end - position, page.records_left, _STEP_RECORDS)
+            added = await self._add_records(page, row, batch, position, position + count)
+            position += added
+            page.records_left -= added
+            await self._budget.spend(count * _RECORD_US)
+        if position < end:
+            return row.base_offset + deltas[position]
+        return None
+
+    async def _add_records(self, page: Page, row: BatchRow, batch: ParsedBatch, first: int, last: int) -> int:
+        """Add the records at the positions [first, last), and return how many fit. A page's first does."""
+        count = last - first
+        values = batch.values(first, last)
+        keys = batch.keys(first, last) or [None] * count
+        time_deltas = batch.body.timestamp_deltas[first:last] or [0] * count
+        headers = _headers_between(batch, first, last)
+        records = page.response.records
+        for number, offset_delta in enumerate(batch.offset_deltas[first:last]):
+            value = values[number]
+            key = keys[number]
+            record = records.add(
+                value=value,
+                key=key,
+                timestamp_ms=batch.first_timestamp_ms + time_deltas[number],
+                partition=page.partition,
+                offset=row.base_offset + offset_delta,
+            )
+            page.bytes_left -= _RECORD_BYTES + len(value or b"") + len(key or b"")
+            if number in headers:
+                page.bytes_left -= await self._add_headers(record, headers[number])
+            if page.bytes_left < 0 and len(records) > 1:
+                del records[-1]
+                return number
+        return count
+
+    async def _add_headers(self, record: Record, headers: batch_pb2.RecordHeaders) -> int:
+        """Give a record its headers, and return their size."""
+        size = 0
+        for name, value in zip(headers.names, headers.values, strict=True):
+            record.headers.add(name=name, value=value)
+            size += _HEADER_BYTES + len(name.encode()) + len(value)
+            await self._budget.spend(_HEADER_US)
+        return size
+
+
+def _headers_between(batch: ParsedBatch, first: int, last: int) -> dict[int, batch_pb2.RecordHeaders]:
+    """Return the headers of the records at the positions [first, last), by their distance from `first`."""
+    headers = batch.body.headers
+    if not headers:
+        return {}
+    low = bisect_left(headers, first, key=attrgetter("position"))
+    high = bisect_left(headers, last, key=attrgetter("position"))
+    return {each.position - first: each for each in headers[low:high]}
+
+
+def _work_us(batches: Batches) -> int:
+    """Return an upper estimate of the work. A compressed batch does not tell its size, so it queues."""
+    work_us = 0
+    for row, body in batches:
+        work_us += _BATCH_US + row.count * _RECORD_US + len(body) // _HEADER_BYTES_PER_US
+        if row.codec != batch_pb2.CODEC_NONE:
+            work_us += SLICE_US
+    if not can_run_inline(batches):
+        work_us += SLICE_US
+    return work_us
+
+
+def _undecodable(row: BatchRow, error: ValueError) -> Refusal:
+    problem = f"the batch at offsets {row.base_offset} to {row.next_offset - 1} cannot be decoded ({error})"
+    advice = f"to skip it, continue at offset {row.next_offset}"
+    return Refusal(Reason.DATA_DAMAGED, f"{problem}; {advice}", next_offset=row.next_offset)
