@@ -1,6 +1,6 @@
 """The table of RPC methods, from which the listeners, access control and docs/grpc.md are derived.
 
-To add a method, declare it in service.proto, add a row to `Method` with the next wire number, and mark its
+To add a method, declare it in a .proto file, add a row to `Method` with the next wire number, and mark its
 handler with `@handles` (node/service/call.py).
 """
 
@@ -58,6 +58,11 @@ class Method(StrEnum):
     """An RPC method; as a string, its gRPC path."""
 
     # Name, number on the fast wire, streaming, scope, roles, flags.
+    RECORDS_PRODUCE = "Records/Produce", 48, _UNARY, _TOPIC, _PRODUCE, _THROTTLED
+    RECORDS_PRODUCE_STREAM = "Records/ProduceStream", 49, _BIDI, _TOPIC, _PRODUCE
+    RECORDS_CONSUME = "Records/Consume", 50, _UNARY, _TOPIC, _CONSUME, _READ_ONLY, _THROTTLED
+    RECORDS_CONSUME_STREAM = "Records/ConsumeStream", 51, _STREAM, _TOPIC, _CONSUME, _READ_ONLY
+
     PRODUCE = "Log/Produce", 0, _UNARY, _TOPIC, _PRODUCE, _THROTTLED
     PRODUCE_STREAM = "Log/ProduceStream", 1, _BIDI, _TOPIC, _PRODUCE
     FETCH = "Log/Fetch", 2, _UNARY, _TOPIC, _CONSUME, _READ_ONLY, _THROTTLED
@@ -120,6 +125,8 @@ class Method(StrEnum):
         self, name: str, number: int, streaming: Streaming, scope: Scope, roles: set[str], *flags: str
     ) -> None:
         self.service, _, self.short_name = name.partition("/")
+        # Unique, for metrics. Records has the same method names as Log.
+        self.label = name if self.service == "Records" else self.short_name
         self.number = number
         self.streaming = streaming
         self.is_stream = streaming is not Streaming.NONE

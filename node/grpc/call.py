@@ -25,6 +25,8 @@ from quorumlog.proto.tasks import spawn
 LEADER: Final = "x-leader"
 CLUSTER: Final = "x-cluster"  # the name that the caller expects
 CLUSTER_ID: Final = "x-cluster-id-bin"
+_PREVIOUS_ATTEMPTS: Final = "grpc-previous-rpc-attempts"  # gRPC adds it to retries
+_NO_RETRY: Final[Metadata] = (("grpc-retry-pushback-ms", "-1"),)
 ACCEPTED: Final[Metadata] = (("x-accepted", "1"),)
 
 Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
@@ -38,6 +40,7 @@ class GrpcCall:
         "_budget",
         "_client",
         "_owner",
+        "_pushback",
         "_runner",
         "_slot",
         "_take",
@@ -47,6 +50,7 @@ class GrpcCall:
         "cluster",
         "cluster_id",
         "context",
+        "is_resent",
         "may_forward",
     )
 
@@ -65,6 +69,8 @@ class GrpcCall:
         self._access = current_access()
         self.caller: Caller = self._access or ANYONE
         self.may_forward = True
+        self.is_resent = False
+        self._pushback: Metadata = ()
         self.cluster: str | bytes | None = None  # the one that the caller expects; None: any
         self.cluster_id: str | bytes | None = None
         metadata = context.invocation_metadata() or ()
@@ -79,6 +85,8 @@ class GrpcCall:
                 self.cluster = value
             elif key == CLUSTER_ID:
                 self.cluster_id = value
+            elif key == _PREVIOUS_ATTEMPTS:
+                self.is_resent = True
 
     @property
     def owner(self) -> str:
@@ -119,7 +127,10 @@ class GrpcCall:
         with suppress(Refusal):
             await self._flush()
         code, message, metadata = status_for(refused)
-        await self.context.abort(code, message, (*metadata, *self._trailers()))
+        await self.context.abort(code, message, (*metadata, *self._pushback, *self._trailers()))
+
+    def end_retries(self) -> None:
+        self._pushback = _NO_RETRY
 
     def _trailers(self) -> Metadata:
         leader = self._runner.leader(self._view)

@@ -9,9 +9,9 @@ import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio as health_aio
 
-from quorumlog.node.service.health import ABILITIES, INTACT, LEADER, READS, VOTER
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.service.health import ABILITIES, INTACT, LEADER, READS, RECORDS, VOTER
 from quorumlog.proto.tasks import spawn
-from quorumlog.raft.consensus import Consensus
 
 SERVICE_NAME = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
 
@@ -22,8 +22,8 @@ _NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
 class Health:
     """Updates the gRPC health statuses when the node's health changes."""
 
-    def __init__(self, consensus: Consensus) -> None:
-        self._consensus = consensus
+    def __init__(self, raft_group: RaftGroup) -> None:
+        self._raft_group = raft_group
         self._servicer = health_aio.HealthServicer()
         self._tasks: set[asyncio.Task[None]] = set()
         self._reported: dict[str, bool] = {}  # the last reported status, by service name
@@ -35,11 +35,12 @@ class Health:
     async def start(self) -> None:
         """Start updating the gRPC health statuses. The node reports NOT_SERVING until it is ready."""
         await self._set_reads(_NOT_SERVING)
-        consensus = self._consensus
+        consensus = self._raft_group.consensus
         consensus.on_role.append(lambda role, term, leader_id: self._update(LEADER))
         consensus.on_leader_ready.append(partial(self._update, LEADER))
         consensus.on_voting.append(partial(self._update, VOTER))
         consensus.on_alarms.append(partial(self._update, INTACT))
+        self._raft_group.readiness.on_checked.append(partial(self._update, RECORDS))
         for ability in ABILITIES:
             self._update(ability)
 
@@ -56,7 +57,7 @@ class Health:
             await self._servicer.set(service, status)
 
     def _update(self, ability: str) -> None:
-        can = ABILITIES[ability](self._consensus)
+        can = ABILITIES[ability](self._raft_group)
         if self._reported.get(ability) is can:
             return
         self._reported[ability] = can

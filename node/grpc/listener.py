@@ -205,7 +205,7 @@ class GrpcListener:
     ) -> None:
         self.server = port.server
         self.budget = budget
-        self.health = Health(raft_group.consensus)
+        self.health = Health(raft_group)
         self._supervisor = raft_group.consensus.supervisor
         self._sweeping: Kept | None = None
         self._runner = runner

@@ -37,6 +37,7 @@ class ReadReadiness:
         """Derive how long this node may lag and still serve reads from the election time `leader_wait_s`."""
         self.is_stale = False
         self.on_stale: list[Callable[[], None]] = []
+        self.on_checked: list[Callable[[], None]] = []  # called every INTERVAL_S
         self._consensus = consensus
         self._limit_s = max(LIMIT_S_MIN, leader_wait_s)
         self._tasks: list[Kept] = []
@@ -130,6 +131,8 @@ class ReadReadiness:
             if (is_lagging or is_sick) and not self.is_stale:
                 self._become_stale()
             was_over_limit = is_over_limit
+            for listener in self.on_checked:
+                listener()
 
     def _become_stale(self) -> None:
         self.is_stale = True

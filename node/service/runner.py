@@ -26,6 +26,13 @@ from quorumlog.raft.base.histogram import Histogram
 class ListenerCall(Call, Protocol):
     """A request as a transport implements it: how to admit it, send its response or error, and clean up."""
 
+    @property
+    def is_resent(self) -> bool:
+        """Whether the caller's gRPC channel has repeated the call by its retry policy."""
+
+    def end_retries(self) -> None:
+        """Tell the caller's gRPC channel not to repeat this call if it fails."""
+
     def admit(self, method: Method, request: bytes) -> None:
         """Raise Refusal if the node is overloaded or stopping, or the caller may not make this call."""
 
@@ -40,7 +47,7 @@ class ListenerCall(Call, Protocol):
 
 
 class CallMetrics:
-    """Call metrics, by the short name of the method and the status code."""
+    """Call metrics, by the label of the method and the status code."""
 
     def __init__(self) -> None:
         self.durations: defaultdict[tuple[str, str], Histogram] = defaultdict(Histogram)  # of unary calls
@@ -68,7 +75,7 @@ class CallRunner:
         """Run a call to its end, and return its response if it is unary. `view` is an external port's."""
         began_s, code = perf_counter(), "CANCELLED"  # unless it ends otherwise, the caller disconnected
         if method.is_stream:
-            self.calls.open_streams[method.short_name] += 1
+            self.calls.open_streams[method.label] += 1
         try:
             call.admit(method, request)
             if method.is_throttled and self._machine.quotas:
@@ -86,10 +93,10 @@ class CallRunner:
         finally:
             call.close()
             if method.is_stream:
-                self.calls.open_streams[method.short_name] -= 1
-                self.calls.ended_streams[method.short_name, code] += 1
+                self.calls.open_streams[method.label] -= 1
+                self.calls.ended_streams[method.label, code] += 1
             else:
-                self.calls.durations[method.short_name, code].add(perf_counter() - began_s)
+                self.calls.durations[method.label, code].add(perf_counter() - began_s)
         return response
 
     def admit(

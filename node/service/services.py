@@ -27,6 +27,9 @@ from quorumlog.node.service.group.service import GroupService
 from quorumlog.node.service.group.session import GroupStreams
 from quorumlog.node.service.keys import KeyService
 from quorumlog.node.service.per_node import DiagnosisService, SegmentChecksums, SnapshotExport
+from quorumlog.node.service.records.consume import RecordConsumeService
+from quorumlog.node.service.records.pacing import Pacer
+from quorumlog.node.service.records.produce import RecordProduceService
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.node.service.settings import QuotaService, SettingsService
 from quorumlog.node.service.throttle import Throttle
@@ -107,6 +110,8 @@ class Services:
         self.queues = QueueInspection(raft_group, group_manager.queues, router)
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
         self.fetch = FetchService(raft_group, throttle)
+        pacer = Pacer()
+        self._records = RecordProduceService(raft_group, router, config.limits, throttle, self.produce, pacer)
         self.cleaner = Cleaner(raft_group, config)
         self.topics = TopicService(
             raft_group, router, self.cleaner, is_auditing=config.audit_topic_bytes is not None
@@ -131,6 +136,8 @@ class Services:
         handlers = handlers_of(
             *(self.produce, self.produce_streams, self.fetch, self.topics, keys),
             *(self.groups, self.group_streams, self.queues),
+            self._records,
+            RecordConsumeService(raft_group, self.fetch, throttle, pacer),
             ProducerService(raft_group, router),
             TransactService(raft_group, router, config.limits, throttle),
             ClusterService(
@@ -156,6 +163,7 @@ class Services:
         self.runner.is_open = False
         self.fetch.stop()
         self.produce_streams.stop()
+        self._records.stop()
         self.group_streams.stop()
         self._capacity.stop()
         self.leader_tasks.stop()

@@ -43,6 +43,7 @@ class LocalCall:
 
     caller: Final = ANYONE
     may_forward: Final = True
+    is_resent: Final = False
     owner: Final = "embedded"  # the only caller
 
     def __init__(self, listener: LocalListener, cluster: Cluster, timeout_s: float | None = None) -> None:
@@ -55,6 +56,9 @@ class LocalCall:
             return default_s
         remaining_s = max(0.0, self._until_s - asyncio.get_running_loop().time())
         return min(without_margin(remaining_s), default_s)
+
+    def end_retries(self) -> None:
+        """Do nothing: only gRPC channels repeat calls by themselves."""
 
     def share(self) -> int:
         return _SHARE_BYTES
@@ -197,7 +201,7 @@ class LocalListener:
         if service in READS:
             serves = True
         elif service in ABILITIES:
-            serves = ABILITIES[service](self._raft_group.consensus)
+            serves = ABILITIES[service](self._raft_group)
         else:
             raise Refusal(Reason.BAD_REQUEST, f"service: unknown service {service!r}")
         status = (

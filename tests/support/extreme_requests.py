@@ -1,9 +1,9 @@
-"""Requests with one extreme field each, generated from the descriptors of service.proto."""
+"""Requests with one extreme field each, generated from the descriptors of the services."""
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message_factory import GetMessageClass
 
-from quorumlog.proto import service_pb2
+from quorumlog.proto import records_pb2, service_pb2
 from quorumlog.proto.encode import varint
 
 _EXTREMES = {
@@ -15,13 +15,12 @@ _EXTREMES = {
     FieldDescriptor.CPPTYPE_UINT64: (2**63, 2**64 - 1),
 }
 UNKNOWN_NUMBER = 999
+SERVICES = {**records_pb2.DESCRIPTOR.services_by_name, **service_pb2.DESCRIPTOR.services_by_name}
 
 
 def request_kind(method):
     """Return the descriptor of a method's request."""
-    return (
-        service_pb2.DESCRIPTOR.services_by_name[method.service].methods_by_name[method.short_name].input_type
-    )
+    return SERVICES[method.service].methods_by_name[method.short_name].input_type
 
 
 def paths(kind):

@@ -7,7 +7,8 @@ import re
 from quorumlog.proto.identity import ROLES
 from quorumlog.proto.methods import Method, Scope, Streaming
 from quorumlog.proto.reason import Reason, Status
-from tools.generate import DOCS, ROOT, Files, with_sections, with_values
+from tools.generate import DOCS, Files, with_sections, with_values
+from tools.generate.proto import PROTO, SERVICES
 
 PAGE = DOCS / "grpc.md"
 
@@ -29,11 +30,17 @@ def _row(method: Method, description: str) -> str:
     return f"| `{method.service}/{method.short_name}` | {description} | {role} | {noted} | {method.number} |"
 
 
+def _description(method: Method) -> str:
+    """Return the comment above a method in its .proto file."""
+    text = "".join((PROTO / name).read_text() for name in SERVICES)
+    service = text[text.index(f"service {method.service} {{") :]
+    comment = re.findall(rf"((?: +//.*\n)*) +rpc {method.short_name}\(", service)[0]
+    return " ".join(comment.replace("//", "").split())
+
+
 def files() -> Files:
-    """Yield the page. The description of a method is its comment in service.proto."""
-    declared = re.findall(r"((?: +//.*\n)*) +rpc (\w+)", (ROOT / "proto" / "service.proto").read_text())
-    described = {name: " ".join(comment.replace("//", "").split()) for comment, name in declared}
-    rows = [_row(method, described[method.short_name]) for method in Method]
+    """Yield the page."""
+    rows = [_row(method, _description(method)) for method in Method]
     table = "\n".join(["| Method | Description | Role | Notes | No. |", "|---|---|---|---|---|", *rows])
     codes = {f"`{reason.value}`": Status(reason.status).name for reason in Reason}
     yield PAGE, with_values(with_sections(PAGE.read_text(), {"methods": f"\n{table}\n\n"}), codes, "[A-Z_]+")

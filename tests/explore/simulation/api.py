@@ -40,7 +40,7 @@ Answer = tuple[bytes | QuorumlogError | None, tuple[str, str] | None]  # None: t
 ACCEPTED: Final = b"accepted"  # no response: a node takes a stream
 
 
-METHODS: Final = {method.short_name: method for method in Method}
+METHODS: Final = {method.label: method for method in Method}
 
 
 class SimulatedCall:

@@ -88,6 +88,8 @@ def usual_fields(abused):
         "BatchHeader": {field.name: value for field, value in batch.header.ListFields()},
         "TransactRequest": {"producer_id": producer_id, "number": 1, "batches": [batch]},
         "TransactGuard": {"topic": name, "partition": 0, "next_offset": 1},
+        "ProduceRecordsRequest": {"topic": name, "records": [{}]},
+        "ConsumeRecordsRequest": {"topic": name},
         "FetchRequest": {"topic": name},
         "ConsumeRequest": {"topic": name, "until_end": True},
         "ListOffsetsRequest": {"topic": name, "queries": [{"latest": True}]},
@@ -181,7 +183,7 @@ def messages_of(method, parents, encoded, usual):
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("method", Method, ids=lambda each: each.short_name)
+@pytest.mark.parametrize("method", Method, ids=lambda each: each.label)
 @pytest.mark.sample(4)
 async def test_the_fields_of_a_method(abused, dice, method):
     leader, follower = abused.cluster[abused.leader], abused.cluster[abused.follower]

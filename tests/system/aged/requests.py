@@ -16,6 +16,7 @@ from tests.cluster.kafka.test_versions import ERRORS, ERRORS_OF_VERSIONS, values
 from tests.cluster.kafka.transactional import Transactional
 from tests.cluster.kafka.wire import Wire, errors_of, fetching, filled, message_class
 from tests.support import web
+from tests.support.extreme_requests import request_kind
 from tests.support.local_node import batch_of
 
 _OLDEST = [{"topic": HISTORY, "partition": each, "offset": 1} for each in range(PARTITIONS)]
@@ -44,7 +45,7 @@ def requests(addresses, routes, times_ms):
         **{f"HTTP {each}": partial(_get, addresses.http, each, times_ms) for each in routes},
         **{f"Kafka {each.name}": partial(_kafka, addresses.kafka, each, times_ms) for each in APIS.values()},
         **_transaction(addresses.kafka),
-        **{f"RPC {each.short_name}": partial(_call, addresses.client, each, fields) for each in methods},
+        **{f"RPC {each.label}": partial(_call, addresses.client, each, fields) for each in methods},
     }
 
 
@@ -73,6 +74,10 @@ def _fields(times_ms):
     seeks = [{"partition": each, "append_time_ms": ms} for ms in times_ms for each in range(PARTITIONS)]
     join = {"group": "joined", "uuid": uuid4().bytes, "topics": [HISTORY], "lease_ms": 10_000}
     return {
+        Method.RECORDS_PRODUCE: {"topic": HISTORY, "partition": 0, "records": [{"value": b"value"}]},
+        Method.RECORDS_PRODUCE_STREAM: {"topic": HISTORY, "partition": 0, "records": [{"value": b"value"}]},
+        Method.RECORDS_CONSUME: {"topic": HISTORY, "offset": 22, "max_records": 10},
+        Method.RECORDS_CONSUME_STREAM: {"topic": "topic-0"},
         Method.PRODUCE: {"batches": [batch_of(HISTORY)]},
         Method.PRODUCE_STREAM: {"batches": [batch_of(HISTORY)]},
         Method.FETCH: {"topic": HISTORY, "offset": 22, "max_bytes": 5_000},
@@ -112,12 +117,12 @@ def _fields(times_ms):
 
 
 def _call(address, method, fields):
-    described = service_pb2.DESCRIPTOR.services_by_name[method.service].methods_by_name[method.short_name]
-    raw = GetMessageClass(described.input_type)(**fields.get(method, {})).SerializeToString()
+    is_endless = method.streaming is Streaming.BOTH or method is Method.RECORDS_CONSUME_STREAM
+    raw = GetMessageClass(request_kind(method))(**fields.get(method, {})).SerializeToString()
     with grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel:
         try:
             responses = channel.stream_stream(method.value)(iter([raw]), timeout=60)
-            first, *_ = [next(responses)] if method.streaming is Streaming.BOTH else responses
+            first, *_ = [next(responses)] if is_endless else responses
         except grpc.RpcError:
             if method not in _REFUSED:
                 raise

@@ -22,7 +22,7 @@ from quorumlog.node.peers.forwarding import CALLER
 from quorumlog.node.security import grants as grants_module
 from quorumlog.node.security.access import KAFKA_LEAVE_GROUP, KAFKA_OFFSET_COMMIT, PERMISSIONS
 from quorumlog.node.security.grants import Grants
-from quorumlog.proto import service_pb2, service_pb2_grpc
+from quorumlog.proto import records_pb2, service_pb2, service_pb2_grpc
 from quorumlog.proto.methods import Scope
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, until
@@ -34,6 +34,10 @@ EVERYBODY = frozenset(
 )
 ROLES = EVERYBODY - {"stranger", "node"}
 MATRIX = {
+    "/quorumlog.v1.Records/Produce": {"producer"},
+    "/quorumlog.v1.Records/ProduceStream": {"producer"},
+    "/quorumlog.v1.Records/Consume": {"consumer"},
+    "/quorumlog.v1.Records/ConsumeStream": {"consumer"},
     "/quorumlog.v1.Log/Produce": {"producer"},
     "/quorumlog.v1.Log/ProduceStream": {"producer"},
     "/quorumlog.v1.Log/Transact": {"producer"},
@@ -120,7 +124,12 @@ def methods(file: FileDescriptor) -> Iterator[tuple[str, Any]]:
 
 METHODS = {
     name: method
-    for file in (service_pb2.DESCRIPTOR, health_pb2.DESCRIPTOR, reflection_pb2.DESCRIPTOR)
+    for file in (
+        records_pb2.DESCRIPTOR,
+        service_pb2.DESCRIPTOR,
+        health_pb2.DESCRIPTOR,
+        reflection_pb2.DESCRIPTOR,
+    )
     for name, method in methods(file)
 }
 

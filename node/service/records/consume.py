@@ -1,0 +1,169 @@
+"""Records/Consume and Records/ConsumeStream: a fetch whose batches are unpacked."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from quorumlog.node.raft_group.freshness import LINEARIZABLE_READ, WAIT_S
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.reader import DEFAULT_BYTES, Selection, TopicPartition
+from quorumlog.node.raft_group.session_tokens import token_at
+from quorumlog.node.raft_group.yield_budget import yield_now
+from quorumlog.node.service.authorization import is_restricted_in, require_job_topics, require_topic
+from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
+from quorumlog.node.service.fetch import MAX_WAIT_S, STALE_STREAM_S, FetchService
+from quorumlog.node.service.records.pacing import Pacer
+from quorumlog.node.service.records.unpacking import Page, Unpacker
+from quorumlog.node.service.throttle import READING, Throttle
+from quorumlog.proto import service_pb2
+from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.methods import Method
+from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, ConsumeRecordsResponse
+
+RECORDS_MAX: Final = 10_000  # in a response: about 30 ms of conversion
+# Records take more space than their batches. This allows 2 MiB, well within gRPC's default limit of 4 MiB.
+_GROWTH: Final = 2
+_SKIPPING_S: Final = 1.0  # how long a read passes offsets without records before it reports its progress
+
+
+@dataclass(frozen=True, slots=True)
+class _Cursor:
+    """An admitted read. `fetch.offset` is its position."""
+
+    call: Call
+    place: TopicPartition
+    fetch: service_pb2.FetchRequest
+    max_records: int
+
+
+class RecordConsumeService:
+    """Serves the records of a partition from this node's state."""
+
+    def __init__(
+        self, raft_group: RaftGroup, fetches: FetchService, throttle: Throttle, pacer: Pacer
+    ) -> None:
+        self._raft_group = raft_group
+        self._machine = raft_group.machine
+        self._reader = raft_group.reader
+        self._fetches = fetches
+        self._throttle = throttle
+        self._unpacker = Unpacker(pacer, raft_group.executor)
+
+    @handles(Method.RECORDS_CONSUME)
+    async def consume(self, raw: bytes, call: Call) -> bytes:
+        """Return the next records. At the partition's end, wait up to max_wait_ms for new ones."""
+        cursor = await self._open(await parse(ConsumeRecordsRequest, raw), call)
+        if self._throttle.is_active:
+            await self._throttle.allow(call.owner, READING, 0)
+        wait_s = self._fetches.wait_s(cursor.fetch, cursor.place)
+        return await self._charged(cursor, await self._next(cursor, call.time_left_s(wait_s)))
+
+    @handles(Method.RECORDS_CONSUME_STREAM)
+    async def consume_stream(self, raw: bytes, call: StreamCall) -> None:
+        """Stream records until the caller ends the call. The consistency applies to the first response."""
+        request = await parse(ConsumeRecordsRequest, raw)
+        cursor = await self._open(request, call)
+        wait_s = 0.0  # the first response tells the caller where to resume
+        while True:
+            if self._throttle.is_active:
+                await self._throttle.wait(call.owner, READING, 0)
+            await self._send_next(cursor, call, wait_s)
+            self._fetches.check_running()
+            wait_s = min(request.max_wait_ms / 1000, MAX_WAIT_S) or STALE_STREAM_S
+
+    async def _send_next(self, cursor: _Cursor, call: StreamCall, wait_s: float) -> None:
+        offset = cursor.fetch.offset
+        response = await self._next(cursor, wait_s)
+        if wait_s and response.next_offset == offset:
+            self._fetches.check_idle_stream()
+            if not cursor.fetch.max_wait_ms:
+                return
+        message = await self._charged(cursor, response)
+        del response  # a slow reader holds only the bytes, which the response budget counts
+        await call.write(message)
+
+    async def _open(self, request: ConsumeRecordsRequest, call: Call) -> _Cursor:
+        """Wait until this node meets the request's consistency, and find its first offset."""
+        require_topic(call.caller, self._machine, request.topic)
+        fetch = service_pb2.FetchRequest(
+            topic=request.topic,
+            topic_id=request.topic_id,
+            partition=request.partition,
+            max_wait_ms=request.max_wait_ms,
+            after=request.after,
+        )
+        if not (request.allow_stale or any(request.after)):
+            fetch.consistency = service_pb2.CONSISTENCY_LINEARIZABLE
+        # If a slow cluster has made even its leader stale, there is no better node to send the caller to.
+        fetch.require_current = not (request.allow_stale or self._raft_group.consensus.is_leader)
+        deadline = deadline_of(call, WAIT_S)
+        place = await self._fetches.admit(fetch, deadline)
+        fetch.offset = await self._first_offset(request, place, deadline)
+        fetch.require_current = not request.allow_stale  # for the waits at the end of the partition
+        return _Cursor(call, place, fetch, min(request.max_records, RECORDS_MAX) or RECORDS_MAX)
+
+    async def _first_offset(
+        self, request: ConsumeRecordsRequest, place: TopicPartition, deadline: Deadline
+    ) -> int:
+        if request.HasField("offset"):
+            if request.offset > place.partition.next_offset:  # it may be from a node that is ahead
+                await self._raft_group.freshness.admit(LINEARIZABLE_READ, deadline)
+            return request.offset
+        if request.HasField("from_time_ms"):
+            offset, _ = await self._raft_group.lookups.offset_at_time(place, request.from_time_ms)
+            return offset
+        if request.from_end:
+            return place.partition.next_offset
+        return place.partition.start_offset
+
+    async def _next(self, cursor: _Cursor, wait_s: float) -> ConsumeRecordsResponse:
+        """Read the records at the cursor, and advance it. At the partition's end, wait up to `wait_s`."""
+        call = cursor.call
+        skipping = deadline_of(call, _SKIPPING_S)
+        waiting = Deadline.after(wait_s, skipping.clock)
+        response = ConsumeRecordsResponse()
+        while selected := await self._fetches.poll(
+            cursor.fetch, cursor.place, call, waiting.left_s, cursor.max_records
+        ):
+            await self._read(cursor, selected.first_records(cursor.max_records), response)
+            if response.records or (skipping.is_over and waiting.is_over):
+                break
+            await yield_now()
+        topic = cursor.place.topic
+        partition = cursor.place.partition
+        response.next_offset = cursor.fetch.offset
+        response.start_offset = partition.start_offset
+        response.end_offset = partition.stable_offset
+        response.token = token_at(self._machine, self._machine.applied_index)
+        response.topic_id = topic.topic_id
+        response.partition_count = len(topic.partitions)
+        return response
+
+    async def _read(self, cursor: _Cursor, selected: Selection, response: ConsumeRecordsResponse) -> None:
+        """Add the records of the selected batches to the response, and advance the cursor."""
+        call = cursor.call
+        require_topic(call.caller, self._machine, cursor.fetch.topic)  # the permission may have been revoked
+        max_bytes = min(_GROWTH * DEFAULT_BYTES, call.share())
+        await call.reserve(selected.size)
+        batches = await self._reader.batches(selected, merges=True)
+        if self._machine.lost_records.gaps:  # the read may have selected again
+            self._reader.stop_at_gap(selected)
+        if is_restricted_in(call.caller, cursor.place.topic):
+            jobs = [service_pb2.FetchedBatch(header=row.header(), body=body) for row, body in batches]
+            await require_job_topics(call.caller, jobs)
+        offsets = range(selected.offset, max(selected.offset, selected.next_offset))
+        page = Page(cursor.place.number, offsets, cursor.max_records, max_bytes, response)
+        cursor.fetch.offset = await self._unpacker.fill(page, batches)
+
+    async def _charged(self, cursor: _Cursor, response: ConsumeRecordsResponse) -> bytes:
+        """Serialize a response, and count it against the buffer space, the quota and the topic's traffic."""
+        message = response.SerializeToString()
+        if count := len(response.records):
+            await cursor.call.reserve(len(message))
+            if self._throttle.is_active:
+                self._throttle.owe(cursor.call.owner, READING, len(message))
+            traffic = self._reader.traffic.of(cursor.place.topic.topic_id)
+            traffic.bytes_out += len(message)
+            traffic.records_out += count
+        return message

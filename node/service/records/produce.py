@@ -1,0 +1,271 @@
+"""Records/Produce and Records/ProduceStream: each request is one atomic command."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import Final
+
+from quorumlog.node.config.node_config import Limits
+from quorumlog.node.machine.result import NO_OFFSET, Appended
+from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.leadership import Leadership
+from quorumlog.node.raft_group.proposals import proposal_of, results_of
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.raft_group.refusal import Refusal, shutting_down
+from quorumlog.node.raft_group.session_tokens import token_at
+from quorumlog.node.service.appending.append_request import AppendRequest, writable_topic
+from quorumlog.node.service.appending.produce import ProduceService
+from quorumlog.node.service.appending.producers import ProducerService
+from quorumlog.node.service.appending.transact import check_command_size
+from quorumlog.node.service.authorization import require_topic
+from quorumlog.node.service.call import Call, StreamCall, WriteRouter, handles, parse
+from quorumlog.node.service.records.pacing import Pacer
+from quorumlog.node.service.records.packing import Packer
+from quorumlog.node.service.records.sequencing import SequencedRequest, producer_id_of, topic_deleted
+from quorumlog.node.service.runner import ListenerCall
+from quorumlog.node.service.throttle import WRITING, Throttle
+from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.batch import BatchError
+from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.methods import Method
+from quorumlog.proto.reason import Reason
+from quorumlog.proto.records_pb2 import ProduceRecordsRequest, ProduceRecordsResponse
+from quorumlog.proto.request_limits import UNCHECKED_BYTES
+from quorumlog.raft.base.errors import NotLeader, RaftError
+from quorumlog.raft.base.proposal import Proposal
+from quorumlog.storage.errors import StorageError
+
+_RECORD_US: Final = 20  # to convert a record that has a batch of its own
+_BYTES_PER_US: Final = 8  # to convert a request that consists of keys or headers
+_POSITION_US: Final = 1
+_UNSAFE_RETRY: Final = (
+    "an earlier attempt of this call failed, and may have been stored; "
+    "set producer_id and sequence to make gRPC's retries safe"
+)
+
+
+class RecordProduceService:
+    """Converts the records of a request to batches, and proposes them together."""
+
+    def __init__(
+        self,
+        raft_group: RaftGroup,
+        router: WriteRouter,
+        limits: Limits,
+        throttle: Throttle,
+        batches: ProduceService,
+        pacer: Pacer,
+    ) -> None:
+        self._raft_group = raft_group
+        self._consensus = raft_group.consensus
+        self._machine = raft_group.machine
+        self._router = router
+        self._throttle = throttle
+        self._batches = batches
+        self._producers = ProducerService(raft_group, router)
+        self._pacer = pacer
+        self._packer = Packer(limits, pacer.budget, raft_group.executor)
+        self._request_numbers = itertools.count()  # spread the records without a key
+        self._idle_streams: set[asyncio.Timeout] = set()
+        self._is_stopping = False
+
+    def stop(self) -> None:
+        """End all streams with SHUTTING_DOWN, each after the response to its request in flight."""
+        self._is_stopping = True
+        while self._idle_streams:
+            self._idle_streams.pop().reschedule(0)
+
+    @handles(Method.RECORDS_PRODUCE)
+    async def produce(self, raw: bytes, call: ListenerCall) -> bytes:
+        """Append all records, or none."""
+
+        async def apply(left_s: float) -> bytes:
+            if self._throttle.is_active:
+                await self._throttle.allow(call.owner, WRITING, len(raw))
+            return await self._apply(raw, call, left_s)
+
+        # A channel's retry policy applies to all calls, and cannot tell which are safe to repeat.
+        try:
+            if call.is_resent and not await self._is_repeatable(raw):
+                raise Refusal(Reason.OUTCOME_UNKNOWN, _UNSAFE_RETRY)
+            with _without_redirects(call):
+                return await self._router.submit(Method.RECORDS_PRODUCE, raw, call, apply)
+        except (Refusal, RaftError, StorageError):
+            if not await self._is_repeatable(raw):
+                call.end_retries()  # so that the caller sees this error, and not the one above
+            raise
+
+    @handles(Method.RECORDS_PRODUCE_STREAM)
+    async def produce_stream(self, _raw: bytes, call: StreamCall) -> None:
+        """Serve a stream's requests in turn. If they overlapped, one could be stored after a failed one."""
+        connect_s = call.time_left_s(self._raft_group.leader_wait_s)
+        with _without_redirects(call):
+            if await self._router.relay(Method.RECORDS_PRODUCE_STREAM, call, connect_s):
+                return
+            await call.accept()
+            while (raw := await self._next_request(call)) is not None:
+                apply = partial(self._apply, raw, call)
+                await call.write(await self._router.submit(Method.RECORDS_PRODUCE, raw, call, apply))
+
+    async def _next_request(self, call: StreamCall) -> bytes | None:
+        """Return a stream's next request once its quota admits it. Raises Refusal if the node stops."""
+        if self._is_stopping:
+            raise shutting_down()
+        idle = asyncio.timeout(None)
+        try:
+            async with idle:
+                self._idle_streams.add(idle)
+                raw = await call.read()
+                if raw is not None:
+                    await self._batches.admit(call, len(raw))
+                return raw
+        except TimeoutError:
+            raise shutting_down() from None
+        finally:
+            self._idle_streams.discard(idle)
+
+    async def _parse(self, raw: bytes) -> ProduceRecordsRequest:
+        if len(raw) <= UNCHECKED_BYTES:
+            return await parse(ProduceRecordsRequest, raw)
+        async with self._pacer.turn(len(raw) // _BYTES_PER_US):
+            return await parse(ProduceRecordsRequest, raw)
+
+    async def _is_repeatable(self, raw: bytes) -> bool:
+        request = await self._parse(raw)
+        return bool(request.producer_id) or not request.records
+
+    async def _apply(self, raw: bytes, call: Call, left_s: float) -> bytes:
+        """Serve a request on the leader."""
+        deadline = Deadline.after(left_s, asyncio.get_running_loop().time)
+        request = await self._parse(raw)
+        work_us = len(request.records) * _RECORD_US + len(raw) // _BYTES_PER_US
+        if request.open_producer:
+            response = await self._open_producer(request, call)
+        elif not request.records:
+            raise Refusal(Reason.BAD_REQUEST, "records: expected at least one record")
+        elif request.producer_id or request.sequence:
+            response = await self._append_once(request, work_us, call, deadline)
+        else:
+            response = await self._append(request, work_us, call, deadline, None)
+        return response.SerializeToString()
+
+    async def _open_producer(self, request: ProduceRecordsRequest, call: Call) -> ProduceRecordsResponse:
+        if request.records or request.producer_id:
+            raise Refusal(Reason.BAD_REQUEST, "open_producer: send it without records and producer_id")
+        if not self._machine.membership:  # it follows the first election at once, and the router retries
+            raise Refusal(Reason.NO_LEADER, "the cluster does not have its id yet; retry")
+        opened = service_pb2.OpenProducerResponse.FromString(await self._producers.open(b"", call))
+        return ProduceRecordsResponse(producer_id=producer_id_of(opened.producer_id, self._machine.birth_id))
+
+    async def _append_once(
+        self, request: ProduceRecordsRequest, work_us: int, call: Call, deadline: Deadline
+    ) -> ProduceRecordsResponse:
+        """Append a request, or return the result of its earlier attempt, whatever has changed since."""
+        require_topic(call.caller, self._machine, request.topic)
+        sequenced = SequencedRequest(self._raft_group, request)
+        leadership = Leadership(self._consensus)
+        try:
+            return await self._append(request, work_us, call, deadline, sequenced)
+        except (Refusal, BatchError):
+            # A deposed leader may not know the producer's latest requests.
+            await leadership.confirm(deadline.within(self._raft_group.leader_wait_s))
+            first = sequenced.first_result()
+            if first is None:
+                raise
+        async with self._pacer.turn(work_us):
+            partitions = await self._packer.partitions(request, first.partition_count, sequenced.default_key)
+        return await self._response(partitions, first.base_offsets, first.raft_index, is_duplicate=True)
+
+    async def _append(
+        self,
+        request: ProduceRecordsRequest,
+        work_us: int,
+        call: Call,
+        deadline: Deadline,
+        sequenced: SequencedRequest | None,
+    ) -> ProduceRecordsResponse:
+        topic = writable_topic(call.caller, self._raft_group, request.topic, request.partition)
+        count = len(topic.partitions)
+        operations = _guards(request, topic)
+        default_key = b"%d" % next(self._request_numbers) if sequenced is None else sequenced.default_key
+        async with self._pacer.turn(work_us):
+            partitions = await self._packer.partitions(request, count, default_key)
+            appends = await self._checked_batches(request, topic, partitions, call)
+        if sequenced is not None:
+            operations.append(sequenced.transaction(appends, count))
+        committed = await self._consensus.propose(self._proposal(operations, appends, call), deadline.left_s)
+        results = [each for each in results_of(committed.result) if isinstance(each, Appended)]
+        first = results[0]
+        if first.base_offset == NO_OFFSET:
+            raise topic_deleted()
+        offsets = {append.partition: each.base_offset for append, each in zip(appends, results, strict=True)}
+        return await self._response(partitions, offsets, first.raft_index, is_duplicate=first.duplicate)
+
+    async def _checked_batches(
+        self, request: ProduceRecordsRequest, topic: Topic, partitions: Sequence[int], call: Call
+    ) -> list[AppendRequest]:
+        now_ms = self._consensus.cluster_time_ms or int(time.time() * 1000)
+        appends = await self._packer.pack(topic, request.records, partitions, now_ms)
+        check_command_size("records", len(appends), sum(len(append.body) for append in appends))
+        for append in appends:
+            if append.needs_contents(call.caller):
+                await append.check_contents(
+                    call.caller, self._raft_group, self._pacer.budget, len(partitions)
+                )
+        return appends
+
+    def _proposal(
+        self, conditions: Sequence[entry_pb2.Operation], appends: Sequence[AppendRequest], call: Call
+    ) -> Proposal:
+        if len(appends) == 1 and not conditions:
+            return appends[0].proposal(self._raft_group, call.owner)
+        operations = [*conditions, *(append.operation(self._raft_group) for append in appends)]
+        bodies = tuple(append.body for append in appends)
+        return proposal_of(self._raft_group, operations, bodies, owner=call.owner)
+
+    async def _response(
+        self,
+        partitions: Sequence[int],
+        base_offsets: Mapping[int, int],
+        raft_index: int,
+        *,
+        is_duplicate: bool,
+    ) -> ProduceRecordsResponse:
+        response = ProduceRecordsResponse(token=token_at(self._machine, raft_index), duplicate=is_duplicate)
+        offsets = dict(base_offsets)
+        add = response.positions.add
+        async with self._pacer.turn(len(partitions) * _POSITION_US):
+            for partition in partitions:
+                add(partition=partition, offset=offsets[partition])
+                offsets[partition] += 1
+                await self._pacer.budget.spend(_POSITION_US)
+        return response
+
+
+def _guards(request: ProduceRecordsRequest, topic: Topic) -> list[entry_pb2.Operation]:
+    if not request.HasField("expected_end_offset"):
+        return []
+    if len(topic.partitions) > 1 and not request.HasField("partition"):
+        problem = f"set `partition` too, because {topic.name} has {len(topic.partitions)} partitions"
+        raise Refusal(Reason.BAD_REQUEST, f"expected_end_offset: {problem}")
+    end = entry_pb2.EndGuard(
+        topic_id=topic.topic_id, partition=request.partition, next_offset=request.expected_end_offset
+    )
+    return [entry_pb2.Operation(guard=entry_pb2.Guard(end=end))]
+
+
+@contextmanager
+def _without_redirects(call: Call) -> Iterator[None]:
+    """Report a leader change as UNAVAILABLE, which gRPC clients retry, unless the caller routes by itself."""
+    try:
+        yield
+    except (NotLeader, Refusal) as error:
+        is_redirect = isinstance(error, NotLeader) or error.refused.reason is Reason.NOT_LEADER
+        if is_redirect and call.may_forward:
+            raise Refusal(Reason.NO_LEADER, "the leader has changed or cannot be reached; retry") from error
+        raise
