@@ -1,4 +1,4 @@
-// As much of gRPC, protobuf and CRC-32C as orders.mjs needs. Integers are read as BigInt: offsets have 64 bits.
+// As much of gRPC and protobuf as orders.mjs needs. Integers are read as BigInt: offsets have 64 bits.
 import http2 from "node:http2";
 
 const [VARINT, FIXED64, BYTES, FIXED32] = [0, 1, 2, 5]; // protobuf's wire types
@@ -38,14 +38,7 @@ export async function* call(server, path, request) {
 // Each of these encodes one field. A message is its fields, one after the other.
 
 export const uint = (number, value) => field(number, VARINT, varint(value));
-export const sint = (number, value) => uint(number, (BigInt(value) << 1n) ^ (BigInt(value) >> 63n));
 export const bytes = (number, value) => field(number, BYTES, varint(Buffer.byteLength(value)), Buffer.from(value));
-
-export function fixed32(number, value) {
-  const content = Buffer.alloc(4);
-  content.writeUInt32LE(value);
-  return field(number, FIXED32, content);
-}
 
 const field = (number, type, ...content) => Buffer.concat([varint(number * 8 + type), ...content]);
 
@@ -68,12 +61,6 @@ export class Message {
 
   all = (number) => this.#fields[number] ?? [];
   uint = (number) => this.all(number).at(-1) ?? 0n;
-  bytes = (number) => this.all(number).at(-1) ?? Buffer.alloc(0);
-
-  /** A repeated integer, packed or not. */
-  uints(number) {
-    return this.all(number).flatMap((each) => (Buffer.isBuffer(each) ? [...new Reader(each).varints()] : each));
-  }
 }
 
 class Reader {
@@ -101,24 +88,10 @@ class Reader {
     }
   }
 
-  *varints() {
-    while (!this.done) yield this.varint();
-  }
-
   take(size) {
     if (size > this.rest.length) throw new Error("the message is cut short");
     const taken = this.rest.subarray(0, size);
     this.rest = this.rest.subarray(size);
     return taken;
   }
-}
-
-/** CRC-32C (Castagnoli). zlib's crc32 uses another polynomial. */
-export function crc32c(buffer) {
-  let crc = ~0;
-  for (const byte of buffer) {
-    crc ^= byte;
-    for (let bit = 0; bit < 8; bit++) crc = (crc >>> 1) ^ (0x82f63b78 & -(crc & 1));
-  }
-  return ~crc >>> 0;
 }

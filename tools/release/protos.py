@@ -11,6 +11,7 @@ from pathlib import Path
 from tools.release.archive import write_archive
 
 DESCRIPTORS = "descriptors.binpb"
+SERVICE_CONFIG = "quorumlog/proto/records_service_config.json"
 
 
 def read_protos(wheel: Path) -> dict[str, bytes]:
@@ -30,10 +31,12 @@ def compile_descriptors(wheel: Path) -> bytes:
 
 
 def build_protos(wheel: Path, version: str, epoch: int) -> Path:
-    """Write an archive with the .proto files, their descriptors and the licence next to the wheel."""
+    """Write an archive with the .proto files, their descriptors, the service config and the licence."""
     with zipfile.ZipFile(wheel) as archive:
         licence = archive.read(f"quorumlog-{version}.dist-info/licenses/LICENSE")
+        config = archive.read(SERVICE_CONFIG)
     files = {**read_protos(wheel), DESCRIPTORS: compile_descriptors(wheel), "LICENSE": licence}
+    files[SERVICE_CONFIG] = config
     top = f"quorumlog-{version}-protos"
     path = wheel.with_name(f"{top}.tar.gz")
     write_archive(path, {f"{top}/{name}": content for name, content in files.items()}, epoch)

@@ -88,8 +88,8 @@ def test_a_program_exchanges_records_with_python(language: str, shell: Shell, fo
         assert lines == ["2 café", f"3 {values[3]}", "4 (null)", *(f"{n} large" for n in range(5, 10))]
 
         with client.producer(compression_type="zstd") as producer:
-            producer.send("mixed", bytes(10_000))
-    assert "offset 10: this example reads only uncompressed" in run("consume", "mixed", "10", exit_code=1)
+            producer.send("mixed", b"z" * 10_000)
+    assert run("consume", "mixed", "10") == f"10 {'z' * 10_000}\n"
     assert "absent" in run("produce", "absent", "value", exit_code=1)
     assert "absent" in run("consume", "absent", "0", exit_code=1)
     assert run("consume", "mixed", "0", exit_code=1, server="127.0.0.1:1")

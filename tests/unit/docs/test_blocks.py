@@ -23,7 +23,6 @@ LANGUAGES = ("python", *SHELL, *READ, *SHOWN)
 NOT_RUN: Mapping[str, int] = {
     "README.md": 2,
     "docs/cli.md": 2,
-    "docs/grpc.md": 1,
     "docs/how-to/backup.md": 3,
     "docs/how-to/compose.md": 3,
     "docs/how-to/hosts.md": 7,  # tests/system/systemd/test_hosts.py runs all of them
