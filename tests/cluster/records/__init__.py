@@ -1,0 +1,1 @@
+"""The Records service, called through generated gRPC stubs."""
