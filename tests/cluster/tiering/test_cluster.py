@@ -14,6 +14,7 @@ from tests.compat.previous.build import CHECKOUT, released_build
 from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.nodes import NodeCluster
 from tests.support.object_store import FaultyRelay
+from tests.support.records import Records, refused
 from tests.support.smalldisk import SmallDisk
 from tests.support.waiting import UNIT_S, eventually
 from tests.system.docs.test_pages import TIERED_STORAGE, run_page
@@ -224,6 +225,25 @@ def test_a_kafka_reader_gets_an_error_for_a_lost_object_and_skips_its_gap(nodes,
             client.repair_object(lost.name, accept_loss=True)
         (gap,) = client.describe_tiering().gaps
         assert value_of(gap.end) in wire.fetch("events", max_wait=60_000, min_bytes=1).records
+
+
+@pytest.mark.sample(4)
+def test_a_records_caller_reads_the_bucket_and_is_told_of_a_gap(nodes, client, seaweed):
+    bucket, leader = fill(client, seaweed), nodes.wait_for_leader()
+    with Records(nodes.address(nodes.followers()[0])) as follower:
+        assert [each.value for each in follower.read("events")] == list(map(value_of, range(COUNT)))
+    for key, _ in seaweed.versions(bucket):
+        if key.endswith(".data"):
+            seaweed.client.delete_object(Bucket=bucket, Key=key)
+    with Records(nodes.address(leader)) as records:
+        for lost in client.describe_tiering().lost:
+            client.repair_object(lost.name, accept_loss=True)
+        (gap,) = client.describe_tiering().gaps
+        with refused("OFFSET_OUT_OF_RANGE", lost_from=gap.first, earliest=gap.end):
+            records.read("events")
+        with refused("OFFSET_OUT_OF_RANGE", lost_from=gap.first, earliest=gap.end):
+            list(records.stream("events"))
+        assert [each.offset for each in records.read("events", offset=gap.end)] == list(range(gap.end, COUNT))
 
 
 @pytest.mark.sample(4)
