@@ -91,4 +91,5 @@ def judge(report: Report, target: Target) -> None:
     assert report.good, f"{report.verdict}\n{report.problems}\nhistory: {report.where}"
     # A round that did nothing would prove nothing.
     assert summary["acknowledged"] > 1000
+    assert any(each.reader == "plaingrpc" and each.runs for each in report.history.reads)
     assert set(target.kinds) <= set(summary["faults"])

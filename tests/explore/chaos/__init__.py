@@ -25,6 +25,7 @@ The parts, from the ground up; those without I/O take randomness and time as arg
     processes.py  a target of local processes; containers.py: of deploy/compose.yaml
     transactional_clients.py   a Kafka producer whose requests are delayed, and readers of its records
     incremental_clients.py     members of a group with Kafka's consumer protocol, which check each other
+    plain_grpc.py a caller of Records, with only a generated stub and the shipped service config
     worker.py     a process of clients
     nemesis.py    does the faults and undoes them
     run.py        a whole run: start, load, faults, heal, read all, judge, report

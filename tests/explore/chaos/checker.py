@@ -353,7 +353,11 @@ def _elections(
             yield Violation("election", f"{sample.node} went from term {terms[sample.node]} to {sample.term}")
         terms[sample.node] = max(terms.get(sample.node, 0), sample.term)
     # A repeat carries the index of its first append, and the term that answered it.
-    acked = [one for one in writes if one.outcome is Outcome.OK and one.raft_index and not one.duplicate]
+    acked = [
+        one
+        for one in writes
+        if one.outcome is Outcome.OK and one.raft_index and one.raft_term and not one.duplicate
+    ]
     by_index: dict[int, set[int]] = defaultdict(set)
     for write in acked:
         by_index[write.raft_index].add(write.raft_term)

@@ -41,7 +41,7 @@ class Write:
     ended_s: float
     outcome: Outcome
     offset: int = -1  # of the first record; acknowledged ones have it, unless librdkafka does not know it
-    raft_index: int = 0  # only native acknowledgements have it, and the term
+    raft_index: int = 0  # Kafka's acknowledgements lack it and the term; those of Records only the term
     raft_term: int = 0  # of the answer: a repeat is answered in a later term than its first append
     duplicate: bool = False
     error: str = ""

@@ -130,6 +130,7 @@ def roles(load: float, *, is_tiered: bool = False) -> list[list[dict[str, Any]]]
             reader("session", "session", writes=True),
             reader("committed", "committed", writes=False),
             reader("linearizable", "linearizable", writes=True),
+            {"role": "plain-grpc", "name": "plaingrpc", "rate": 10 * load},
         ],
         [
             {"role": "keys", "rate": 10 * load},

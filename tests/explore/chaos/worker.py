@@ -26,7 +26,14 @@ import grpc.aio
 from quorumlog.client import AsyncClient
 from quorumlog.client.base.errors import ConnectionFailed, QuorumlogError
 from quorumlog.proto import batch, service_pb2, service_pb2_grpc
-from tests.explore.chaos import compaction, kafka_clients, teams, transaction_checker, transactional_clients
+from tests.explore.chaos import (
+    compaction,
+    kafka_clients,
+    plain_grpc,
+    teams,
+    transaction_checker,
+    transactional_clients,
+)
 from tests.explore.chaos.history import Event, Outcome, Place, Read, Write, runs_of, to_json, value_of
 from tests.explore.chaos.incremental_clients import IncrementalGroup
 from tests.support.tokens import raft_index_of, token_of
@@ -463,6 +470,7 @@ ROLES: dict[str, Callable[[Worker, dict[str, Any]], Awaitable[None]]] = {
     "probe": probe,
     "consume": consume,
     "read": read,
+    "plain-grpc": plain_grpc.work,
     "team": team,
     "tasks": tasks,
     "keys": keys,
