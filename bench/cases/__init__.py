@@ -35,6 +35,7 @@ from bench.cases import (
     queues,
     random_reads,
     reader_memory,
+    records,
     singles,
     tracing,
     writes,
@@ -83,6 +84,7 @@ CASES = (
     Case(("produce-pipelined-1k-lz4",), pipelined.large_lz4),
     Case(("plain-submit", "plain-send", "plain-jobs"), plain.cluster, timeout_s=240),
     Case(("embedded-submit", "embedded-awaited", "embedded-replay"), plain.embedded, timeout_s=240),
+    Case(records.NAMES, records.beside_batches, timeout_s=400, repeat_factor=4),
     Case(("kafka-awaited",), kafka.awaited),
     Case(
         tuple(
