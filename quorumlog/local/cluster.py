@@ -9,10 +9,9 @@ from pathlib import Path
 from quorumlog.client.connection.tls import Tls
 from quorumlog.local.addresses import Addresses
 from quorumlog.local.authority import Authority, make_authority
-from quorumlog.local.process import NodeProcess
+from quorumlog.local.process import STOP_TIMEOUT_S, NodeProcess
 
 START_TIMEOUT_S = 30.0
-STOP_TIMEOUT_S = 15.0
 _NAME = "local"
 _POLL_S = 0.02
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Protocol, TypeVar
 
 from quorumlog.client.admin.describe import NodeStatus
-from quorumlog.client.aio import AsyncClient
+from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.tls import Tls
 
@@ -17,6 +17,7 @@ SETTLED_S = 30.0  # an election takes less than a second if the machine is not b
 _POLL_S = 0.02
 _ATTEMPT_MS = 1_000
 
+Link = tuple[str, ...]  # the node ids of its source and its target
 Statuses = dict[str, NodeStatus]
 _Result = TypeVar("_Result")
 
@@ -73,11 +74,20 @@ class ClusterObserver:
     async def __aexit__(self, *_: object) -> None:
         await self.client.close()
 
-    async def leader(self, timeout_s: float = SETTLED_S) -> NodeStatus:
-        """Return the status of the leader, once a majority of the cluster follows it."""
+    async def formed(self) -> None:
+        """Wait until every node knows the id that a new cluster gets soon after its first election.
+
+        A node that is cut off before that refuses the clients that have learned the id from another.
+        """
+        await self.leader()
+        await connection_of(self.client).cluster_id()
+        await self.caught_up()
+
+    async def leader(self, timeout_s: float = SETTLED_S, cut: Collection[Link] = ()) -> NodeStatus:
+        """Return the status of the leader, once a majority follows it over links that are not `cut`."""
         majority = (len(self._cluster) - len(self.removed)) // 2 + 1
         return await self._until(
-            lambda seen: followed_leader(seen.values(), majority),
+            lambda seen: followed_leader(seen.values(), majority, cut),
             "a majority of the nodes follows one leader",
             timeout_s,
         )
@@ -132,9 +142,18 @@ class ClusterObserver:
             await asyncio.sleep(_POLL_S)
 
 
-def followed_leader(statuses: Collection[NodeStatus], count: int) -> NodeStatus | None:
-    """Return the status of a leader that `count` nodes follow in its term, itself included."""
-    views = [(each.leader_id, each.term) for each in statuses]
+def followed_leader(
+    statuses: Collection[NodeStatus], count: int, cut: Collection[Link] = ()
+) -> NodeStatus | None:
+    """Return the status of a leader that `count` nodes follow in its term, itself included.
+
+    A node does not count if a link to or from its leader is `cut`: it names that leader until a timeout.
+    """
+    views = [
+        (each.leader_id, each.term)
+        for each in statuses
+        if (each.node_id, each.leader_id) not in cut and (each.leader_id, each.node_id) not in cut
+    ]
     leaders = (each for each in statuses if each.role == "leader")
     return next((each for each in leaders if views.count((each.node_id, each.term)) >= count), None)
 

@@ -15,6 +15,7 @@ from quorumlog.local.addresses import Addresses
 from quorumlog.proto.child import python_child
 from quorumlog.proto.extras import require
 
+STOP_TIMEOUT_S = 15.0
 _LOG_LINES_SHOWN = 15
 _READY = b'{"node_id": '  # the prefix of the line that a node prints once it is serving
 

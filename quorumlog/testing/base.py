@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from quorumlog.client import AsyncClient, Client, QuorumlogError, Tls, Unavailable, UnknownTopic
 from quorumlog.client.base.loop_thread import LoopThread
-from quorumlog.local.observer import SETTLED_S, ClusterObserver, Nodes
+from quorumlog.local.observer import SETTLED_S, ClusterObserver, Link, Nodes
 
 _Result = TypeVar("_Result")
 
@@ -26,6 +26,7 @@ class Cluster(ABC):
     def __init__(self) -> None:
         self._thread = LoopThread()  # its own: a test that blocks its event loop must not stop the relay
         self._observer: ClusterObserver | None = None
+        self._cut: set[Link] = set()  # changed in place, so that a wait in progress sees it
         self._clients: list[Client] = []
         self._topics: list[str] = []
         self._numbers = itertools.count(1)
@@ -88,11 +89,11 @@ class Cluster(ABC):
     # Waiting.
 
     async def leader(self, timeout_s: float = SETTLED_S) -> str:
-        """Wait until a majority follows one leader, and return its node id."""
+        """Wait until a majority follows one leader and is not cut off from it; return its node id."""
         return await self._awaited(self._leader(timeout_s))
 
     def wait_leader(self, timeout_s: float = SETTLED_S) -> str:
-        """Block until a majority follows one leader, and return its node id."""
+        """Block until a majority follows one leader and is not cut off from it; return its node id."""
         return self._thread.run(self._leader(timeout_s))
 
     async def caught_up(self, timeout_s: float = SETTLED_S) -> None:
@@ -111,11 +112,11 @@ class Cluster(ABC):
                 f"unknown nodes: {', '.join(sorted(unknown))}; expected {', '.join(self.node_ids)}"
             )
 
-    def _links_of(self, node_id: str) -> list[tuple[str, ...]]:
+    def _links_of(self, node_id: str) -> list[Link]:
         self._check_nodes(node_id)
         return [link for link in itertools.permutations(self.node_ids, 2) if node_id in link]
 
-    def _links_between(self, groups: Iterable[Iterable[str]]) -> list[tuple[str, ...]]:
+    def _links_between(self, groups: Iterable[Iterable[str]]) -> list[Link]:
         sides = [set(group) for group in groups]
         named = set().union(*sides)
         self._check_nodes(*named)
@@ -123,6 +124,10 @@ class Cluster(ABC):
         return [
             (one, other) for side in sides for one in side for other in self.node_ids if other not in side
         ]
+
+    def _cut_only(self, links: Sequence[Link]) -> None:
+        self._cut.update(links)  # first, so that a link that stays cut never seems intact
+        self._cut.intersection_update(links)
 
     async def _awaited(self, coroutine: Coroutine[Any, Any, _Result]) -> _Result:
         return await asyncio.wrap_future(self._thread.begin(coroutine))
@@ -132,7 +137,7 @@ class Cluster(ABC):
         return self._observer
 
     async def _leader(self, timeout_s: float) -> str:
-        return (await self._observing().leader(timeout_s)).node_id
+        return (await self._observing().leader(timeout_s, self._cut)).node_id
 
     async def _caught_up(self, timeout_s: float) -> None:
         await self._observing().caught_up(timeout_s)

@@ -13,8 +13,9 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from quorumlog.local.addresses import free_addresses, with_kafka
-from quorumlog.local.cluster import STOP_TIMEOUT_S, ProcessCluster
-from quorumlog.local.process import NodeEnded
+from quorumlog.local.cluster import ProcessCluster
+from quorumlog.local.observer import Link
+from quorumlog.local.process import STOP_TIMEOUT_S, NodeEnded
 from quorumlog.testing.base import Cluster
 from quorumlog.testing.disk import DiskFaults
 from quorumlog.testing.relay import Relay
@@ -80,7 +81,7 @@ class LocalCluster(Cluster):
         try:
             self._check_settings()
             self._begin()
-            self.wait_leader()
+            self._thread.run(self._observing().formed())
         except BaseException:
             self._end()
             raise
@@ -135,18 +136,19 @@ class LocalCluster(Cluster):
         Nodes that are in none of the groups form one more group. This call clears earlier network faults.
         """
         links = self._links_between(groups)
+        self._cut_only(links)
         self._obey({"heal": True, "links": links, "shape": {"hold": True}})
 
     def isolate(self, node_id: str) -> None:
         """Cut a node off from its peers until heal(). Clients still reach it."""
-        self._obey({"links": self._links_of(node_id), "shape": {"hold": True}})
+        self._block(self._links_of(node_id))
 
     def block_link(self, source: str, target: str) -> None:
         """Block the traffic from `source` to `target` until heal(), but not the opposite direction."""
         self._check_nodes(source, target)
         if source == target:
             raise ValueError(f"source and target must be different nodes, got {target} for both")
-        self._obey({"links": [(source, target)], "shape": {"hold": True}})
+        self._block([(source, target)])
 
     def slow_link(self, node_id: str, delay_s: float = 0.0, *, bytes_per_s: float = math.inf) -> None:
         """Add latency to a node's links with its peers, or limit their bandwidth, until heal().
@@ -163,7 +165,7 @@ class LocalCluster(Cluster):
 
     def heal(self) -> None:
         """Undo all network faults."""
-        self._obey({"heal": True})
+        self.partition()
 
     def fill_disk(self, node_id: str) -> None:
         """Simulate a full disk on a node until repair_disk(), without using any real disk space."""
@@ -238,6 +240,10 @@ class LocalCluster(Cluster):
                 self._nodes = self._new_nodes()
             else:
                 return
+
+    def _block(self, links: list[Link]) -> None:
+        self._cut.update(links)
+        self._obey({"links": links, "shape": {"hold": True}})
 
     def _obey(self, command: dict[str, Any]) -> None:
         assert self._relay is not None, "the cluster is not running: use it in a `with` block"

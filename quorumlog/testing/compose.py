@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any, Final, NoReturn, Self
 
 from quorumlog.local.addresses import free_ports
-from quorumlog.local.cluster import STOP_TIMEOUT_S
 from quorumlog.local.observer import SETTLED_S
+from quorumlog.local.process import STOP_TIMEOUT_S
 from quorumlog.proto.extras import require
 from quorumlog.testing.base import Cluster
 
@@ -84,7 +84,6 @@ class ComposeCluster(Cluster):
         self._variables |= {"QUORUMLOG_IMAGE": image, **(variables or {})}
         self._nodes = NodeContainers()
         self._engine: Any = None
-        self._cut: set[tuple[str, ...]] = set()  # links
         self._routes: dict[str, list[str]] = {}  # by node id, if they are known
         self._ending = ExitStack()
         super().__init__()
@@ -98,6 +97,8 @@ class ComposeCluster(Cluster):
             self._nodes = NodeContainers.of(self._engine, self.project)
             self._routes = {node_id: [] for node_id in self.node_ids if self._is_own}
             self._repair()
+            if self._is_own:
+                self._thread.run(self._observing().formed())
         except BaseException:
             self._end()
             raise
@@ -160,7 +161,7 @@ class ComposeCluster(Cluster):
 
         Nodes that are in none of the groups form one more group. This call clears earlier network faults.
         """
-        self._cut = set(self._links_between(groups))
+        self._cut_only(self._links_between(groups))
         self._route()
 
     def isolate(self, node_id: str) -> None:

@@ -281,6 +281,17 @@ def test_the_how_to_passes_on_an_existing_project_and_leaves_it_healed(
 
 
 @pytest.mark.sample(2)
+@pytest.mark.parametrize("cut", ["isolate", "partition"])
+def test_a_leader_that_is_cut_off_is_never_returned(nodes: Project, cut: str) -> None:
+    old = nodes.wait_leader()
+    if cut == "isolate":
+        nodes.isolate(old)
+    else:
+        nodes.partition({old})
+    assert nodes.wait_leader() != old
+
+
+@pytest.mark.sample(2)
 def test_a_partition_outlasts_a_restart_and_a_pause(nodes: Project) -> None:
     topic, old = nodes.topic(), nodes.wait_leader()
     nodes.pause(old)

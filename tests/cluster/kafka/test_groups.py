@@ -432,7 +432,7 @@ def test_a_group_continues_without_a_rebalance_when_its_leader_is_cut_off(three,
     three.until(lambda: sum(len(each.read) for each in members) >= 20, "the members read")
     before, old = [(each.partitions, each.assignments) for each in members], cluster.wait_leader()
     cluster.pause(old) if fault == "pause" else cluster.partition([old])
-    eventually(lambda: cluster.wait_leader() != old, "another node leads")
+    assert cluster.wait_leader() != old
     if fault == "pause":  # a client gives up a silent connection only after its own long timeouts
         cluster.resume(old)
     three.produce(1)

@@ -79,6 +79,44 @@ def test_a_leader_that_is_cut_off_acknowledges_nothing(cluster: LocalCluster) ->
     assert place.offset == 0
 
 
+def block_links(cluster: LocalCluster, node: str, *directions: str) -> None:
+    for peer, direction in zip(sorted(set(cluster.node_ids) - {node}), directions, strict=False):
+        cluster.block_link(*{"out": (node, peer), "in": (peer, node)}[direction])
+
+
+CUTS = {
+    "isolate": LocalCluster.isolate,
+    "partition": lambda cluster, node: cluster.partition({node}),
+    "outgoing": lambda cluster, node: block_links(cluster, node, "out", "out"),
+    "incoming": lambda cluster, node: block_links(cluster, node, "in", "in"),
+    "one of each": lambda cluster, node: block_links(cluster, node, "in", "out"),
+}
+
+
+@pytest.mark.parametrize("cut", CUTS)
+async def test_the_waits_never_return_a_leader_that_is_cut_off(cluster: LocalCluster, cut: str) -> None:
+    old = cluster.wait_leader()
+    CUTS[cut](cluster, old)
+    assert old not in await asyncio.gather(cluster.leader(), asyncio.to_thread(cluster.wait_leader))
+    cluster.topic()
+
+
+def test_a_leader_needs_intact_links_to_a_majority(cluster: LocalCluster) -> None:
+    block_links(cluster, cluster.wait_leader(), "out")
+    cluster.wait_leader()
+    cluster.partition({"n1"}, {"n2"})
+    with pytest.raises(TimeoutError):
+        cluster.wait_leader(timeout_s=0.1)
+
+
+def test_a_follower_that_is_cut_off_right_after_the_start_serves_reads(tmp_path: Path) -> None:
+    with LocalCluster(tmp_path) as cluster:
+        topic = cluster.topic()
+        follower = a_follower(cluster)
+        cluster.isolate(follower)
+        assert read(cluster, topic, follower) == []
+
+
 def test_a_paused_leader_is_replaced(cluster: LocalCluster) -> None:
     topic = cluster.topic()
     leader = cluster.wait_leader()
