@@ -41,6 +41,12 @@ def pytest_configure(config: pytest.Config) -> None:
             raise pytest.UsageError(str(error)) from None
 
 
+def _require(extra: str) -> None:
+    from quorumlog.proto.extras import require
+
+    require(extra, "testing on local processes")
+
+
 @pytest.fixture
 def quorumlog_embedded(tmp_path: Path) -> Iterator[EmbeddedLog]:
     """An empty log in the test's process: quorumlog.open() on a new directory for each test."""
@@ -52,6 +58,7 @@ def quorumlog_embedded(tmp_path: Path) -> Iterator[EmbeddedLog]:
 
 @pytest.fixture(scope="session")
 def _quorumlog_processes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    _require("server")
     from quorumlog.testing.cluster import LocalCluster
 
     with LocalCluster(tmp_path_factory.mktemp("quorumlog-cluster")) as cluster:
@@ -91,6 +98,7 @@ def quorumlog_cluster(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
 
 @pytest.fixture(scope="session")
 def _quorumlog_kafka_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
+    _require("kafka")
     from quorumlog.testing.kafka import KafkaCluster
 
     with KafkaCluster(tmp_path_factory.mktemp("quorumlog-kafka"), 1) as cluster:
@@ -99,6 +107,7 @@ def _quorumlog_kafka_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 
 @pytest.fixture(scope="session")
 def _quorumlog_kafka_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
+    _require("kafka")
     from quorumlog.testing.kafka import KafkaCluster
 
     with KafkaCluster(tmp_path_factory.mktemp("quorumlog-kafka-cluster")) as cluster:

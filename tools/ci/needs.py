@@ -104,6 +104,8 @@ class Installer:
             return self._conda.submit(_install_python, version, TOP / f".venv-{version}", "dev", "sqlalchemy")
         if name == "venv":
             return self._conda.submit(_install_python, _OLDEST_PYTHON, TOP / ".venv", "dev,integration")
+        if name == "uv":
+            return self._conda.submit(_provide_uv)
         if name == "compose-plugin":
             return self._conda.submit(_install_compose_plugin)
         return self._apt.submit({"base-image": _make_base_image, "history": _fetch_history}[name])
@@ -175,6 +177,11 @@ def _uv() -> Path:
         _run(sys.executable, "tools/make_venv.py", venv)
     _run(venv / "bin" / "pip", "install", "--constraint", CONSTRAINTS, "uv")
     return venv / "bin" / "uv"
+
+
+def _provide_uv() -> Provided:
+    """Not on the path: its directory also has a Python."""
+    return Provided(variables=(("UV", str(_uv())), ("UV_CONSTRAINT", str(CONSTRAINTS))))
 
 
 def _install_python(version: str, venv: Path, extras: str, *packages: str) -> Provided:

@@ -108,7 +108,7 @@ def _python(name: str, version: str, folders: str, tiers: str) -> Step:
 
 
 def _cluster(name: str, tier: str) -> Step:
-    needs = *_COMPILER, *_DOCKER, *_GO, "protobuf-compiler", "grpcurl", "history", "kcat", "seaweedfs"
+    needs = *_COMPILER, *_DOCKER, *_GO, "protobuf-compiler", "grpcurl", "history", "kcat", "seaweedfs", "uv"
     pinned = (("PIP_CONSTRAINT", str(CONSTRAINTS)),)  # for the image
     return _pytest(name, "cluster", tier, *needs, workers="3", variables=pinned)
 

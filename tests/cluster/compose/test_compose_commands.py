@@ -19,7 +19,9 @@ import yaml
 
 from quorumlog import Client
 from tests.support.compose import DEPLOY, NODES, ensure_base
+from tests.support.docs.pages import DOCS, blocks
 from tests.support.nodes import free_ports
+from tests.support.wheel import Environment, build_wheel
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -96,6 +98,33 @@ def check_readme(image: str, compose: list[str], clone: Path, **variables: str) 
 
 def test_the_readme_fails_over(compose_v2: list[str], image: str, clone: Path) -> None:
     check_readme(image, compose_v2, clone)
+
+
+def test_the_readme_test_needs_only_the_docker_extra(image: str, tmp_path: Path) -> None:
+    wheel = build_wheel(tmp_path / "dist")
+    alone = Environment(tmp_path, f"{wheel}[docker]", "pytest")
+    (test,) = (each for each in blocks(TOP / "README.md") if "quorumlog_cluster" in each.text)
+    (tmp_path / "test_readme.py").write_text(test.text)
+    alone.output("pytest", "--quorumlog-compose", f"--quorumlog-image={image}")
+    assert "quorumlog[server]" in alone.run("pytest", "--tb=line").stdout  # for local processes
+
+
+def test_one_line_starts_a_single_node(image: str, tmp_path: Path) -> None:
+    page = DOCS / "how-to" / "compose.md"
+    (lines,) = (each.text for each in blocks(page) if each.text.startswith("docker run"))
+    (port,) = free_ports(1)
+    name = f"quorumlog-test-{uuid.uuid4().hex[:8]}"
+    lines = lines.replace("quorumlog:latest", image).replace("quorumlog-ci", name)
+    lines = re.sub(r"(localhost|127\.0\.0\.1):9650", rf"\1:{port}", lines)
+    try:
+        run(["bash", "-ec", lines], tmp_path)
+        with Client(f"localhost:{port}") as client, client.producer() as producer:
+            assert client.status().node("n1").client_address == f"localhost:{port}"
+            client.create_topic("orders")
+            producer.send("orders", b"espresso")
+            assert client.consumer("orders", group="bar").getone().value == b"espresso"
+    finally:
+        run(["docker", "rm", "--force", "--volumes", name], tmp_path)
 
 
 @pytest.mark.long

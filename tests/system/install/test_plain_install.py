@@ -3,18 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
-import sys
-import venv
 from importlib.metadata import version
-from pathlib import Path
 
 import pytest
 
 from quorumlog.client import Client
 from tests.conftest import StartCluster
-from tests.support.wheel import build_wheel
+from tests.support.wheel import Environment, build_wheel
 from tests.unit.project.test_dependencies import MEGABYTES_MAX, PACKAGES_MAX
 
 pytestmark = pytest.mark.timeout(600)
@@ -43,33 +38,11 @@ with quorumlog.client.Client(sys.argv[1]) as client:
 """
 
 
-class Environment:
-    """A virtual environment, and a directory to run its programs in."""
-
-    def __init__(self, directory: Path) -> None:
-        self._programs = directory / "venv" / "bin"
-        self._directory = directory
-        venv.create(directory / "venv", symlinks=True)
-        pip = [sys.executable, "-m", "pip", "--python", self._programs / "python", "install", "--quiet"]
-        subprocess.run([*pip, build_wheel(directory / "dist")], check=True)
-
-    def run(self, program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Run one of its programs to its end."""
-        kept = {name: value for name, value in os.environ.items() if not name.startswith("QUORUMLOG_")}
-        command = [self._programs / program, *arguments]
-        return subprocess.run(command, cwd=self._directory, env=kept, capture_output=True, text=True)
-
-    def python(self, code: str, *arguments: str) -> str:
-        """Run a program that has to succeed, and return what it prints."""
-        ended = self.run("python", "-c", code, *arguments)
-        assert ended.returncode == 0, ended.stderr
-        return ended.stdout.strip()
-
-
 @pytest.fixture(scope="module")
 def plain(tmp_path_factory: pytest.TempPathFactory) -> Environment:
     """What `pip install quorumlog` gives."""
-    return Environment(tmp_path_factory.mktemp("plain"))
+    directory = tmp_path_factory.mktemp("plain")
+    return Environment(directory, str(build_wheel(directory / "dist")))
 
 
 def test_it_is_small(plain: Environment) -> None:

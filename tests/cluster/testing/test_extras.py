@@ -1,0 +1,92 @@
+"""Each extra, installed alone from the wheel, runs the first command that the docs give for it."""
+
+from __future__ import annotations
+
+import os
+import re
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+import yaml
+
+from quorumlog.testing.cluster import LocalCluster
+from tests.support.docs.pages import DOCS, TOP, blocks
+from tests.support.nodes import usual_ports
+from tests.support.object_store import Seaweed
+from tests.support.otlp import receiving
+from tests.support.wheel import Environment, build_wheel
+
+pytestmark = pytest.mark.timeout(1200)
+
+# Their commands need a checkout. CI installs them together, and runs in that environment.
+FOR_DEVELOPERS = {"bench", "dev", "docs", "integration", "kubernetes"}
+# It tests `docker`. Here, one more pytest worker would have to build the image.
+WITH_THE_IMAGE = TOP / "tests" / "cluster" / "compose" / "test_compose_commands.py"
+
+
+@pytest.mark.quick
+def test_each_extra_has_a_test_and_a_row_in_the_docs() -> None:
+    project = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]
+    extras = project["optional-dependencies"].keys() - FOR_DEVELOPERS
+    tests = Path(__file__).read_text() + WITH_THE_IMAGE.read_text()
+    assert set(re.findall(r'"{wheel}\[(\w+)]"', tests)) == extras
+    page = (DOCS / "dependencies.md").read_text()
+    assert set(re.findall(r'(?m)^\| `pip install "quorumlog\[(\w+)]"`', page)) == extras
+
+
+@pytest.fixture(scope="module")
+def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return build_wheel(tmp_path_factory.mktemp("dist"))
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with LocalCluster(tmp_path_factory.mktemp("node"), 1) as cluster:
+        cluster.topic()
+        yield cluster.servers
+
+
+def test_server(wheel: Path, tmp_path: Path) -> None:
+    alone = Environment(tmp_path, f"{wheel}[server]")
+    with usual_ports():
+        alone.output("quorumlog", "local", "--once", f"--input={__file__}")
+
+
+def test_kafka(wheel: Path, tmp_path: Path) -> None:
+    alone = Environment(tmp_path, f"{wheel}[kafka]")
+    with usual_ports():
+        alone.output("quorumlog", "local", "--kafka", "--once", f"--input={__file__}")
+
+
+def test_compression(wheel: Path, servers: str, tmp_path: Path) -> None:
+    alone = Environment(tmp_path, f"{wheel}[compression]")
+    value = "espresso" * 100
+    alone.output("quorumlog", "topic", "create", "packed", "-s", servers)
+    for codec in ("lz4", "zstd"):
+        alone.output("quorumlog", "produce", "packed", value, "-z", codec, "-s", servers)
+    assert alone.output("quorumlog", "consume", "packed", "--exit", "-s", servers).split() == [value, value]
+
+
+def test_cli(wheel: Path, servers: str, tmp_path: Path) -> None:
+    alone = Environment(tmp_path, f"{wheel}[cli]")
+    assert "n1" in alone.output("quorumlog", "cluster", "top", "--iterations=1", "-s", servers)
+    assert isinstance(yaml.safe_load(alone.output("quorumlog", "version", "-o", "yaml")), dict)
+
+
+def test_s3(wheel: Path, servers: str, seaweed: Seaweed, tmp_path: Path) -> None:
+    alone = Environment(tmp_path, f"{wheel}[s3]")
+    bucket = seaweed.new_bucket()
+    with seaweed.in_environment():
+        alone.output("quorumlog", "backup", "create", f"s3://{bucket}/backups", "-s", servers)
+    assert seaweed.versions(bucket)
+
+
+def test_otel(wheel: Path, servers: str, tmp_path: Path) -> None:
+    alone = Environment(tmp_path, f"{wheel}[otel]")
+    (shop,) = (each for each in blocks(DOCS / "how-to" / "trace.md") if each.argument == "shop.py")
+    with receiving() as receiver, patch.dict(os.environ, receiver.environment):
+        alone.python(shop.text.replace("127.0.0.1:9650", servers))
+        receiver.wait_for("send orders")
