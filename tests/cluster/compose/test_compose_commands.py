@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 import uuid
+from base64 import b64decode
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -80,18 +81,29 @@ def base_with_pip(docker_engine: docker.DockerClient, clone: Path, tmp_path: Pat
 
 
 def check_readme(image: str, compose: list[str], clone: Path, **variables: str) -> None:
-    """Run the lines unchanged. Only variables differ: the project's name, its ports and its image."""
-    (lines,) = re.findall(r"```sh\n(docker compose up.*?)```", (clone / "README.md").read_text(), re.DOTALL)
-    script = f'docker() {{ shift; command {shlex.join(compose)} "$@"; }}\n{lines}'
+    """Run the blocks in their order. Only the project's name, its ports and its image differ."""
+    if shutil.which("grpcurl") is None:
+        pytest.skip("needs grpcurl")
     names = set(re.findall(r"\$\{(\w+PORT_N\d)", (DEPLOY / "compose.yaml").read_text()))
     variables |= dict(zip(names, map(str, free_ports(len(names))), strict=True))
     variables |= {"COMPOSE_PROJECT_NAME": f"quorumlog-test-{uuid.uuid4().hex[:8]}", "QUORUMLOG_IMAGE": image}
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+
+    def block(start: str) -> str:
+        (text,) = (each.text for each in blocks(clone / "README.md") if each.text.startswith(start))
+        for node, port in {"N1": 9650, "N2": 9660, "N3": 9670}.items():
+            text = text.replace(f":{port}", f":{variables[f'QUORUMLOG_PORT_{node}']}")
+        return text
+
+    script = f'docker() {{ shift; command {shlex.join(compose)} "$@"; }}\n{block("docker compose up")}'
     try:
         assert run(["bash", "-ec", script], clone, **variables).splitlines()[-1] == "espresso"
+        _, read = (json.loads(run(shlex.split(line), clone)) for line in block("grpcurl").splitlines())
+        assert [b64decode(each["value"]) for each in read["records"]] == [b"espresso", b"milk"]
+        assert "one espresso" in run([sys.executable, "-c", block("from quorumlog")], TOP)
+        assert "one espresso" in run(["bash", "-ec", block("export")], clone, PATH=path)
         running = run([*compose, "ps", "--services", "--status=running"], clone, **variables)
         assert running.split() == ["n2", "n3"]
-        with Client(f"localhost:{variables['QUORUMLOG_PORT_N3']}") as client:
-            assert client.status().leader_id == "n2"
     finally:
         run([*compose, "down", "--volumes"], clone, **variables)
 

@@ -21,7 +21,7 @@ LANGUAGES = ("python", *SHELL, *READ, *SHOWN)
 
 # Blocks that are not run, by page; each says why. Keep them few.
 NOT_RUN: Mapping[str, int] = {
-    "README.md": 2,
+    "README.md": 3,
     "docs/cli.md": 2,
     "docs/how-to/backup.md": 3,
     "docs/how-to/compose.md": 4,
