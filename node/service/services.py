@@ -28,7 +28,6 @@ from quorumlog.node.service.group.session import GroupStreams
 from quorumlog.node.service.keys import KeyService
 from quorumlog.node.service.per_node import DiagnosisService, SegmentChecksums, SnapshotExport
 from quorumlog.node.service.records.consume import RecordConsumeService
-from quorumlog.node.service.records.pacing import Pacer
 from quorumlog.node.service.records.produce import RecordProduceService
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.node.service.settings import QuotaService, SettingsService
@@ -110,8 +109,7 @@ class Services:
         self.queues = QueueInspection(raft_group, group_manager.queues, router)
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
         self.fetch = FetchService(raft_group, throttle)
-        pacer = Pacer()
-        self._records = RecordProduceService(raft_group, router, config.limits, throttle, self.produce, pacer)
+        self._records = RecordProduceService(raft_group, router, config.limits, throttle, self.produce)
         self.cleaner = Cleaner(raft_group, config)
         self.topics = TopicService(
             raft_group, router, self.cleaner, is_auditing=config.audit_topic_bytes is not None
@@ -137,7 +135,7 @@ class Services:
             *(self.produce, self.produce_streams, self.fetch, self.topics, keys),
             *(self.groups, self.group_streams, self.queues),
             self._records,
-            RecordConsumeService(raft_group, self.fetch, throttle, pacer),
+            RecordConsumeService(raft_group, self.fetch, throttle),
             ProducerService(raft_group, router),
             TransactService(raft_group, router, config.limits, throttle),
             ClusterService(

@@ -13,7 +13,6 @@ from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.service.authorization import is_restricted_in, require_job_topics, require_topic
 from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.node.service.fetch import MAX_WAIT_S, STALE_STREAM_S, FetchService
-from quorumlog.node.service.records.pacing import Pacer
 from quorumlog.node.service.records.unpacking import Page, Unpacker
 from quorumlog.node.service.throttle import READING, Throttle
 from quorumlog.proto import service_pb2
@@ -40,15 +39,13 @@ class _Cursor:
 class RecordConsumeService:
     """Serves the records of a partition from this node's state."""
 
-    def __init__(
-        self, raft_group: RaftGroup, fetches: FetchService, throttle: Throttle, pacer: Pacer
-    ) -> None:
+    def __init__(self, raft_group: RaftGroup, fetches: FetchService, throttle: Throttle) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._reader = raft_group.reader
         self._fetches = fetches
         self._throttle = throttle
-        self._unpacker = Unpacker(pacer, raft_group.executor)
+        self._unpacker = Unpacker(raft_group.executor)
 
     @handles(Method.RECORDS_CONSUME)
     async def consume(self, raw: bytes, call: Call) -> bytes:

@@ -59,7 +59,6 @@ class RecordProduceService:
         limits: Limits,
         throttle: Throttle,
         batches: ProduceService,
-        pacer: Pacer,
     ) -> None:
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
@@ -68,8 +67,8 @@ class RecordProduceService:
         self._throttle = throttle
         self._batches = batches
         self._producers = ProducerService(raft_group, router)
-        self._pacer = pacer
-        self._packer = Packer(limits, pacer.budget, raft_group.executor)
+        self._pacer = Pacer()
+        self._packer = Packer(limits, self._pacer.budget, raft_group.executor)
         self._request_numbers = itertools.count()  # spread the records without a key
         self._idle_streams: set[asyncio.Timeout] = set()
         self._is_stopping = False

@@ -47,9 +47,9 @@ class Page:
 class Unpacker:
     """Converts batches to records, in slices."""
 
-    def __init__(self, pacer: Pacer, executor: Executor) -> None:
-        self._pacer = pacer
-        self._budget = pacer.budget
+    def __init__(self, executor: Executor) -> None:
+        self._pacer = Pacer()
+        self._budget = self._pacer.budget
         self._executor = executor
         # The last batch that was parsed: a reader with small pages, and other readers, need it again.
         self._cached: tuple[BatchRow, bytes, ParsedBatch] | None = None
