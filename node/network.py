@@ -14,7 +14,7 @@ from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.logins import Logins
-from quorumlog.node.service.external import ExternalView
+from quorumlog.node.service.external import ExternalView, LoginView
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.node.wire.listener import WireListener
@@ -74,7 +74,7 @@ class Network:
             self._wire = WireListener(config, runner, budget, statuses, self._grants, self.certificates, view)
             listeners.append(self._wire)
         if self._login is not None:
-            grpc_listener.add_to(self._login.port)
+            grpc_listener.add_to(self._login.port, LoginView(raft_group.consensus))
             statuses.login_address = str(self._login.port.address)
             if self._wire is not None:
                 self._wire.logins = self._login.logins

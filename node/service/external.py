@@ -1,4 +1,4 @@
-"""What a node tells the clients of its external ports, who cannot reach the cluster's own addresses.
+"""What a node tells the clients of its external and login ports, who cannot use its own addresses.
 
 Responses are rewritten as they leave, because the leader does not know the port of a relayed call.
 The texts of errors are not rewritten, so they name nodes by their ids.
@@ -78,6 +78,22 @@ class ExternalView:
             if kafka := [each for each in node.kafka_addresses if each.rpartition(":")[0] == host]:
                 node.kafka_addresses[:] = kafka
         return status.SerializeToString()
+
+
+class LoginView(ExternalView):
+    """Adds the leader's login address to errors. Client addresses stay, because released clients map them."""
+
+    def address(self, node_id: str, advertised: str) -> str:
+        return advertised
+
+    def _redirect(self, metadata: MutableMapping[str, str]) -> None:
+        if "leader_address" in metadata:
+            listeners = self._consensus.listeners_of(metadata.get("leader_id", ""))
+            if "login" in listeners:
+                metadata["leader_login_address"] = listeners["login"]
+
+    def _status(self, raw: bytes) -> bytes:
+        return raw
 
 
 class _RewritingCall:

@@ -7,13 +7,16 @@ import json
 import zipfile
 from pathlib import Path
 
+import grpc
 import pytest
 
 from quorumlog.client import Client, Tls
 from quorumlog.command.main import main
 from quorumlog.proto.login.authorization import basic
+from quorumlog.proto.records_pb2_grpc import RecordsStub
 from tests.support.certificates import TestAuthority
 from tests.support.nodes import NodeCluster, free_ports
+from tests.support.records import refused, write
 from tests.support.waiting import eventually
 
 PASSWORD, WRONG, RECORD = "correct-horse-battery", "wrong-horse-battery", "a-confidential-record"
@@ -44,6 +47,20 @@ class Shell:
         return self(line)
 
 
+def check_plain_grpc(cluster, logins, authority):
+    """A follower's login port forwards a write, or names the leader's login port."""
+    leader, (follower, _) = cluster.wait_for_leader(), cluster.followers()
+    cluster.wait_until_applied(cluster.status(leader).commit_index)
+    login, request = ("authorization", basic("alice", PASSWORD)), write("", open_producer=True)
+    trusted = grpc.ssl_channel_credentials(Path(authority).read_bytes())
+    with grpc.secure_channel(logins[follower], trusted) as channel:
+        assert RecordsStub(channel).Produce(request, metadata=[login]).producer_id
+        with refused(
+            "NOT_LEADER", leader_address=cluster.address(leader), leader_login_address=logins[leader]
+        ):
+            RecordsStub(channel).Produce(request, metadata=[login, ("x-no-forward", "1")])
+
+
 @pytest.mark.sample(2)
 def test_users_work_on_every_node_and_leave_no_secret_behind(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
@@ -67,6 +84,7 @@ def test_users_work_on_every_node_and_leave_no_secret_behind(
         Path("token").write_text(token + "\n")
         run("topic create orders")
         run("grant add * admin,produce,consume")
+        check_plain_grpc(cluster, dict(zip(cluster.node_ids, logins, strict=True)), tls.ca)
         run(f"profile create robot -s {logins[0]} --ca {tls.ca} --token-file token")
         for login in logins:
             monkeypatch.setenv("QUORUMLOG_PASSWORD", PASSWORD)
