@@ -35,6 +35,7 @@ BEYOND_AN_ENTRY = 17 * MIB
 TIMEOUT_S = 20 * UNIT_S
 WAITING_S = 0.5  # a valid request may ask to wait, or for thousands of commits; it is then given up
 TOPIC = "fields"
+ENDLESS = Method.RECORDS_CONSUME_STREAM  # its first response is its outcome
 
 _numbers = itertools.count()
 
@@ -141,7 +142,8 @@ async def over_grpc(address, method, messages, timeout_s):
         call = channel.stream_stream(method)(iter(messages), timeout=timeout_s)
         with suppress(grpc.aio.AioRpcError):
             while isinstance(await call.read(), bytes):
-                pass
+                if method is ENDLESS:
+                    return "OK", ""
         code, details = await call.code(), await call.details()
         if code in (grpc.StatusCode.OK, grpc.StatusCode.DEADLINE_EXCEEDED):
             return code.name, details
@@ -160,7 +162,8 @@ async def over_wire(address, method, messages, timeout_s):
             wire.send(Kind.OPEN if method.is_stream else Kind.CALL, 1, header + messages[0])
         async with asyncio.timeout(timeout_s):
             while (frame := await wire.read()).kind not in (Kind.RESPONSE, Kind.END, Kind.REFUSED):
-                pass
+                if method is ENDLESS and frame.kind == Kind.MESSAGE:
+                    break
     except TimeoutError:
         return "DEADLINE_EXCEEDED", ""
     finally:
