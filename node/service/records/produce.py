@@ -23,7 +23,7 @@ from quorumlog.node.service.appending.produce import ProduceService
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import check_command_size
 from quorumlog.node.service.authorization import require_topic
-from quorumlog.node.service.call import Call, StreamCall, WriteRouter, handles, parse
+from quorumlog.node.service.call import Call, StreamCall, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.records.pacing import Pacer
 from quorumlog.node.service.records.packing import Packer
 from quorumlog.node.service.records.sequencing import SequencedRequest, producer_id_of, topic_deleted
@@ -43,6 +43,7 @@ from quorumlog.storage.errors import StorageError
 _RECORD_US: Final = 20  # to convert a record that has a batch of its own
 _BYTES_PER_US: Final = 8  # to convert a request that consists of keys or headers
 _POSITION_US: Final = 1
+_BUSY_PAUSE_S: Final = 0.5  # each attempt sends the whole request again
 _UNSAFE_RETRY: Final = (
     "an earlier attempt of this call failed, and may have been stored; "
     "set producer_id and sequence to make gRPC's retries safe"
@@ -65,6 +66,7 @@ class RecordProduceService:
         self._machine = raft_group.machine
         self._router = router
         self._throttle = throttle
+        self._timeout_s = limits.produce_timeout_s
         self._batches = batches
         self._producers = ProducerService(raft_group, router)
         self._pacer = Pacer()
@@ -102,14 +104,26 @@ class RecordProduceService:
     @handles(Method.RECORDS_PRODUCE_STREAM)
     async def produce_stream(self, _raw: bytes, call: StreamCall) -> None:
         """Serve a stream's requests in turn. If they overlapped, one could be stored after a failed one."""
-        connect_s = call.time_left_s(self._raft_group.leader_wait_s)
+        await call.accept()
         with _without_redirects(call):
-            if await self._router.relay(Method.RECORDS_PRODUCE_STREAM, call, connect_s):
-                return
-            await call.accept()
             while (raw := await self._next_request(call)) is not None:
-                apply = partial(self._apply, raw, call)
-                await call.write(await self._router.submit(Method.RECORDS_PRODUCE, raw, call, apply))
+                await call.write(await self._submit_streamed(raw, call))
+
+    async def _submit_streamed(self, raw: bytes, call: Call) -> bytes:
+        """Route a stream's request as a call of its own, and repeat it while the leader is busy.
+
+        A relayed stream would end with its leader. grpcio also loses its status if a write overlaps it.
+        """
+        deadline = deadline_of(call, self._timeout_s)
+        while True:
+            try:
+                return await self._router.submit(
+                    Method.RECORDS_PRODUCE, raw, call, partial(self._apply, raw, call)
+                )
+            except Refusal as refusal:
+                if refusal.refused.reason is not Reason.BUSY or deadline.is_over or self._is_stopping:
+                    raise
+            await asyncio.sleep(_BUSY_PAUSE_S)
 
     async def _next_request(self, call: StreamCall) -> bytes | None:
         """Return a stream's next request once its quota admits it. Raises Refusal if the node stops."""

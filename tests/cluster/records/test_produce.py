@@ -177,10 +177,13 @@ def test_a_stream_stores_its_requests_in_order_up_to_the_first_failure(nodes, no
     assert [positions(next(responses)) for _ in range(10)] == [[(0, n)] for n in range(10, 20)]
     with refused("GUARD_FAILED"):
         next(responses)
+    for _ in range(20):  # the status must not get lost in a race with the later requests
+        with refused("BAD_REQUEST"):
+            next(records.stub.ProduceStream(iter([write(topic), *requests[11:] * 10]), timeout=TIMEOUT_S))
     assert values(records.read(topic)) == [b"%d" % n for n in range(20)]
 
 
-def test_idle_streams_end_with_a_retriable_status(nodes, leader, follower, follower_id):
+def test_streams_outlast_a_leader_change_and_end_with_their_node(nodes, leader, follower, follower_id):
     topic, old_leader = nodes.topic(), nodes.wait_leader()
     requests = {each: queue.SimpleQueue() for each in (leader, follower)}
     streams = {}
@@ -188,11 +191,12 @@ def test_idle_streams_end_with_a_retriable_status(nodes, leader, follower, follo
         streams[node] = node.stub.ProduceStream(iter(queued.get, None), timeout=TIMEOUT_S)
         queued.put(write(topic, b"a"))
         next(streams[node])
+    nodes.client().transfer_leadership(follower_id)
+    for offset, (node, queued) in enumerate(requests.items(), start=2):
+        queued.put(write(topic, b"b"))
+        assert positions(next(streams[node])) == [(0, offset)]
     reading = leader.stream(topic)
     next(reading)
-    nodes.client().transfer_leadership(follower_id)
-    with refused("NO_LEADER"):
-        next(streams[follower])
     nodes.stop(old_leader)
     for stream in (streams[leader], reading):
         with refused("SHUTTING_DOWN"):
