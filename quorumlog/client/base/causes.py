@@ -1,4 +1,8 @@
-"""Short descriptions of connection failures, shared by all transports. The retry logic matches on them."""
+"""Short descriptions of connection failures, shared by all transports.
+
+They may influence which node is tried next, but never whether a write counts as applied: an established
+connection can fail with the same words as an attempt to connect.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +14,8 @@ SLOW_CONNECT = "connection timed out"
 NO_ADDRESS = "the name does not resolve"
 NO_FAST_WIRE = "the fast wire is unreachable, and gRPC cannot run in this process"
 
-# The request was never sent, so a write that failed this way was not applied.
-NEVER_SENT = (
+# The attempt failed within a round trip, so retrying the same node is cheap.
+SEEN_AT_ONCE = (
     "connection refused",
     NO_ADDRESS,
     NO_FAST_WIRE,
@@ -20,10 +24,9 @@ NEVER_SENT = (
     TLS_FAILED,
     NOT_GRPC,
     "no response to the handshake",
-    SLOW_CONNECT,
+    CLOSED_BY_PEER,
+    "connection reset",
 )
-# The attempt failed within a round trip, so retrying the same node is cheap.
-SEEN_AT_ONCE = (*(each for each in NEVER_SENT if each != SLOW_CONNECT), CLOSED_BY_PEER, "connection reset")
 # The node's machine or process did not respond at all.
 SILENT = (
     "no route to host",

@@ -90,11 +90,11 @@ class Retry:
 def may_be_applied(error: QuorumlogError) -> bool:
     """Return whether a write that failed with `error` may still have been applied.
 
-    That is possible after a lost connection, but not after a refused one.
+    An attempt counts as sent unless its link knows that it was not.
     """
-    if isinstance(error, errors.ConnectionFailed):
-        return not all(attempt.cause.startswith(causes.NEVER_SENT) for attempt in error.attempts)
-    unclear = (errors.Unavailable, errors.Timeout, QuorumlogError)
+    if error.unsent:
+        return False
+    unclear = (errors.ConnectionFailed, errors.Unavailable, errors.Timeout, QuorumlogError)
     return error.outcome_unknown or type(error) in unclear
 
 

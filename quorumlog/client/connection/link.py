@@ -95,7 +95,7 @@ class Link(Protocol):
         """Call `suspect` with a node's address, repeatedly, while that node leaves a keepalive unanswered."""
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
-        """Send a request and return its response. Raises QuorumlogError."""
+        """Send a request and return its response. Raises QuorumlogError, `unsent` only if that is certain."""
 
     def open_consume(self, target: Target, request: Message) -> ResponseStream:
         """Start a server-streaming call, such as Consume or SumSegments."""

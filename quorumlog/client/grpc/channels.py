@@ -83,11 +83,15 @@ class StreamSlots:
     def __init__(self) -> None:
         self._streams: Counter[tuple[str, int]] = Counter()
 
-    def take(self, address: str) -> int:
-        """Reserve a stream on a connection that has capacity, and return the connection's number."""
-        number = next(
+    def next_free(self, address: str) -> int:
+        """Return the number of the first connection that has capacity."""
+        return next(
             each for each in count(FOR_CALLS + 1) if self._streams[address, each] < STREAMS_PER_CONNECTION
         )
+
+    def take(self, address: str) -> int:
+        """Reserve a stream on a connection that has capacity, and return the connection's number."""
+        number = self.next_free(address)
         self._streams[address, number] += 1
         return number
 
@@ -126,11 +130,11 @@ class Channels:
             self._channels[address, number] = channel, Methods(channel)
         return self._channels[address, number][1]
 
-    def is_connected(self, address: str) -> bool:
+    def is_connected(self, address: str, number: int = FOR_CALLS) -> bool:
         """Return whether gRPC reports a live connection to the node at `address`."""
         if self._open_channel is not None:
             return True
-        channel, _ = self._channels.get((address, FOR_CALLS), (None, None))
+        channel, _ = self._channels.get((address, number), (None, None))
         return channel is not None and channel.get_state() is grpc.ChannelConnectivity.READY
 
     def retire_streams(self, address: str) -> None:

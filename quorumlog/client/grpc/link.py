@@ -27,17 +27,20 @@ from quorumlog.client.connection.link import (
     record_bytes,
     refusal,
 )
+from quorumlog.client.connection.stale_reads import READS
 from quorumlog.client.connection.tls import Stamp, Tls
-from quorumlog.client.grpc.channels import Channels, OpenChannel, StreamSlots
+from quorumlog.client.grpc.channels import FOR_CALLS, Channels, OpenChannel, StreamSlots
 from quorumlog.client.grpc.credentials import login_metadata
 from quorumlog.client.grpc.methods import Methods
 from quorumlog.client.grpc.silence_watch import SilenceWatch
 from quorumlog.proto import error_details, protocol, service_pb2
+from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.error_details_pb2 import ErrorInfo
 from quorumlog.proto.tasks import spawn
 
 _NO_FORWARD = (protocol.NO_FORWARD, "1")
 _PROBE_S = 2.0  # as long as one attempt to connect may take
+_WITHOUT_EFFECT = READS | {service_pb2.StatusRequest, health_pb2.HealthCheckRequest}
 
 _Metadata = tuple[tuple[str, str | bytes], ...]
 
@@ -92,7 +95,31 @@ class GrpcLink:
         self._watch.on_silence = suspect
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
-        if record_bytes(request) > SMALL_BYTES:
+        is_large = record_bytes(request) > SMALL_BYTES
+        if type(request) not in _WITHOUT_EFFECT and not self._is_connected(target, is_large=is_large):
+            deadline = Deadline.after(timeout_s)
+            await self._connect(target, timeout_s, is_large=is_large)
+            timeout_s = max(deadline.left_s, 0.001)
+        return await self._call(target, request, timeout_s, is_large=is_large)
+
+    def _is_connected(self, target: Target, *, is_large: bool) -> bool:
+        address = self._dialled(target)
+        number = self._slots.next_free(address) if is_large else FOR_CALLS
+        return self._channels.is_connected(address, number)
+
+    async def _connect(self, target: Target, timeout_s: float, *, is_large: bool) -> None:
+        """Connect with a health check, because gRPC does not report whether it has sent a call that fails."""
+        try:
+            await self._call(target, health_pb2.HealthCheckRequest(), timeout_s, is_large=is_large)
+        except QuorumlogError as error:
+            # If only the check was refused, as by a proxy without a route for it, the write may succeed.
+            is_lost = isinstance(error, errors.Unavailable) and not error.answered
+            if is_lost or self._closed:
+                error.unsent = True
+                raise
+
+    async def _call(self, target: Target, request: Message, timeout_s: float, *, is_large: bool) -> Response:
+        if is_large:
             call = self._begin(
                 target, lambda methods: partial(methods.call(type(request)), request, timeout=timeout_s)
             )

@@ -81,7 +81,11 @@ class WireLink:
         connection = self._connected(target.address)
         if connection is None and not can_use_grpc():
             deadline = Deadline.after(timeout_s)
-            connection = await self._without_grpc(target.address, timeout_s)
+            try:
+                connection = await self._without_grpc(target.address, timeout_s)
+            except QuorumlogError as error:
+                error.unsent = True
+                raise
             timeout_s = max(deadline.left_s, 0.001)
         elif connection is None and (dialling := self._first_dial(target.address)) is not None:
             await asyncio.wait([dialling], timeout=min(timeout_s, _LATE_S))

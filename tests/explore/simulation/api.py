@@ -452,7 +452,9 @@ class Calls:
 
 def _refused(node: Node) -> QuorumlogError:
     cause = "connection refused"
-    return errors.ConnectionFailed(cause, attempts=[Attempt(_address(node), cause)])
+    error = errors.ConnectionFailed(cause, attempts=[Attempt(_address(node), cause)])
+    error.unsent = True
+    return error
 
 
 def _lost(node: Node) -> QuorumlogError:

@@ -8,7 +8,9 @@ from quorumlog.client.base.retries import Backoff, Retry, may_be_applied, unique
 
 
 def refused() -> errors.ConnectionFailed:
-    return errors.ConnectionFailed("connection refused", attempts=[Attempt("a:1", "connection refused")])
+    error = errors.ConnectionFailed("connection refused", attempts=[Attempt("a:1", "connection refused")])
+    error.unsent = True
+    return error
 
 
 def lost() -> errors.ConnectionFailed:
