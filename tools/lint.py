@@ -20,6 +20,7 @@ PACKAGES: Final = (
 )
 TASKS: Final = "proto/tasks.py"
 FEATURES: Final = "proto/features.py"
+FORKING: Final = "quorumlog/client/base/forking.py"
 # They check the limits of a request before they parse it.
 PARSERS: Final = ("node/service/call.py", "node/service/appending/produce.py")
 
@@ -42,6 +43,9 @@ def problems(name: str, source: str) -> Iterator[str]:
         owner, _, called = ast.unparse(node.func).rpartition(".")
         if called in ("create_task", "ensure_future", "Task") and owner not in groups and name != TASKS:
             yield f"{name}:{node.lineno}: {called}: use supervise() or spawn() of {TASKS}"
+        is_fork_hook = any(each.arg == "after_in_child" for each in node.keywords)
+        if is_fork_hook and name.startswith("quorumlog/") and name != FORKING:
+            yield f"{name}:{node.lineno}: a fork in C skips this hook: use reset_in_children() of {FORKING}"
         is_request = owner.endswith("Request") and name.startswith("node/")
         if called == "FromString" and is_request and name not in PARSERS:
             yield f"{name}:{node.lineno}: FromString skips the request limits: use parse() of {PARSERS[0]}"

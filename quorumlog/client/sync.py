@@ -296,6 +296,7 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
 
 
 def _before_submit(producer: Producer[Any, Any]) -> None:
+    forking.notice_fork()
     producer._thread.check_process()
     if producer._callbacks.backlog > _CALLBACK_BACKLOG_MAX:
         producer._callbacks.wait()
@@ -365,6 +366,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         self._thread.end(self._consumer.__aexit__(kind, error, trace))
 
     def __iter__(self) -> Consumer[K, V]:
+        forking.notice_fork()
         self._handover.is_looping = True
         return self
 
@@ -407,6 +409,8 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
     def getone(self) -> Record[K, V]:
         """Wait for the next record and return it. Raises ClientClosed once the consumer has reached `end`."""
+        if not forking.same_process[0]:
+            forking.notice_fork()
         for record in iter(self.__next__, None):
             return record
         raise ClientClosed("the consumer has reached its end offsets")
@@ -898,6 +902,7 @@ class Queue(Surface, Generic[K, V]):
         self._thread.end(self._queue.__aexit__(kind, error, trace))
 
     def __iter__(self) -> Queue[K, V]:
+        forking.notice_fork()
         self._queue._check_open()
         return self
 

@@ -9,7 +9,6 @@ another callback in a worker thread.
 from __future__ import annotations
 
 import json
-import os
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -91,6 +90,5 @@ def callback_locks_released() -> Iterator[None]:
             lock.acquire()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_scope_locks.clear)
-    os.register_at_fork(after_in_child=_function_locks.clear)
+forking.reset_in_children(_scope_locks.clear)
+forking.reset_in_children(_function_locks.clear)

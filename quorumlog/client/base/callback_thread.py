@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import atexit
 import logging
-import os
 import sys
 import threading
 import time
@@ -17,6 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from quorumlog.client.base import forking
 from quorumlog.client.base.callback_lock import callback_locks_released
 from quorumlog.client.base.threads import start_thread
 
@@ -123,6 +123,7 @@ def _may_wait() -> bool:
 
 def wait_at_exit() -> None:
     """Give all queued callbacks and log records a bounded time to be handled."""
+    forking.notice_fork()
     until_s = time.monotonic() + _EXIT_WAIT_S
     with suppress(KeyboardInterrupt):
         for reference in _instances.copy():
@@ -137,5 +138,4 @@ def _forget_parent() -> None:
 
 
 atexit.register(wait_at_exit)  # runs before logging.shutdown(), which was registered earlier
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget_parent)
+forking.reset_in_children(_forget_parent)

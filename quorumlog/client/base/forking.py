@@ -4,6 +4,9 @@ A child inherits neither the event loop thread nor gRPC's threads. Clients and p
 in it, with their options and without their records. Other objects raise ForkedClient where they would hang.
 If the parent has used grpcio, the child cannot, even if every channel was closed; see wire/link.py.
 
+A server that forks in C, such as uWSGI, skips Python's fork hooks. So public methods call notice_fork()
+before they touch any state. The hook only makes that happen sooner.
+
 gRPC's own fork handlers are disabled, unless the environment enables them. They can crash the child if a
 thread is inside gRPC during the fork, which is always the case with grpc.aio.
 
@@ -14,8 +17,13 @@ lacks, and can crash it.
 from __future__ import annotations
 
 import ctypes
+import mmap
 import os
+import sys
+import threading
 import time
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, Protocol
 from weakref import WeakSet, ref
 
@@ -23,6 +31,7 @@ from quorumlog.client.base.errors import ForkedClient
 
 _DISCOVERY_S: Final = 1.0
 _POLL_S: Final = 0.002
+_MADV_WIPEONFORK: Final = 18  # since Linux 4.14; the mmap module lacks the name
 
 
 class Owner(Protocol):
@@ -37,9 +46,26 @@ class Renewable(Protocol):
     """An object that keeps working in a forked child."""
 
     def _after_fork(self) -> None:
-        """Drop the parent's state. It runs in the child's only thread, and must start nothing."""
+        """Drop the parent's state. Other callers wait meanwhile, and it must start nothing."""
 
 
+def _byte_that_forks_clear() -> mmap.mmap | None:
+    if sys.platform == "linux":
+        with suppress(OSError):
+            page = mmap.mmap(-1, 1, flags=mmap.MAP_PRIVATE)
+            page.madvise(_MADV_WIPEONFORK)
+            return page
+    return None
+
+
+_page: Final = _byte_that_forks_clear()
+# While `same_process[0]` is set, there was no fork. That spares each record a getpid(), which can cost as
+# much as submit(). Without the kernel's help, it is never set.
+same_process: Final = bytes(1) if _page is None else _page
+_process = os.getpid()  # that owns the clients' state
+_renewing_in = 0  # the last process that began to renew it
+_renewal_locks: dict[int, threading.RLock] = {}  # by process, since an inherited lock may be held
+_resets: list[Callable[[], object]] = []
 _generation = 0  # forks between the first process and this one
 _is_grpc_used = False  # this process has opened a channel
 _is_grpc_inherited = False  # an ancestor process has opened one
@@ -47,13 +73,23 @@ _owners: set[ref[Owner]] = set()  # not a WeakSet, whose iteration is not thread
 _renewables: WeakSet[Renewable] = WeakSet()
 
 
+def notice_fork() -> None:
+    """Drop the parent's state, if this is the first call in a forked child. Thread-safe."""
+    if not same_process[0]:
+        _compare_process()
+
+
 def generation() -> int:
     """Return a counter that increases in a forked child, so that objects can detect a fork."""
+    if not same_process[0]:
+        _compare_process()
     return _generation
 
 
 def check_made_here(made_in: int, what: str) -> None:
     """Raise ForkedClient if the process has forked since `what` was created, at fork count `made_in`."""
+    if not same_process[0]:
+        _compare_process()
     if made_in != _generation:
         hint = (
             "only clients, producers and queues without a worker survive a fork; create others in the child"
@@ -69,6 +105,11 @@ def keep_in_children(owner: Owner) -> None:
 def renew_in_children(renewable: Renewable) -> None:
     """Have an object renewed in each forked child."""
     _renewables.add(renewable)
+
+
+def reset_in_children(reset: Callable[[], object]) -> None:
+    """Have a module's state reset in each forked child, before objects are renewed."""
+    _resets.append(reset)
 
 
 def leak(inherited: object) -> None:
@@ -100,6 +141,22 @@ def wait_for_discovery() -> None:
             time.sleep(_POLL_S)
 
 
+def _compare_process() -> None:
+    global _process, _renewing_in
+    process = os.getpid()
+    if process != _process:
+        with _renewal_locks.setdefault(process, threading.RLock()):
+            if _renewing_in == process:  # another thread has done it, or this one is doing it
+                return
+            _renewing_in = process
+            try:
+                _in_child()
+            finally:
+                _process = process
+    if _page is not None:
+        _page[0] = 1
+
+
 def _in_child() -> None:
     global _generation, _is_grpc_inherited
     _generation += 1
@@ -107,9 +164,11 @@ def _in_child() -> None:
     for reference in _owners.copy():
         leak(reference())
     _owners.clear()
+    for reset in _resets:
+        reset()
     for renewable in list(_renewables):
         renewable._after_fork()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_in_child)
+    os.register_at_fork(after_in_child=_compare_process)

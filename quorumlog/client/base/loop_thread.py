@@ -173,6 +173,7 @@ class LoopThread:
     @classmethod
     def shared(cls) -> LoopThread:
         """Return this process's shared thread, starting it if necessary."""
+        forking.notice_fork()
         return cls._running_in(cls._shared, is_for_handlers=False)
 
     @classmethod
@@ -335,6 +336,7 @@ class LoopThread:
     @classmethod
     def _park(cls) -> None:
         """Hold the loop during a fork. The child would inherit its locks, such as that of a lazy import."""
+        forking.notice_fork()
         thread = cls._shared.get(len(cls._shared) - 1)
         if thread is None or not thread.may_block:
             return
@@ -411,7 +413,6 @@ class NextThread:
         return cast("LoopThread", cls(owner))
 
 
+forking.reset_in_children(LoopThread._forget_parent)
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(
-        before=LoopThread._park, after_in_parent=LoopThread._unpark, after_in_child=LoopThread._forget_parent
-    )
+    os.register_at_fork(before=LoopThread._park, after_in_parent=LoopThread._unpark)

@@ -1,16 +1,16 @@
 """Lets a coroutine call the application's code without blocking the event loop that clients share.
 
-That loop does not use asyncio.to_thread(). A few slow calls would fill its executor, which also resolves host
-names, and under gevent its threads would hang the exit.
+That loop does not use asyncio.to_thread(). A few slow calls would fill its executor, whose threads would also
+hang the exit under gevent, and in a child that was forked without Python's hooks.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar, cast
 
+from quorumlog.client.base import forking
 from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.handler_thread import HandlerThread, Outcome, resolve
 from quorumlog.client.base.loop_thread import LoopThread
@@ -85,5 +85,4 @@ async def awaited_off_loop(awaitable: Awaitable[_Result]) -> _Result:
     return cast("_Result", result)
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_idle.clear)
+forking.reset_in_children(_idle.clear)

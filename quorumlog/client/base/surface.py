@@ -20,6 +20,7 @@ from inspect import Parameter, isasyncgenfunction, iscoroutinefunction, isgenera
 from types import FrameType, FunctionType, TracebackType
 from typing import Any
 
+from quorumlog.client.base import forking
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.kafka_names import missing_methods
 from quorumlog.client.base.options import bind_arguments
@@ -108,12 +109,14 @@ def _is_own(frame: FrameType) -> bool:
 
 
 def _guarded(method: FunctionType) -> Callable[..., Any]:
-    """Wrap a method with argument handling and traceback shortening. Generators are not wrapped."""
+    """Wrap a method to notice forks, handle arguments and shorten tracebacks. Generators are not wrapped."""
     parameters = signature(method).parameters.values()
     known = frozenset(each.name for each in parameters if each.kind is not Parameter.VAR_POSITIONAL)
 
     @wraps(method)
     def call(*arguments: Any, **named: Any) -> Any:
+        if not forking.same_process[0]:
+            forking.notice_fork()
         try:
             if named and not named.keys() <= known:
                 named = bind_arguments(known, named)
@@ -124,6 +127,8 @@ def _guarded(method: FunctionType) -> Callable[..., Any]:
 
     @wraps(method)
     async def call_async(*arguments: Any, **named: Any) -> Any:
+        if not forking.same_process[0]:
+            forking.notice_fork()
         try:
             if named and not named.keys() <= known:
                 named = bind_arguments(known, named)

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from quorumlog.client.base import errors
+from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.base.threads import unpatched_getaddrinfo
 from quorumlog.client.connection.tls import Tls
@@ -46,8 +47,9 @@ async def dial(
 async def _resolve(host: str) -> list[str]:
     with suppress(ValueError):
         return [str(ipaddress.ip_address(host))]
-    if (lookup := unpatched_getaddrinfo()) is not None:
-        found = await off_loop(lookup, host, None, 0, socket.SOCK_STREAM)
+    lookup = unpatched_getaddrinfo()
+    if lookup is not None or this_thread.is_shared_loop:
+        found = await off_loop(lookup or socket.getaddrinfo, host, None, 0, socket.SOCK_STREAM)
     else:
         found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
     return [str(each[4][0]) for each in found]

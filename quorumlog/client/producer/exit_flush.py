@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import atexit
 import concurrent.futures
-import os
 import sys
 import threading
 import warnings
@@ -19,6 +18,7 @@ from contextlib import suppress
 from typing import Any, Protocol
 from weakref import WeakSet
 
+from quorumlog.client.base import forking
 from quorumlog.client.base.callback_thread import wait_at_exit
 
 # A blocked loop cannot even start the flush, so wait only this much longer than the flush may take.
@@ -79,8 +79,7 @@ def _hook() -> None:
         return
     _hooked = True
     atexit.register(_at_the_very_end)
-    if hasattr(os, "register_at_fork"):  # not on Windows
-        os.register_at_fork(after_in_child=_unclosed.clear)  # the parent's records are the parent's
+    forking.reset_in_children(_unclosed.clear)  # the parent's records are the parent's
     # This is private, but concurrent.futures also uses it to run before its threads are joined.
     register = getattr(threading, "_register_atexit", None)
     if register is not None:

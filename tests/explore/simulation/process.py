@@ -232,7 +232,8 @@ def install() -> None:
     producing = producer_module, sender
     for module in (connection, stale_reads, targets, topics, outbox, transaction, *in_groups, *producing):
         module.time = clocks  # type: ignore[attr-defined]
-    connection.random = queue_manager.random = randomness  # type: ignore[assignment]
+    connection.Random = lambda: randomness  # type: ignore[assignment]
+    queue_manager.random = randomness  # type: ignore[assignment]
     vars(Deadline)["after"].__func__.__defaults__ = (monotonic,)
     Deadline.__init__.__defaults__ = (monotonic,)
     enforce()

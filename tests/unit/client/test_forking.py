@@ -16,6 +16,16 @@ from tests.unit.client.conftest import addresses
 
 CHILDREN = 30
 
+# The client's hooks do not run in the child, as after a fork in C.
+NO_HOOKS = """
+import os, sys
+def register(register=os.register_at_fork, **hooks):
+    if sys._getframe(1).f_globals["__name__"].startswith("quorumlog.client"):
+        hooks["after_in_child"] = lambda: None
+    register(**hooks)
+os.register_at_fork = register
+"""
+
 START = """
 import collections, multiprocessing, os, sys
 from quorumlog.client import Client, ForkedClient
@@ -154,6 +164,36 @@ def work():
 print(forked(work, children))
 client.close()
 """,
+    "threads of a child that was forked in C submit at once": """
+import ctypes, threading, time
+client = Client(servers)
+producer = client.producer()
+def work():
+    threads = [threading.Thread(target=producer.submit, args=("one", b"child")) for _ in range(8)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    return producer.close() or 0
+def is_idle():  # else the loop's thread may be waiting for the GIL, which only Python's own fork repairs
+    time.sleep(0.05)
+    return sys._current_frames()[client._thread._ident].f_code.co_name == "select"
+while not (is_idle() and is_idle()):
+    pass
+os.fork = ctypes.PyDLL(None).fork
+print(forked(work, children))
+assert client.end_offsets("one")[0] == 8 * children
+""",
+    "children draw their own ids": """
+import random
+client = Client(servers)
+def work():
+    random.seed(1)
+    client.list_topics()
+    open(f"{path}-{client._client._connection.random()}", "x").close()
+    return client.close() or 0
+print(forked(work, children))
+""",
     "multiprocessing": """
 client = use(servers)
 def work():
@@ -181,11 +221,12 @@ log.close()
 
 
 @pytest.mark.parametrize("program", [pytest.param(program, id=name) for name, program in PROGRAMS.items()])
-@pytest.mark.sample(4)
-async def test_a_fork(cluster: FakeCluster, program: str, tmp_path: object) -> None:
+@pytest.mark.parametrize("start", [START, NO_HOOKS + START], ids=["hooks", "no hooks"])
+@pytest.mark.sample(8)
+async def test_a_fork(cluster: FakeCluster, start: str, program: str, tmp_path: object) -> None:
     servers = ",".join(addresses(cluster))
     children = 3 if "needs_wire" in program or ".close() or" in program or ".open(" in program else CHILDREN
-    arguments = ["-c", START + program, servers, f"{tmp_path}/log", str(children), str(cluster.has_wire)]
+    arguments = ["-c", start + program, servers, f"{tmp_path}/log", str(children), str(cluster.has_wire)]
     process = await asyncio.create_subprocess_exec(
         sys.executable, *arguments, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
     )
