@@ -108,10 +108,9 @@ class _Call(Generic[_Result]):
         self._ended.acquire()
         self.interrupted = False
 
-    def result(self) -> _Result:
+    def result(self, thread: LoopThread) -> _Result:
         """Wait; return the result of the coroutine, or raise its error."""
-        while not _acquired(self._ended):
-            pass
+        thread.wait_for(self._ended)
         task = self._task
         assert task is not None
         if task.cancelled():
@@ -296,7 +295,9 @@ class LoopThread:
     def _check_usable(self) -> None:
         """Raise ForkedClient or ClientClosed if the loop's thread is not running."""
         forking.check_made_here(self._generation, "object")
-        if sys.is_finalizing() or self._has_ended:
+        if self._has_ended:
+            raise ClientClosed("the client's event loop has stopped; create a new client")
+        if sys.is_finalizing():
             raise ClientClosed("the interpreter is shutting down; close clients before the program exits")
         if threading.get_ident() == self._ident:
             raise RuntimeError("the synchronous client was called from its own event loop: use AsyncClient")
@@ -313,7 +314,7 @@ class LoopThread:
     def _result_of(self, call: _Call[_Result]) -> _Result:
         try:
             self._loop.call_soon_threadsafe(call.start)
-            return call.result()
+            return call.result(self)
         except BaseException:
             call.interrupted = True  # or it has raised by itself, and nothing is left to cancel
             self._interrupted.add(call)

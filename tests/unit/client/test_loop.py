@@ -31,3 +31,20 @@ def test_waiting_tasks_learn_that_it_stops() -> None:
     thread.stop()
     waiter.join(10 * UNIT_S)
     assert ended == [ClientClosed]
+
+
+@pytest.mark.slow
+def test_a_caller_does_not_depend_on_a_stopped_loop_to_end_its_call() -> None:
+    thread = LoopThread()
+    released = threading.Event()
+
+    async def stop_and_hang() -> None:
+        thread.loop.stop()
+        try:
+            await asyncio.Event().wait()
+        except asyncio.CancelledError:
+            released.wait(10 * UNIT_S)
+
+    with pytest.raises(ClientClosed):
+        thread.run(stop_and_hang())
+    released.set()
