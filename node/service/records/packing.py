@@ -15,7 +15,7 @@ from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.batch_contents import BatchContents
 from quorumlog.proto import batch_pb2
-from quorumlog.proto.batch import columns_body, last_timestamp, seal
+from quorumlog.proto.batch import BatchTooLarge, columns_body, last_timestamp, seal
 from quorumlog.proto.partitioning import partition_of_key
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ProduceRecordsRequest, Record
@@ -54,6 +54,9 @@ class Packer:
         loop = asyncio.get_running_loop()
         partitions = []
         for record in request.records:
+            if record.partition:
+                problem = "a record's `partition` is set only by reads; clear it, or set that of the request"
+                raise Refusal(Reason.BAD_REQUEST, f"records[{len(partitions)}]: {problem}")
             key = record.key
             if not record.HasField("key"):
                 partitions.append(default)
@@ -77,7 +80,13 @@ class Packer:
             columns.keys.append(record.key if record.HasField("key") else None)
             columns.timestamps_ms.append(record.timestamp_ms if record.HasField("timestamp_ms") else now_ms)
             await self._budget.spend(_RECORD_US)
-        return [await self._seal(topic, partition, columns) for partition, columns in batches.items()]
+        appends = []
+        for partition, columns in batches.items():
+            try:
+                appends.append(await self._seal(topic, partition, columns))
+            except BatchTooLarge as error:
+                raise BatchTooLarge(f"the records for partition {partition}: {error}") from error
+        return appends
 
     async def _add_headers(self, columns: _Columns, record: Record) -> None:
         headers = columns.headers.headers.add(position=len(columns.values))

@@ -67,6 +67,7 @@ def test_a_refused_request_stores_nothing(nodes, follower):
     large = [each | {"value": bytes(MIB // 2)} for each in KEYED]
     for reason, records, fields in [
         ("BAD_REQUEST", [], {}),
+        ("BAD_REQUEST", [*KEYED, {"partition": 2}], {}),
         ("BAD_REQUEST", [*KEYED, {"timestamp_ms": 2**62}], {}),
         ("BAD_REQUEST", [b""] * 32_769, {}),
         ("BAD_REQUEST", KEYED, {"expected_end_offset": 0}),
