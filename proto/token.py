@@ -87,7 +87,7 @@ class Token(bytes):
         if not self:
             return {}
         if self[:1] != _HEAD:
-            raise BadToken(f"token: expected version {VERSION}, got {self[0]}; is it the token of a response?")
+            raise BadToken(f"token: expected version {VERSION}, got {self[0]}; is it from a response?")
         if len(self) < _HEAD_BYTES:
             raise BadToken(f"token: expected at least {_HEAD_BYTES} bytes, got {len(self)}")
         found: dict[int, int] = {}

@@ -52,7 +52,7 @@ class Packer:
             return [request.partition] * len(request.records)
         default = partition_of_key(default_key, count)
         loop = asyncio.get_running_loop()
-        partitions = []
+        partitions: list[int] = []
         for record in request.records:
             if record.partition:
                 problem = "a record's `partition` is set only by reads; clear it, or set that of the request"
