@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 UNAUTHENTICATED_MAX: Final = 256  # connections per listener with neither a certificate nor a login yet
+# The TLS handshakes of a burst share the processor, so each takes as long as all of them together.
+_HANDSHAKE_S: Final = 10.0
 _WARN_S: Final = 60.0
 # TCP keepalive timeout, which detects a client whose machine has disappeared.
 _SILENT_S: Final = 30
@@ -119,7 +121,7 @@ class TcpListener(Generic[_C]):
         self, address: Address, connect: Callable[[], asyncio.Protocol], key: str = "listen"
     ) -> str:
         """Bind a port and return its address. Raises OSError."""
-        self._acceptors.append(acceptor := Acceptor(connect, self._tls, UNAUTHENTICATED_MAX))
+        self._acceptors.append(acceptor := Acceptor(connect, self._tls, UNAUTHENTICATED_MAX, _HANDSHAKE_S))
         try:
             return await acceptor.start(address.host, address.port)
         except OSError as error:

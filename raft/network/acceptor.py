@@ -1,6 +1,6 @@
 """Accepts connections, and limits the resources that unauthenticated ones can hold.
 
-At most `handshakes_max` TLS handshakes run at once, each for up to HANDSHAKE_TIMEOUT_S; a further connection
+At most `handshakes_max` TLS handshakes run at once, each for up to `timeout_s`; a further connection
 aborts the oldest. A real peer needs only milliseconds, so idle connections cannot lock it out.
 
 A handshake is aborted by shutting down its socket, not by cancelling its task: if the task were cancelled
@@ -39,11 +39,13 @@ class Acceptor:
         make: Callable[[], asyncio.BaseProtocol],
         tls: Callable[[], ssl.SSLContext] | None,
         handshakes_max: int = HANDSHAKES_MAX,
+        timeout_s: float | None = None,
     ) -> None:
         """Set up the listener. `tls()` supplies each connection's context, so certificates can be renewed."""
         self._make = make
         self._tls = tls
         self._handshakes_max = handshakes_max
+        self._timeout_s = timeout_s  # None: HANDSHAKE_TIMEOUT_S
         self._sockets: list[socket.socket] = []
         self._loop = asyncio.get_running_loop()
         self._is_stopped = False
@@ -102,7 +104,7 @@ class Acceptor:
         task.add_done_callback(lambda done: self._ended(done, accepted))
 
     async def _hand_over(self, accepted: socket.socket) -> None:
-        timeout_s = HANDSHAKE_TIMEOUT_S if self._tls is not None else None
+        timeout_s = (self._timeout_s or HANDSHAKE_TIMEOUT_S) if self._tls is not None else None
         await self._loop.connect_accepted_socket(
             self._make,
             accepted,

@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import socket
 import ssl
 import struct
 from concurrent.futures import wait
@@ -24,6 +25,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, OffsetS
 from quorumlog.client import Client
 from quorumlog.proto.batch import Record
 from quorumlog.proto.kafka.records import prefix
+from quorumlog.raft.network.acceptor import HANDSHAKE_TIMEOUT_S
 from tests.cluster.kafka.wire import Closed, Wire
 from tests.support.certificates import TestAuthority
 from tests.support.kafka_batches import kafka_batch
@@ -156,6 +158,16 @@ async def test_clients_that_start_together_all_sign_in(secured, mechanism):
     outcomes = await asyncio.gather(*(each.bootstrap() for each in clients), return_exceptions=True)
     await asyncio.gather(*(each.close() for each in clients))
     assert set(outcomes) == {None}
+
+
+@pytest.mark.sample(2)
+def test_a_client_has_more_time_for_its_handshake_than_a_peer(secured):
+    host, port = secured.address.split(":")
+    with socket.create_connection((host, int(port)), HANDSHAKE_TIMEOUT_S + 0.5) as plain:
+        with pytest.raises(TimeoutError):
+            plain.recv(1)
+        with ssl.create_default_context(cafile=secured.ca).wrap_socket(plain, server_hostname=host) as tls:
+            assert tls.getpeercert()
 
 
 def test_a_token_is_a_password(secured):
