@@ -126,6 +126,7 @@ class RecordConsumeService:
             await self._read(cursor, selected.first_records(cursor.max_records), response)
             if response.records or (skipping.is_over and waiting.is_over):
                 break
+            await call.reserve(0)  # frees the space of these batches, because the next poll may wait
             await yield_now()
         topic = cursor.place.topic
         partition = cursor.place.partition

@@ -143,3 +143,16 @@ def test_a_node_that_is_cut_off_serves_only_stale_reads(nodes, leader, follower,
         with refused("NOT_CAUGHT_UP"):
             follower.consume(topic, **fields)
     assert values(follower.read(topic, allow_stale=True)) == [b"a"]
+
+
+def test_readers_that_wait_after_a_redacted_record_hold_no_buffer_space(nodes, leader):
+    topic = nodes.topic()
+    leader.produce(topic, *[bytes(MIB)] * 7, b"redacted")
+    nodes.client().redact(topic, 0, 7)
+    request = ConsumeRecordsRequest(topic=topic, offset=7, max_wait_ms=60_000)
+    waiting = []
+    for _ in range(10):  # together, their copies of that batch exceed the node's response budget
+        waiting.append(leader.stub.Consume.future(request))
+        assert leader.consume(topic, max_records=1).records
+    leader.produce(topic, b"next")
+    assert [values(each.result(TIMEOUT_S).records) for each in waiting] == [[b"next"]] * 10
