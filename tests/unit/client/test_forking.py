@@ -158,6 +158,8 @@ def work():
         os._exit(7)  # now and then it would crash
     grpc.aio.Channel.__del__ = grpc.aio._call.Call.__del__ = destroyed
     global client
+    if "register" in globals():  # without hooks, the protection begins with the child's first call
+        client.producer()
     del client
     gc.collect()
     return 0
