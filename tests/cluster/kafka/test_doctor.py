@@ -40,6 +40,7 @@ def test_the_log_of_a_release_serves_kafka_clients_only_after_the_upgrade(tmp_pa
         cluster["n1"].environment = {"QUORUMLOG_KAFKA__LISTEN": address}
         cluster.start()
         cluster.wait_for_leader()
+        cluster.wait_until_applied(cluster.status("n1").log_end)  # until then it does not know its level
         with Wire(address) as wire:
             assert wire.is_closed()
         assert "cluster upgrade" in kafka_checks(cluster, capfd)[""]["advice"]
