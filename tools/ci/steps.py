@@ -34,7 +34,7 @@ SUITES: Final = {
     "monitoring": (*_COMPILER, *_PROMETHEUS),
     "postgres": ("postgresql",),
     "shells": ("zsh", "fish"),
-    "sick_nodes": (),
+    "sick_nodes": ("haproxy",),
     "systemd": (*_DOCKER, "systemd"),
     "typing": (),
 }
@@ -110,7 +110,7 @@ def _python(name: str, version: str, folders: str, tiers: str) -> Step:
 def _cluster(name: str, tier: str) -> Step:
     needs = *_COMPILER, *_DOCKER, *_GO, "protobuf-compiler", "grpcurl", "history", "kcat", "seaweedfs", "uv"
     pinned = (("PIP_CONSTRAINT", str(CONSTRAINTS)),)  # for the image
-    return _pytest(name, "cluster", tier, *needs, workers="3", variables=pinned)
+    return _pytest(name, "cluster", tier, *needs, "haproxy", "nginx", workers="3", variables=pinned)
 
 
 def _suite(suite: str, tiers: str, suffix: str = "") -> Step:
