@@ -1,6 +1,7 @@
 """Progress and freshness beside one sick node, on real processes with default settings.
 
 scenario.py   the faults, and one run of a cluster
+setups.py     how the clients reach the nodes; balancer.py: HAProxy
 workload.py   the process that runs all clients of a scenario
 programs.py   what each kind of client does
 probe.py      one client's variant, and its measurements
@@ -22,4 +23,11 @@ whose only address is frozen cannot work, and is left out. A client fails on:
     freshness   `end="latest"`, a table load, a listing or `consume -e` that misses a write acknowledged over
                 3 s earlier, or a session that reads backwards
     errors      any error, except OutcomeUnknown from an admin write
+
+That is the set-up `direct`. The others have neither the CLI nor Kafka clients:
+
+    balancer    HAProxy is the only way to the nodes. Half of the old clients have all their connections to
+                the sick node; the others have random ones, but read from that node.
+    forked      the clients run in a forked child, without grpcio
+    login       TLS, a password or a token, and one login address: the sick node's, or a healthy node's
 """

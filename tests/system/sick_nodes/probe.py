@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any
 
-from quorumlog.client import AsyncClient, Client
+from quorumlog.client import AsyncClient, Client, Tls
 from tests.support.waiting import UNIT_S
 from tests.system.sick_nodes.feed import Feed
 
@@ -27,11 +27,27 @@ class Result:
     pause_s: float = 0.0
     problems: dict[str, str] = field(default_factory=dict)  # the first of each type
 
+    def fail(self, problem: str, detail: str) -> None:
+        self.problems.setdefault(problem, " ".join(detail.split())[:400])
+
+
+@dataclass(frozen=True)
+class Access:
+    """How the clients of a set-up reach the cluster."""
+
+    # By name. one: the sick node's address; all: with the sick node's first; healthy: another node's;
+    # pinned, spread: those of the Balancer.
+    servers: dict[str, str]
+    kafka: dict[str, str] = field(default_factory=dict)  # by the same names; empty: no Kafka clients
+    tls: dict[str, Tls] = field(default_factory=dict)  # by API
+    has_cli: bool = False
+    has_grpcio: bool = True
+
 
 @dataclass(frozen=True)
 class Variant:
     age: str  # old: started before the fault; new: during it
-    addresses: str  # one: the sick node's; all: with the sick node's first
+    addresses: str  # a name in Access.servers
     api: str  # sync, async, or cli
     wire: str  # fast, grpc, or kafka
 
@@ -40,17 +56,16 @@ class Variant:
 
 
 class Probe:
-    def __init__(
-        self, kind: str, variant: Variant, servers: list[str], kafka: list[str], records: Feed, names: Feed
-    ) -> None:
+    def __init__(self, kind: str, variant: Variant, access: Access, records: Feed, names: Feed) -> None:
         self.result = Result(kind, str(variant))
         self.name = f"{kind}-{variant}"
-        self.servers = servers[0] if variant.addresses == "one" else ",".join(servers)
-        self.kafka_servers = kafka[0] if variant.addresses == "one" else ",".join(kafka)
+        self.servers = access.servers[variant.addresses]
+        self.kafka_servers = access.kafka.get(variant.addresses)
         self.records = records
         self.names = names
         self.steady_pause_s = STEADY_PAUSE_S
-        self._variant = variant
+        self.variant = variant
+        self._tls = access.tls.get(variant.api)
         self._thread = ThreadPoolExecutor(1)
         self._seen: dict[Feed, int] = {}
         self._current_s = time.monotonic()
@@ -58,19 +73,19 @@ class Probe:
 
     def client(self) -> Any:
         """Open a client with default settings."""
-        if self._variant.api == "cli" or self._variant.wire == "kafka":
+        if self.variant.api == "cli" or self.variant.wire == "kafka":
             return nullcontext()
-        connect = Client if self._variant.api == "sync" else AsyncClient
-        return self.opened(connect(self.servers, fast_wire=self._variant.wire != "grpc"))
+        connect = Client if self.variant.api == "sync" else AsyncClient
+        return self.opened(connect(self.servers, tls=self._tls, fast_wire=self.variant.wire != "grpc"))
 
     async def call(self, method: Callable[..., Any], *arguments: object) -> Any:
-        if self._variant.api == "async":
+        if self.variant.api == "async":
             return await method(*arguments)
         return await asyncio.wrap_future(self._thread.submit(method, *arguments))
 
     @asynccontextmanager
     async def opened(self, resource: Any) -> AsyncIterator[Any]:
-        is_async = self._variant.api == "async"
+        is_async = self.variant.api == "async"
         await self.call(resource.__aenter__ if is_async else resource.__enter__)
         try:
             yield resource
@@ -83,7 +98,7 @@ class Probe:
         A reader's pause is the age of its newest record, so late deliveries count like missing ones.
         """
         pause_s = self.measure()
-        is_steady = pause_s < self.steady_pause_s or self._variant.api == "cli"  # which starts an interpreter
+        is_steady = pause_s < self.steady_pause_s or self.variant.api == "cli"  # which starts an interpreter
         self._steady_steps = self._steady_steps + 1 if is_steady else 0
         current_s = time.monotonic() if number is None else self.records.sent_s[number]
         if current_s < self._current_s:  # a backlog or a redelivery
@@ -109,9 +124,9 @@ class Probe:
         if count < feed.required(began_s):
             age_s = began_s - feed.acknowledged_s[count]
             self.fail(f"stale {read}", f"missed write {count}, acknowledged {age_s:.1f} s earlier")
-        if count < self._seen.get(feed, 0) and self._variant.api != "cli":  # each command is a new session
+        if count < self._seen.get(feed, 0) and self.variant.api != "cli":  # each command is a new session
             self.fail(f"{read} went backwards", f"{count} writes after {self._seen[feed]}")
         self._seen[feed] = count
 
     def fail(self, problem: str, detail: str) -> None:
-        self.result.problems.setdefault(problem, " ".join(detail.split())[:400])
+        self.result.fail(problem, detail)

@@ -7,15 +7,15 @@ import os
 import random
 import signal
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
 
 from quorumlog.local.process import end_of_log
 from quorumlog.testing.cluster import LocalCluster
-from quorumlog.testing.kafka import KafkaCluster
 from tests.support.waiting import UNIT_S
 from tests.system.sick_nodes.probe import STEADY_PAUSE_S, Result
+from tests.system.sick_nodes.setups import SETUPS
 from tests.system.sick_nodes.workload import LOAD_BYTES_PER_S, Plan, serve
 
 
@@ -46,21 +46,29 @@ FAULTS["slow-disks"] = _slow_disks
 SCENARIOS.append("slow-disks-all")
 
 
-def run(scenario: str, directory: Path, seed: int, pause_s_max: float) -> list[Result]:
+def run(setup: str, scenario: str, directory: Path, seed: int, pause_s_max: float) -> list[Result]:
     """Return the result of each client. The logs of the nodes and the clients stay in `directory`."""
     fault, _, role = scenario.rpartition("-")
-    with KafkaCluster(directory) as cluster:
+    with ExitStack() as stack, SETUPS[setup](directory, stack) as cluster:
         cluster.wait_caught_up()
         leader = cluster.wait_leader()
         followers = sorted(set(cluster.node_ids) - {leader})
         sick = leader if role == "leader" else random.Random(seed).choice(followers)
         nodes = sorted(cluster.node_ids, key=lambda node: node != sick)
-        servers, kafka = list(map(cluster.address, nodes)), list(map(cluster.kafka_address, nodes))
-        metrics_url = f"http://{cluster.http_address(sick)}/metrics"
         log = directory / f"clients-beside-{sick}.log"
         # With all disks slow, a commit takes two fsyncs, and a step of the Kafka client six commits.
         steady_pause_s = STEADY_PAUSE_S * (3 if role == "all" else 1)
-        plan = Plan(servers, kafka, metrics_url, fault == "frozen", seed, pause_s_max, steady_pause_s, log)
+        plan = Plan(
+            access=cluster.open_access(nodes),
+            servers=[cluster.address(node) for node in nodes],
+            tls=cluster.tls,
+            http_address=cluster.http_address(sick),
+            is_frozen=fault == "frozen",
+            seed=seed,
+            pause_s_max=pause_s_max,
+            steady_pause_s=steady_pause_s,
+            log=log,
+        )
         pipe, child_pipe = multiprocessing.Pipe()
         clients = multiprocessing.get_context("spawn").Process(target=serve, args=(plan, child_pipe))
         with child_pipe:
@@ -73,13 +81,14 @@ def run(scenario: str, directory: Path, seed: int, pause_s_max: float) -> list[R
                 ]
             if cluster.wait_leader() != leader:  # a busy machine can cause an election
                 cluster.client().transfer_leadership(leader)
+            cluster.before_fault()
             FAULTS[fault](cluster, sick, seed)
             pipe.send(None)
             return _receive(pipe, log)
         finally:
             assert clients.pid is not None
             with suppress(ProcessLookupError):
-                os.killpg(clients.pid, signal.SIGKILL)  # with its CLI commands
+                os.killpg(clients.pid, signal.SIGKILL)  # with its children
             clients.kill()
             clients.join()
             pipe.close()

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 import re
+import ssl
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, aclosing, suppress
@@ -16,11 +17,11 @@ from typing import Any
 from unittest.mock import patch
 from urllib.request import urlopen
 
-from quorumlog.client import AsyncClient, OutcomeUnknown
+from quorumlog.client import AsyncClient, Client, OutcomeUnknown, Tls
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from tests.support.waiting import UNIT_S
 from tests.system.sick_nodes.feed import Feed
-from tests.system.sick_nodes.probe import Probe, Result, Variant
+from tests.system.sick_nodes.probe import Access, Probe, Result, Variant
 from tests.system.sick_nodes.programs import FEED, INTERVAL_S, KEY, MARKER, OUTPUT, PROGRAMS, STREAMING, Steps
 
 LOAD_BYTES_PER_S = 250_000
@@ -31,9 +32,10 @@ _START_S = 60 * UNIT_S
 
 @dataclass(frozen=True)
 class Plan:
-    servers: list[str]  # the sick node is the first
-    kafka: list[str]  # in the same order
-    metrics_url: str  # of the sick node
+    access: Access
+    servers: list[str]  # for the feeds, which connect directly; the sick node is the first
+    tls: Tls | None  # for the feeds and the metrics
+    http_address: str  # of the sick node
     is_frozen: bool
     seed: int
     pause_s_max: float
@@ -45,6 +47,8 @@ def serve(plan: Plan, pipe: Connection) -> None:
     """Report when the old clients run, wait for the fault, and send the results. The parent then kills it."""
     os.setsid()
     logging.basicConfig(filename=plan.log, level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    if not plan.access.has_grpcio:
+        _fork_after_using_grpcio(plan)
 
     async def run() -> None:
         workload = Workload(plan)
@@ -61,12 +65,21 @@ def serve(plan: Plan, pipe: Connection) -> None:
     asyncio.run(run())
 
 
+def _fork_after_using_grpcio(plan: Plan) -> None:
+    """Return in a child, in which grpcio cannot work."""
+    with Client(plan.servers, fast_wire=False) as client:
+        client.list_topics()
+    if child := os.fork():
+        os.waitpid(child, 0)
+        os._exit(1)
+
+
 class Workload:
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
         self._records, self._names = Feed(), Feed()
         self._tasks: dict[Probe, asyncio.Task[None]] = {}
-        self._feeder = self._probe("feed", Variant("old", "all", "async", "fast"))
+        self._feeder = Result("feed", "direct")
         self._ending: set[Probe] = set()  # these stop as soon as they make steady progress
         self._feeding: list[asyncio.Task[None]] = []
 
@@ -75,10 +88,10 @@ class Workload:
         await self._start_feeds()
         await _until(lambda: bool(self._records.acknowledged_s), _START_S)
         for probe in self._probes("old"):
-            if probe.result.kind in STREAMING:
+            if _must_read_sick_node(probe):
                 self._follow(probe, await self._on_sick_node(probe))
         for probe in self._probes("old"):  # afterwards, or their streams would be counted
-            if probe.result.kind not in STREAMING:
+            if not _must_read_sick_node(probe):
                 self._follow(probe, self._steps(probe))
         await self._settle(_START_S)
         for probe in self._tasks:
@@ -96,7 +109,7 @@ class Workload:
         for probe in self._tasks:
             if probe.result.pause_s > pause_s_max:
                 probe.fail("paused", f"{probe.result.pause_s:.1f} s, limit {pause_s_max:g} s")
-        return [probe.result for probe in (self._feeder, *self._tasks)]
+        return [self._feeder, *(probe.result for probe in self._tasks)]
 
     async def _end_old(self, at_s: float) -> None:
         old = list(self._tasks)
@@ -128,7 +141,7 @@ class Workload:
             probe.fail("no steady progress", f"{probe.measure():.1f} s behind at the end")
 
     async def _start_feeds(self) -> None:
-        client = AsyncClient(self._plan.servers[::-1])
+        client = AsyncClient(self._plan.servers[::-1], tls=self._plan.tls)
         await client.connect()
         for topic in (FEED, OUTPUT, "load"):
             await client.create_topic(topic)
@@ -150,24 +163,27 @@ class Workload:
             self._feeding.append(asyncio.create_task(_reporting(self._feeder, feeding)))
 
     def _probe(self, kind: str, variant: Variant) -> Probe:
-        probe = Probe(kind, variant, self._plan.servers, self._plan.kafka, self._records, self._names)
+        probe = Probe(kind, variant, self._plan.access, self._records, self._names)
         probe.steady_pause_s = self._plan.steady_pause_s
         return probe
 
     def _probes(self, age: str) -> Iterator[Probe]:
         """Yield each pair of addresses, API and wire for each kind. The next seed has the other triples."""
-        for index, addresses in enumerate(("one", "all")):
+        access = self._plan.access
+        for index, addresses in enumerate(access.servers):
             if (age, addresses) == ("new", "one") and self._plan.is_frozen:
                 continue  # nothing can tell such a client where the other nodes are
             wires = ("fast", "grpc") if (index + self._plan.seed) % 2 else ("grpc", "fast")
+            if not access.has_grpcio:
+                wires = ("fast", "fast")
             for kind in PROGRAMS:
-                if kind == "kafka":
-                    yield self._probe(kind, Variant(age, addresses, "sync", "kafka"))
-                elif kind != "cli":
+                if kind not in ("cli", "kafka"):
                     for api, wire in zip(("sync", "async"), wires, strict=True):
                         yield self._probe(kind, Variant(age, addresses, api, wire))
-                elif age == "new":
-                    yield self._probe(kind, Variant(age, addresses, "cli", "fast"))
+            if access.has_cli and age == "new":
+                yield self._probe("cli", Variant(age, addresses, "cli", "fast"))
+            if access.kafka:
+                yield self._probe("kafka", Variant(age, addresses, "sync", "kafka"))
 
     async def _steps(self, probe: Probe) -> Steps:
         async with probe.client() as client, aclosing(PROGRAMS[probe.result.kind](probe, client)) as steps:
@@ -187,19 +203,29 @@ class Workload:
                 await steps.aclose()
 
     def _streams(self) -> float:
-        with urlopen(self._plan.metrics_url, timeout=_START_S) as response:
+        tls = self._plan.tls
+        url = f"{'https' if tls else 'http'}://{self._plan.http_address}/metrics"
+        context = ssl.create_default_context(cafile=tls.ca) if tls else None
+        with urlopen(url, timeout=_START_S, context=context) as response:
             metrics = response.read().decode()
         return sum(map(float, re.findall(r'^quorumlog_streams\{.*Consume".*\} (\S+)', metrics, re.MULTILINE)))
 
     def _follow(self, probe: Probe, steps: Steps) -> None:
         async def follow() -> None:
-            async for number in steps:
-                probe.advance(number)
-                if probe.is_steady and probe in self._ending:
-                    break
+            try:
+                async for number in steps:
+                    probe.advance(number)
+                    if probe.is_steady and probe in self._ending:
+                        break
+            finally:
+                probe.measure()  # the wait for an error is a pause, too
             await steps.aclose()  # a client that has passed leaves the processor to the others
 
-        self._tasks[probe] = asyncio.create_task(_reporting(probe, follow()))
+        self._tasks[probe] = asyncio.create_task(_reporting(probe.result, follow()))
+
+
+def _must_read_sick_node(probe: Probe) -> bool:
+    return probe.result.kind in STREAMING and probe.variant.addresses != "healthy"
 
 
 def _preferring_first_address() -> AbstractContextManager[object]:
@@ -213,12 +239,12 @@ def _preferring_first_address() -> AbstractContextManager[object]:
     return patch.object(ReplicaChoice, "__init__", fixed)
 
 
-async def _reporting(probe: Probe, work: Coroutine[Any, Any, None]) -> None:
+async def _reporting(result: Result, work: Coroutine[Any, Any, None]) -> None:
     try:
         await work
     except Exception as error:
-        logging.exception("%s failed", probe.name)
-        probe.fail(f"raised {type(error).__name__}", str(error))
+        logging.exception("%s-%s failed", result.kind, result.variant)
+        result.fail(f"raised {type(error).__name__}", str(error))
 
 
 async def _until(condition: Callable[[], bool], timeout_s: float) -> bool:
