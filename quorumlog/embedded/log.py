@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from quorumlog.client.aio import AsyncClient
+from quorumlog.client.base import forking
 from quorumlog.client.base.arguments import shown
 from quorumlog.client.base.callback_lock import serializer_scope
 from quorumlog.client.base.errors import DirectoryRefused, LogFailed, QuorumlogError, WrongType
@@ -23,6 +24,7 @@ from quorumlog.embedded import node
 from quorumlog.embedded.link import LocalLink
 from quorumlog.node.node import Node
 from quorumlog.proto.tasks import spawn
+from quorumlog.storage.files import leave_locks_to_parent
 
 # There is no other node to fail over to, so a slow call waits for the disk.
 _ATTEMPT_TIMEOUT_MS = 30_000
@@ -245,3 +247,6 @@ async def _made(
 ) -> AsyncEmbeddedLog:
     """Create an AsyncEmbeddedLog on the event loop that will use it."""
     return AsyncEmbeddedLog(path, node_id=node_id, cluster=cluster, settings=settings)
+
+
+forking.reset_in_children(leave_locks_to_parent)  # a fork in C skips the storage layer's own hook

@@ -11,12 +11,14 @@ gRPC's own fork handlers are disabled, unless the environment enables them. They
 thread is inside gRPC during the fork, which is always the case with grpc.aio.
 
 The child deliberately leaks inherited gRPC channels and calls. Destroying them needs threads that the child
-lacks, and can crash it.
+lacks, can crash it, and takes gRPC's socket out of the parent's epoll set. The garbage collector may run
+before any public method, so it looks for a fork, too.
 """
 
 from __future__ import annotations
 
 import ctypes
+import gc
 import mmap
 import os
 import sys
@@ -24,6 +26,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import lru_cache, partial
 from typing import Final, Protocol
 from weakref import WeakSet, ref
 
@@ -35,7 +38,7 @@ _MADV_WIPEONFORK: Final = 18  # since Linux 4.14; the mmap module lacks the name
 
 
 class Owner(Protocol):
-    """A connection, which holds gRPC channels and calls."""
+    """A connection, which holds gRPC channels and calls. It is in a cycle, so only the collector frees it."""
 
     @property
     def is_finding_nodes(self) -> bool:
@@ -130,6 +133,8 @@ def use_grpc() -> None:
             "this process was forked from one that had used a client, and gRPC cannot restart after a fork",
             hint="use the fast wire (`wire.listen` on the nodes), or use no client before the fork",
         )
+    if not _is_grpc_used:
+        gc.callbacks.append(partial(getattr, _CollectorPhases()))
     _is_grpc_used = True
 
 
@@ -157,12 +162,27 @@ def _compare_process() -> None:
         _page[0] = 1
 
 
+def _leak_if_forked(process: int) -> None:
+    if process != _process:
+        for reference in _owners.copy():
+            leak(reference())
+
+
+class _CollectorPhases:
+    """Reading `start`, as the collector's callback does, calls _leak_if_forked() once in each process.
+
+    Otherwise only built-in functions run. A callback in Python would swallow every Ctrl-C that arrives during
+    a collection. A finalizer would be too late: it cannot stop those of gRPC in the same collection.
+    """
+
+    start = property(partial(next, map(lru_cache(maxsize=1)(_leak_if_forked), iter(os.getpid, None))))
+
+
 def _in_child() -> None:
     global _generation, _is_grpc_inherited
     _generation += 1
     _is_grpc_inherited = _is_grpc_inherited or _is_grpc_used
-    for reference in _owners.copy():
-        leak(reference())
+    _leak_if_forked(os.getpid())
     _owners.clear()
     for reset in _resets:
         reset()

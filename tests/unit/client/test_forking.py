@@ -16,11 +16,11 @@ from tests.unit.client.conftest import addresses
 
 CHILDREN = 30
 
-# The client's hooks do not run in the child, as after a fork in C.
+# The package's hooks do not run in the child, as after a fork in C.
 NO_HOOKS = """
 import os, sys
 def register(register=os.register_at_fork, **hooks):
-    if sys._getframe(1).f_globals["__name__"].startswith("quorumlog.client"):
+    if sys._getframe(1).f_globals["__name__"].startswith("quorumlog."):
         hooks["after_in_child"] = lambda: None
     register(**hooks)
 os.register_at_fork = register
@@ -158,13 +158,23 @@ def work():
         os._exit(7)  # now and then it would crash
     grpc.aio.Channel.__del__ = grpc.aio._call.Call.__del__ = destroyed
     global client
-    if "register" in globals():  # without hooks, the protection begins with the child's first call
-        client.producer()
     del client
     gc.collect()
     return 0
 print(forked(work, children))
+client.list_topics()
 client.close()
+""",
+    "nor of a client that its parent had dropped but not collected": """
+import gc, signal
+gc.disable()
+use(servers)
+def work():
+    signal.alarm(20)
+    gc.collect()
+    return 0
+print(forked(work, children))
+use(servers).close()
 """,
     "threads of a child that was forked in C submit at once": """
 import ctypes, threading, time
@@ -217,6 +227,13 @@ def work():
         own.ensure_topic("t")
     return raises(log.list_topics)
 print(forked(work, children))
+log.close()
+""",
+    "a child keeps no lock of an embedded log, which would outlive a killed parent": """
+from quorumlog.storage.files import _LOCKS
+log = quorumlog.open(path)
+(lock,) = _LOCKS
+print(forked(lambda: raises(log.list_topics) + len(lock._descriptors), children))
 log.close()
 """,
 }
