@@ -26,7 +26,7 @@ help:
 	@echo '                                  inject random faults on a simulated clock, network and disk'
 	@echo 'make chaos [MINUTES=2] [SEED=K] [ON=compose|processes] [ONLY=fault,...] [KILLS=N]'
 	@echo '                                  inject faults into a real cluster under load'
-	@echo 'make bench [ONLY=case,...] [PEERS=etcd,nats] [REPEATS=5] [GIB=0.5] [PUBLISH=1]'
+	@echo 'make bench [ONLY=case,...] [PEERS=etcd,nats] [REPEATS=5] [GIB=0.5] [CLIENTS=600] [PUBLISH=1]'
 	@echo '                                  measure speed beside peers; ONLY=soak [MINUTES=60] looks for leaks'
 	@echo 'make compare BASE=COMMIT [ROUNDS=9] [ONLY=case,...]'
 	@echo '                                  compare the speed of this checkout with that of another commit'
@@ -88,7 +88,7 @@ ifeq ($(ONLY),soak)
 	@$(BIN)/python -m bench.soak --minutes $(or $(MINUTES),60)
 else
 	@$(BIN)/python -m bench $(if $(PUBLISH),$(PUBLISHED),$(call option,only,ONLY)) --peers '$(PEERS)' \
-		$(call option,repeats,REPEATS) $(call option,gib,GIB)
+		$(call option,repeats,REPEATS) $(call option,gib,GIB) $(call option,clients,CLIENTS)
 	@$(if $(PUBLISH),$(BIN)/python -m tools.generate.performance)
 endif
 

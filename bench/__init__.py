@@ -8,6 +8,7 @@ result.py     Result: the figures of a case, saved as JSON; table.py: as a table
 load/         writers.py: one acknowledged write; readers.py: the next record, by each side's usual client;
               workers.py: clients in processes of their own; worker.py: such a process
 plain_files.py, plain_copy.py, floor.py   the same work without quorumlog
+footprint.py  counts the unary calls and the connections of clients
 compare.py    this checkout beside another commit: `make compare`; usual_work.py: the work of both
 limits.py     Limits: the best that the machine can do; machine.py: its name, CPU and memory
 """

@@ -1,6 +1,6 @@
-"""`make bench [ONLY=case,...] [PEERS=etcd,nats] [REPEATS=5] [GIB=0.5]`: measure, print and save the results.
+"""`make bench [ONLY=case,...] [PEERS=etcd,nats] [REPEATS=5] [GIB=0.5] [CLIENTS=600]`.
 
-Exit code 1: a case failed.
+Measures, prints and saves the results. Exit code 1: a case failed.
 """
 
 from __future__ import annotations
@@ -56,7 +56,8 @@ async def bench(arguments: argparse.Namespace, directory: Path) -> int:
     for stop in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(stop, this.cancel)
     machines = await limits.measured(directory)
-    run = Run(directory, machines, arguments.repeats, arguments.peers, round(arguments.gib * (1 << 30)))
+    log_bytes = round(arguments.gib * (1 << 30))
+    run = Run(directory, machines, arguments.repeats, arguments.peers, log_bytes, arguments.clients)
     shown = {name: round(value, 3) for name, value in dataclasses.asdict(machines).items()}
     run.say(f"{machine.described()}; {shown}")
     cases = [case for case in CASES if case.is_selected(arguments.only)]
@@ -85,6 +86,7 @@ def main() -> int:
     )
     parser.add_argument("--repeats", type=int, default=REPEATS, help="repeats after the warm-up")
     parser.add_argument("--gib", type=float, default=0.5, help="size of the log in the case `join`")
+    parser.add_argument("--clients", type=int, default=Run.clients, help="clients in the case `fleet`")
     parser.add_argument("--directory", type=Path, default=WORK, help="directory for the clusters' data")
     parser.add_argument("--results", type=Path, default=RESULTS, help="file for the results")
     arguments = parser.parse_args()
@@ -92,6 +94,8 @@ def main() -> int:
     if not known or set(arguments.peers) - set(PEERS):
         every = ", ".join(name for case in CASES for name in case.names)
         parser.error(f"expected cases from {every}, and peers from {', '.join(PEERS)}")
+    if arguments.clients < 1:
+        parser.error(f"--clients: expected at least 1, got {arguments.clients}")
     arguments.directory.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(
         dir=arguments.directory, prefix="bench-", ignore_cleanup_errors=True

@@ -58,6 +58,7 @@ class Run:
     repeats: int
     peers: Sequence[str] = tuple(PEERS)
     log_bytes: int = 512 << 20  # of a long log, in cases that leave it to the caller
+    clients: int = 600  # of the fleet
     began_s: float = field(default_factory=time.monotonic)
     # The time of a sync before each repeat of this case: shared disks are ten times slower at times.
     syncs_ms: list[float] = field(default_factory=list)
