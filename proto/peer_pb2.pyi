@@ -119,14 +119,16 @@ class Listener(_message.Message):
     def __init__(self, name: _Optional[str] = ..., address: _Optional[str] = ...) -> None: ...
 
 class HelloRefused(_message.Message):
-    __slots__ = ("reason", "forgotten", "misdialled")
+    __slots__ = ("reason", "forgotten", "misdialled", "foreign")
     REASON_FIELD_NUMBER: _ClassVar[int]
     FORGOTTEN_FIELD_NUMBER: _ClassVar[int]
     MISDIALLED_FIELD_NUMBER: _ClassVar[int]
+    FOREIGN_FIELD_NUMBER: _ClassVar[int]
     reason: str
     forgotten: bool
     misdialled: bool
-    def __init__(self, reason: _Optional[str] = ..., forgotten: bool = ..., misdialled: bool = ...) -> None: ...
+    foreign: bool
+    def __init__(self, reason: _Optional[str] = ..., forgotten: bool = ..., misdialled: bool = ..., foreign: bool = ...) -> None: ...
 
 class Confirmed(_message.Message):
     __slots__ = ("node_id", "directory_id", "incarnation", "term", "index", "weak_index")

@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Final, NoReturn
+from typing import NoReturn
 
 from quorumlog.proto.birth_id import birth_id_of, may_be_same
 from quorumlog.raft.base.errors import EXIT_DAMAGED, Fatal
-from quorumlog.raft.base.peer_identity import OTHER_CLUSTER, PeerIdentity
+from quorumlog.raft.base.peer_identity import OtherCluster, PeerIdentity
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.loop_guard import blocking_allowed
 from quorumlog.raft.maintenance.confirmation_exchange import ConfirmationExchange
 from quorumlog.raft.snapshot_loader import WHY_NOT_VOTING
-
-_OTHER_CLUSTER: Final = (
-    f"{OTHER_CLUSTER} of the same name, or restored from another backup: "
-    "check `peers`, or add the node with an empty data directory"
-)
 
 
 class Handshake:
@@ -54,9 +49,9 @@ class Handshake:
         if identity.term == 0 and peer_id in context.members.current.members:
             self._seen_empty[peer_id] = identity.directory_id
         if not may_be_same(identity.birth_id, context.machine.birth_id or context.machine.origin):
-            return _OTHER_CLUSTER
+            return OtherCluster.BY_BIRTH
         if self._has_other_log(peer_id, identity) or self._is_unproved_voter(peer_id, identity):
-            return _OTHER_CLUSTER
+            return OtherCluster.BY_BIRTH
         known, needed = identity.feature_level, context.machine.feature_level
         if known < needed:
             problem = f"{peer_id} supports feature level {known}, but the cluster is at level {needed}"

@@ -22,7 +22,8 @@ class PeerSessions:
     """Passes the transport's events to the replica, and tracks the peers' addresses.
 
     `listeners` holds the addresses that each peer advertised in its last handshake. `why_refused` is the last
-    reason that a peer gave for refusing this node, or empty.
+    reason that a peer gave for refusing this node, or empty. `is_foreign` is set if that peer is of another
+    cluster.
     """
 
     def __init__(
@@ -31,6 +32,7 @@ class PeerSessions:
         self.connected: set[str] = set()
         self.listeners: dict[str, dict[str, str]] = {}
         self.why_refused = ""
+        self.is_foreign = False
         self.on_handshake: list[Callable[[], None]] = []
         self._replica = replica
         self._fail_stop = fail_stop
@@ -58,7 +60,7 @@ class PeerSessions:
     def why_stale(self, identity: PeerIdentity) -> str | None:
         return self._replica.handshake.why_stale(identity)
 
-    def session_refused(self, peer_id: str, reason: str, *, forgotten: bool) -> None:
+    def session_refused(self, peer_id: str, reason: str, *, forgotten: bool, foreign: bool) -> None:
         if forgotten:
             self._on_event(partial(self._replica.handshake.forget, peer_id, reason))
             return
@@ -70,6 +72,7 @@ class PeerSessions:
         if self.why_refused != reason:  # the transport tries again and again
             logger.warning("%s refuses this node: %s", peer_id, reason)
         self.why_refused = reason
+        self.is_foreign = foreign
         self._replica.context.host.wake()
 
     def session_opened(self, peer_id: str, session: int, hello: Hello, identity: PeerIdentity) -> None:
@@ -93,6 +96,7 @@ class PeerSessions:
         if peer_id not in self._heard:  # a refusal would have come before any message
             self._heard.add(peer_id)
             self.why_refused = ""
+            self.is_foreign = False
             self._replica.alarms.raised.discard(Alarm.REFUSED)
         self._on_event(partial(self._replica.step, peer_id, session, message, attachment))
 

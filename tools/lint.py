@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,6 +24,18 @@ FEATURES: Final = "proto/features.py"
 FORKING: Final = "quorumlog/client/base/forking.py"
 # They check the limits of a request before they parse it.
 PARSERS: Final = ("node/service/call.py", "node/service/appending/produce.py")
+# Files that may still decide by an error's text. Elsewhere such a line needs a comment `# by text: WHY`.
+TEXT_MATCHERS: Final = (
+    "quorumlog/client/base/causes.py",
+    "quorumlog/client/base/retries.py",
+    "quorumlog/client/connection/reaching.py",
+    "quorumlog/client/grpc/link.py",
+)
+_ERROR_TEXT: Final = re.compile(
+    r"\b(str|repr)\(\w*(error|failure|refusal|cause)\)|\.(message|strerror)\b(?!\.bytes)|\.details\(\)"
+)
+# These names also hold codes, which may be compared but not searched.
+_TEXT_OR_CODE: Final = re.compile(r"\b(reason|cause|details|problem|why\w*)$")
 
 
 def problems(name: str, source: str) -> Iterator[str]:
@@ -51,6 +64,29 @@ def problems(name: str, source: str) -> Iterator[str]:
             yield f"{name}:{node.lineno}: FromString skips the request limits: use parse() of {PARSERS[0]}"
 
 
+def text_matches(name: str, source: str) -> Iterator[str]:
+    """Yield a message for each place in a file that decides by the text of an error."""
+    if name in TEXT_MATCHERS:
+        return
+    lines = source.split("\n")
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.expr) and _matches_text(node) and "# by text: " not in lines[node.lineno - 1]:
+            yield f"{name}:{node.lineno}: decides by an error's text: use a type or a code"
+
+
+def _matches_text(node: ast.expr) -> bool:
+    match node:
+        case (
+            ast.Compare(ops=[ast.In() | ast.NotIn()], comparators=[searched])
+            | ast.Call(func=ast.Attribute(value=searched, attr="startswith" | "endswith" | "find"))
+            | ast.Call(func=ast.Attribute(attr="search" | "match" | "fullmatch"), args=[*_, searched])
+        ) if _TEXT_OR_CODE.search(text := ast.unparse(searched)) or _ERROR_TEXT.search(text):
+            return True
+        case ast.Compare(ops=[ast.Eq() | ast.NotEq() | ast.In() | ast.NotIn()]):
+            return bool(_ERROR_TEXT.search(ast.unparse(node)))
+    return False
+
+
 def _compares_level(node: ast.Compare) -> bool:
     sides = [ast.unparse(side) for side in (node.left, *node.comparators)]
     is_level = any(side.endswith(("feature_level", "_level.level")) for side in sides)
@@ -61,6 +97,8 @@ def main() -> int:
     """Print the problems of all files, and return the exit code."""
     paths = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
     found = [each for path in paths for each in problems(path.relative_to(ROOT).as_posix(), path.read_text())]
+    for path in sorted({*paths, *(ROOT / "quorumlog").rglob("*.py")}):
+        found += text_matches(path.relative_to(ROOT).as_posix(), path.read_text())
     for problem in found:
         print(problem)
     return 1 if found else 0

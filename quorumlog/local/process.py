@@ -39,7 +39,7 @@ class NodeEnded(QuorumlogError):
     @property
     def lacks_port(self) -> bool:
         """Whether the node exited because one of its addresses was in use."""
-        return "cannot be bound" in self.message
+        return "cannot be bound" in self.message  # by text: a log; at worst a test cluster starts again
 
 
 class NodeProcess:

@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
+from enum import StrEnum
 
-# Every release begins its refusal of a foreign node with these words.
-OTHER_CLUSTER: Final = "another cluster"
+
+class OtherCluster(StrEnum):
+    """The reasons to refuse a node as foreign. Older releases recognize them by their first two words."""
+
+    BY_NAME = "another cluster"
+    BY_BIRTH = (
+        "another cluster of the same name, or restored from another backup: "
+        "check `peers`, or add the node with an empty data directory"
+    )
 
 
 @dataclass(frozen=True, slots=True)

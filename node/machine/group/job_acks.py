@@ -20,7 +20,8 @@ from quorumlog.proto.reason import Reason
 MAX_SETTLED: Final = 8_192
 MAX_ALL_SETTLED: Final = 262_144  # across all partitions: 64 MiB
 FAIR_SETTLED: Final = 64  # always available to a partition
-_EVENTS: Final = {entry_pb2.DEAD: "dead", entry_pb2.ENDED: "ended", entry_pb2.EXPIRED: "expired"}
+# The kinds of event whose reason has the error of a job.
+JOB_EVENTS: Final = {entry_pb2.DEAD: "dead", entry_pb2.ENDED: "ended", entry_pb2.EXPIRED: "expired"}
 
 
 class _Finding(NamedTuple):
@@ -125,7 +126,7 @@ class JobAcks(Part):
             found.ownership.expired += count
         else:
             found.ownership.dead += count
-        kind = _EVENTS.get(settle.given_up, "ended")
+        kind = JOB_EVENTS.get(settle.given_up, "ended")
         place = {"topic_id": settle.topic_id, "partition": settle.partition, "partitions": 1}
         reason = f"offset {settle.first}: {settle.reason}"
         found.group.add_event(context, kind, **place, reason=reason)

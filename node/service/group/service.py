@@ -8,6 +8,7 @@ from functools import cache, partial
 from typing import Any, Final
 
 from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.job_acks import JOB_EVENTS
 from quorumlog.node.machine.group.ownership import NO_ONE, Ownership
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.topics import Topic
@@ -349,8 +350,7 @@ def _hide_job_errors(group: service_pb2.DescribeGroupResponse, caller: Caller) -
         return
     caller = caller.calling(Method.INSPECT_QUEUE)
     for event in group.events:
-        # An event has no topic name once its topic is deleted, so the text must identify it.
-        if event.reason.startswith("offset ") and not (
+        if event.kind in JOB_EVENTS.values() and not (
             caller.sees_group(group.name) and sees_topic(caller, event.topic)
         ):
             event.reason = event.reason.partition(":")[0]

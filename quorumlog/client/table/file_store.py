@@ -130,7 +130,7 @@ def _connect(path: str) -> sqlite3.Connection:
             database.close()
             raise
     except sqlite3.Error as error:
-        is_locked = "locked" in str(error)
+        is_locked = getattr(error, "sqlite_errorname", "").startswith(("SQLITE_BUSY", "SQLITE_LOCKED"))
         problem = "the file is in use by another table" if is_locked else str(error)
         raise InvalidRequest(f"store {path}: {problem}") from error
     return database

@@ -151,7 +151,7 @@ def _fields(row: str, delimiter: str) -> list[str]:
     except UnicodeEncodeError:
         raise ValueError("not UTF-8: save the file as CSV UTF-8") from None
     except csv.Error as error:
-        is_cr = "new-line" in str(error)
+        is_cr = "new-line" in str(error)  # by text: it only chooses the wording
         raise ValueError(
             "a line ends with CR: save the file with LF or CRLF" if is_cr else f"not CSV: {error}"
         ) from None

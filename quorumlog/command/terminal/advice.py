@@ -36,4 +36,4 @@ _ADVICE = (
 
 def advice_on(cause: str) -> str:
     """Return a troubleshooting hint for the cause of a connection failure, or "" if there is none."""
-    return next((advice for phrase, advice in _ADVICE if phrase in cause), "")
+    return next((advice for phrase, advice in _ADVICE if phrase in cause), "")  # by text: only a hint

@@ -57,7 +57,7 @@ def use_parameters(parameters: Sequence[click.Parameter]) -> None:
 
 def message_of(error: QuorumlogError) -> str:
     """Return an error's message. If it starts with a Python parameter's name, use the CLI option instead."""
-    found = _NAME.match(error.message)
+    found = _NAME.match(error.message)  # by text: it only rewords the message
     return error.message if found is None else f"{_option_for(found[1])}: {error.message[found.end() :]}"
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base import supervisor
-from tools.lint import problems
+from tools.lint import problems, text_matches
 
 
 @pytest.fixture
@@ -57,3 +57,17 @@ async def test_the_owner_can_end_a_task_that_waits_for_its_restart(alarms):
 )
 def test_the_lint_rules_find_code_that_bypasses_an_owner(source, count):
     assert len(list(problems("node/new.py", source))) == count
+
+
+@pytest.mark.parametrize(
+    ("source", "count"),
+    [
+        ("'locked' in str(error).lower() or error.message == 'gone'", 2),
+        ("event.reason.startswith('offset ') or self.why_refused.startswith(OTHER)", 2),
+        ("re.search('reset', error.details() or '')", 1),
+        ("failure.reason in MOVED or failure.reason == Reason.BUSY", 0),
+        ("'new-line' in str(error)  # by text: it only chooses a hint", 0),
+    ],
+)
+def test_the_lint_rules_find_decisions_by_text(source, count):
+    assert len(list(text_matches("node/new.py", source))) == count

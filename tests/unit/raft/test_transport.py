@@ -35,6 +35,7 @@ class Listener:
     def __init__(self, members: set[str]) -> None:
         self.members = members
         self.refused: list[str] = []
+        self.is_foreign = False
         self.incarnation = 1
         self.opened: list[tuple[str, int]] = []
         self.closed: list[tuple[str, int]] = []
@@ -50,8 +51,9 @@ class Listener:
     def why_stale(self, identity: PeerIdentity) -> str | None:
         return None
 
-    def session_refused(self, peer_id: str, reason: str, *, forgotten: bool) -> None:
+    def session_refused(self, peer_id: str, reason: str, *, forgotten: bool, foreign: bool) -> None:
         assert not forgotten
+        self.is_foreign = foreign
         self.refused.append(reason)
         self._changed.set()
 
@@ -516,6 +518,23 @@ async def test_after_a_refused_hello_nothing_on_that_connection_counts(pair, cha
     await pair.start(1, {})
     await closed_by(pair.configs[1].listen, on_the_wire(hello_of(pair, **change), hello_of(pair)))
     assert pair.listeners[1].opened == []
+
+
+@pytest.mark.parametrize(
+    ("refusal", "is_foreign"),
+    [
+        (HelloRefused(reason="reworded", foreign=True), True),
+        (HelloRefused(reason="another cluster member has this id", foreign=False), False),
+        (HelloRefused(reason="another cluster of the same name"), True),
+        (HelloRefused(reason="'n1' is not a member"), False),
+    ],
+)
+async def test_a_flag_marks_a_node_as_foreign_unless_an_older_release_refuses_it(pair, refusal, is_foreign):
+    await pair.start(1)
+    frames = on_the_wire(hello_of(pair)) + on_the_wire(PeerMessage(hello_refused=refusal))
+    await closed_by(pair.configs[1].listen, frames)
+    assert pair.listeners[1].refused == [refusal.reason]
+    assert pair.listeners[1].is_foreign == is_foreign
 
 
 async def test_a_refusal_from_a_stranger_is_ignored(pair):
