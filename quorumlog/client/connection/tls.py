@@ -21,9 +21,9 @@ Stamp: TypeAlias = tuple[tuple[int, int, int], ...]  # changes when a file is re
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """TLS settings: the CA certificate, and exactly one way to authenticate the client.
+    """TLS settings: the CA certificate, and at most one way to authenticate the client.
 
-    `ca`: the path of the CA certificate.
+    `ca`: the path of the CA certificate. It is enough by itself if TLS ends at a proxy.
     `cert`, `key`: the paths of the client's certificate and private key, for mutual TLS; `quorumlog certs`
     creates them. New connections pick up replaced files, and open connections are unaffected.
     `user`, `password`, `token`: a user with its password, or a token; see `quorumlog user`. With these,
@@ -40,9 +40,9 @@ class Tls:
 
     def __post_init__(self) -> None:
         given = [name for name in ("cert", "key", "user", "password", "token") if getattr(self, name)]
-        if given not in (["cert", "key"], ["user", "password"], ["token"]):
+        if given not in ([], ["cert", "key"], ["user", "password"], ["token"]):
             expected = "cert and key, or user and password, or token"
-            raise errors.UnknownOption(f"tls: expected {expected}; got {', '.join(given) or 'only ca'}")
+            raise errors.UnknownOption(f"tls: expected {expected}; got {', '.join(given)}")
         if self.user:
             check_user(self.user)
             password_bytes(self.password)
@@ -148,7 +148,7 @@ class Tls:
 
 def authorization_of(tls: Tls | None) -> str:
     """Return the `authorization` value for a password or token, or "" if there is neither."""
-    if tls is None or tls.cert:
+    if tls is None or not (tls.token or tls.user):
         return ""
     return bearer(tls.token) if tls.token else basic(tls.user, tls.password)
 

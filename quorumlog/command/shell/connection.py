@@ -1,8 +1,8 @@
 """Connection settings, in this order: option, environment variable, profile, localhost:9650.
 
 Each option has a variable: QUORUMLOG_SERVERS for --servers, QUORUMLOG_CERT_KEY for --cert-key. --profile or
-QUORUMLOG_PROFILE names the profile; otherwise it is the one in use (profile.py). --ca, --cert and --cert-key
-turn on TLS; so does --ca with --user or --token-file. QUORUMLOG_PASSWORD and QUORUMLOG_TOKEN hold the secrets
+QUORUMLOG_PROFILE names the profile; otherwise it is the one in use (profile.py). --ca turns on TLS, alone or
+with --cert and --cert-key, --user or --token-file. QUORUMLOG_PASSWORD and QUORUMLOG_TOKEN hold the secrets
 themselves, and have no options.
 """
 
@@ -104,11 +104,13 @@ def tls_of(options: Options) -> Tls | None:
     from quorumlog.client.base.errors import UnknownOption
     from quorumlog.client.connection.tls import Tls
 
+    if given["ca"] and not (given["cert"] or given["cert-key"]):
+        return Tls(given["ca"].value)
     files = []
     for option, setting in given.items():
         if setting is None:
             raise UnknownOption(
-                f"--{option} (or {variable(option)}) is missing: TLS needs --ca, --cert and --cert-key",
+                f"--{option} (or {variable(option)}) is missing: mTLS needs --ca, --cert and --cert-key",
                 hint="or sign in without a certificate: --ca with --user or --token-file",
             )
         files.append(setting.value)
