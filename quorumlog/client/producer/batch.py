@@ -16,7 +16,7 @@ from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.connection.layout import Slot, layout_of
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import Record, decode_batch, encode_columns, encode_record, encode_values
-from quorumlog.proto.protocol import BATCH_BYTES_MAX, TRACE_BYTES_MAX
+from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB, TRACE_BYTES_MAX
 
 if TYPE_CHECKING:
     from quorumlog.client.tracing.spans import SendSpan
@@ -26,6 +26,11 @@ log = logging.getLogger("quorumlog.client")
 # The memory overhead of a buffered record. Counting it also bounds a buffer of empty records.
 RECORD_OVERHEAD_BYTES = 64
 _HEADER_BYTES = 4  # that a header takes in a batch beside its name and value
+_VALUE_BYTES: Final = 4  # at most, for the tag and length of a plain value
+
+# nginx refuses requests above 1 MiB by default. The rest is for framing, and for data that a codec enlarges.
+REQUEST_BYTES: Final = MIB - 8192
+_FRAMING_BYTES: Final = 128  # at most, for a batch's header and its fields in a request
 
 _VALUES_MAX: Final = 131_072  # in a batch: a consumer takes 40 bytes for each when it decodes the batch
 
@@ -35,6 +40,11 @@ _numbers: Final = count()
 def buffered_size(size: int, headers: Headers) -> int:
     """Return the buffer space that a record needs. `size` is the bytes of its key, value and headers."""
     return size + RECORD_OVERHEAD_BYTES + (len(headers) * _HEADER_BYTES if headers else 0)
+
+
+def batch_limit(max_batch_size: int) -> int:
+    """Return the most bytes of an encoded batch. It fits a request, unless the user wants larger ones."""
+    return REQUEST_BYTES if max_batch_size <= MIB else UNLIMITED
 
 
 class State(Enum):
@@ -97,6 +107,7 @@ class Batch:
         "state",
         "told",
         "topic",
+        "trace_bytes",
         "waiters",
     )
 
@@ -129,6 +140,7 @@ class Batch:
         self.waiters: list[Waiter] = []
         self.told = 0  # records whose failure a caller has seen, so that flush() need not raise it
         self.span: SendSpan | None = None  # only if it is traced
+        self.trace_bytes = 0  # that the span adds to each record
         self._values: Sequence[bytes | None] = []
         self._keys: list[bytes | None] = []
         self._timestamps: list[int] = []
@@ -164,6 +176,12 @@ class Batch:
         return BatchMetadata(
             topic, partition, offset, self.count, timestamp_ms, token, raft_term, duplicate, sync_policy
         )
+
+    @property
+    def request_bytes(self) -> int:
+        """An upper bound for the bytes that the batch takes in a request."""
+        body = len(self.body) or self.size + self.count * self.trace_bytes
+        return body + len(self.topic) + self.trace_bytes + _FRAMING_BYTES
 
     def add(
         self, value: bytes | None, key: bytes | None, headers: Headers, timestamp_ms: int, size: int
@@ -217,6 +235,7 @@ class Batch:
         """Attach a span, if the batch is sampled, and end it when the batch finishes."""
         if span is not None:
             self.span = span
+            self.trace_bytes = sum(len(name) + len(text) + _HEADER_BYTES for name, text in span.carried(()))
             self.on_done.append(lambda: span.end(self.count, self.result, self.error))
 
     def seal(self, producer_id: int, epoch: int) -> batch_pb2.BatchHeader:
@@ -291,8 +310,10 @@ def split_values(
     ends = list(accumulate(sizes))
     first, before = 0, 0
     while first < len(values):
-        last = max(bisect_right(ends, before + max_batch_size, lo=first), first + 1)
-        last = min(last, first + _VALUES_MAX)
+        last = bisect_right(ends, before + max_batch_size, lo=first)
+        encoded_end = before + first * _VALUE_BYTES + batch_limit(max_batch_size)
+        last = bisect_right(range(last), encoded_end, lo=first, key=lambda at: ends[at] + at * _VALUE_BYTES)
+        last = min(max(last, first + 1), first + _VALUES_MAX)
         yield values[first:last], ends[last - 1] - before
         first, before = last, ends[last - 1]
 

@@ -30,7 +30,13 @@ from quorumlog.client.base.options import check_numbers
 from quorumlog.client.base.retries import MAX_ATTEMPTS_KEPT, Backoff, unique
 from quorumlog.client.connection.layout import Layout, prepared_for
 from quorumlog.client.connection.link import refusal
-from quorumlog.client.producer.batch import RECORD_OVERHEAD_BYTES, Batch, buffered_size
+from quorumlog.client.producer.batch import (
+    RECORD_OVERHEAD_BYTES,
+    REQUEST_BYTES,
+    Batch,
+    batch_limit,
+    buffered_size,
+)
 from quorumlog.client.producer.deliveries import OnDelivery
 from quorumlog.client.producer.partitioner import Partitioner
 from quorumlog.client.producer.stream import MAX_SEQUENCE, Identity, PartitionStream
@@ -59,7 +65,6 @@ FastPathRecord: TypeAlias = tuple[bytes | None, bytes | None, Headers, int, int,
 FastPath: TypeAlias = tuple[PartitionStream, FastPathRecord, float, OnFastPath, int]
 
 MAX_REQUESTS = 8  # in flight at once: enough to fill a 1 ms round trip, few enough to repeat after a failure
-REQUEST_BYTES = MIB  # no further batch is added to a request above this size
 
 # A body may take 8 MiB at most, and one record of 1 MiB may come on top of what a batch already holds.
 LARGEST_BATCH_BYTES = 4 * MIB
@@ -165,9 +170,11 @@ class ProducerCore:
     _sent_records: int = 0  # in the last request
     _fast_path: FastPath | None = None
     _codec: batch_pb2.Codec = field(init=False)
+    _batch_bytes: int = field(init=False)
 
     def __post_init__(self) -> None:
         self._codec = CODECS[self.options.compression_type]
+        self._batch_bytes = min(self.options.max_batch_size, batch_limit(self.options.max_batch_size))
 
     @property
     def has_capacity(self) -> bool:
@@ -238,7 +245,7 @@ class ProducerCore:
         if (
             batch is None
             or is_alone
-            or batch.size + size > self.options.max_batch_size
+            or batch.size + size + batch.count * batch.trace_bytes > self._batch_bytes
             or (batch.slot is not partition and not batch.takes(partition))
         ):
             stream.close_open()
@@ -255,7 +262,7 @@ class ProducerCore:
         self, batch: Batch, value: bytes | None, key: bytes | None, headers: Headers, stamp: int, size: int
     ) -> int:
         """Add a record to an open, non-empty batch. Return its index there, or 0 if it does not fit."""
-        if batch.size + size > self.options.max_batch_size:
+        if batch.size + size + batch.count * batch.trace_bytes > self._batch_bytes:
             return 0
         self.buffered_bytes += size
         return batch.add(value, key, headers, stamp, size)
@@ -291,8 +298,9 @@ class ProducerCore:
         taken: list[Batch] = []
         pieces: list[bytes] = []
         size, is_traced = 0, False
+        free_bytes = REQUEST_BYTES
         for key, stream in list(self._active.items()):
-            if size >= REQUEST_BYTES:
+            if taken and stream.ready and stream.next_batch.request_bytes > free_bytes:
                 break
             found = self._take_from(stream, now_s)
             if found is None:
@@ -301,6 +309,7 @@ class ProducerCore:
             taken.append(batch)
             pieces += wire
             size += len(batch.body)
+            free_bytes -= batch.request_bytes
             is_traced = is_traced or batch.span is not None
             del self._active[key]  # to the end: every partition gets its turn
             self._active[key] = stream
@@ -432,6 +441,8 @@ class ProducerCore:
                 if denied or (number == 0 and isinstance(error, errors.InvalidRequest) and not stranger):
                     # Retrying a request that was rejected as a whole cannot succeed.
                     stream.refused(batch, error)
+                elif error.unsent:
+                    stream.refused(batch, errors.Unavailable(error.message))  # it is sent again
                 else:
                     stream.lost(batch)
                 self._retire_if_done(stream)

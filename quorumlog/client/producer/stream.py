@@ -106,6 +106,13 @@ class PartitionStream:
         """The next batch to send if it is still collecting records, and otherwise None."""
         return None if self.closed or self._waiting() is not None else self.open
 
+    @property
+    def next_batch(self) -> Batch:
+        """The batch that take() would return. Requires `ready`."""
+        batch = self._waiting() or (self.closed[0] if self.closed else self.open)
+        assert batch is not None
+        return batch
+
     def renew_before_overflow(self) -> None:
         """Give up the producer id if its sequence numbers would overflow, so that a new one is requested."""
         batch = self.closed[0] if self.closed else self.open
