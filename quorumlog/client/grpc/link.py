@@ -32,6 +32,7 @@ from quorumlog.client.connection.tls import Stamp, Tls
 from quorumlog.client.grpc.channels import FOR_CALLS, Channels, OpenChannel, StreamSlots
 from quorumlog.client.grpc.credentials import login_metadata
 from quorumlog.client.grpc.methods import Methods
+from quorumlog.client.grpc.proxies import Prober, RenewingStream, shows_proxy
 from quorumlog.client.grpc.silence_watch import SilenceWatch
 from quorumlog.proto import error_details, protocol, service_pb2
 from quorumlog.proto.deadline import Deadline
@@ -165,8 +166,8 @@ class GrpcLink:
             self._watch.mark(stream._call, target.address, is_read=True)
         return stream
 
-    def open_produce(self, target: Target) -> GrpcStream:
-        return self._open(target, Methods.produce)
+    def open_produce(self, target: Target) -> Any:
+        return RenewingStream(partial(self._open, target, Methods.produce), self._prober(target))
 
     def open_join(self, target: Target) -> GrpcStream:
         stream = self._open(target, Methods.join)
@@ -200,6 +201,14 @@ class GrpcLink:
         call.add_done_callback(lambda _: self._slots.release(address, number))
         self._watch.add(address, call)
         return call
+
+    def _prober(self, target: Target) -> Prober:
+        def begin(request: Message, timeout_s: float) -> Any:
+            return self._begin(
+                target, lambda methods: partial(methods.call(type(request)), request, timeout=timeout_s)
+            )
+
+        return Prober(target.address, begin)
 
     async def _is_silent(self, address: str) -> bool:
         """Probe a node, and return True if it does not respond. An error counts as a response."""
@@ -262,6 +271,9 @@ class GrpcStream(ProduceStream):
                 raise
             return False
         return self._accepted
+
+    async def is_proxied(self) -> bool:
+        return shows_proxy(await self._call.initial_metadata())
 
     async def read(self) -> Any | None:
         cancellations = _cancellations()
