@@ -1,0 +1,207 @@
+"""Clients that reach the nodes only through the proxies of docs/how-to/proxies.md."""
+
+import itertools
+import os
+import re
+import shutil
+import socket
+import subprocess
+from contextlib import ExitStack, contextmanager
+from typing import NamedTuple
+
+import pytest
+
+from quorumlog.client import Client, Tls, errors
+from quorumlog.command.main import main
+from quorumlog.proto.protocol import MIB
+from tests.support.certificates import TestAuthority
+from tests.support.docs.pages import DOCS, blocks
+from tests.support.nodes import NodeCluster, free_ports
+from tests.support.programs import found
+from tests.support.records import Records
+from tests.support.waiting import UNIT_S, eventually
+
+PRINTED = {each.argument: each.text for each in blocks(DOCS / "how-to" / "proxies.md")}
+DEFAULTS = re.sub(r"(?m)^ *(ssl_|client_|grpc_read|keepalive).*\n| ssl\b", "", PRINTED["quorumlog.conf"])
+CONFIGS = {
+    "haproxy": PRINTED["haproxy.cfg"],
+    "nginx": PRINTED["quorumlog.conf"],
+    "defaults": DEFAULTS,
+}
+TIMEOUT_MS = int(20_000 * UNIT_S)
+NUMBERS = itertools.count()
+
+
+class Proxy(NamedTuple):
+    address: str
+    tls: Tls | None
+    log: os.PathLike
+
+    def client(self, **options):
+        return Client(self.address, tls=self.tls, **options)
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextmanager
+def running(name, directory, ports, tls):
+    (port,) = free_ports(1)
+    text = CONFIGS[name].replace("10.0.0.9:9650", f"127.0.0.1:{port}")
+    for number, (client, http) in enumerate(ports, 1):
+        text = text.replace(f"10.0.0.{number}:9650", f"127.0.0.1:{client}")
+        text = text.replace("port 9652", f"port {http}", 1)
+    if name == "haproxy":
+        command = [found("haproxy"), "-db", "-n", "200", "-f", name]
+    else:
+        command = [found("nginx"), "-e", "stderr", "-p", directory, "-c", name]
+        kinds = "client_body", "proxy", "fastcgi", "uwsgi", "scgi"
+        text += "".join(f"{kind}_temp_path temp;" for kind in kinds)
+        text = f"daemon off; master_process off; pid {name}.pid; events {{}} http {{access_log off; {text}}}"
+    (directory / name).write_text(text + "\n")
+    log = directory / f"{name}.log"
+    with log.open("w") as output, subprocess.Popen(command, cwd=directory, stderr=output) as process:
+        try:
+            eventually(lambda: is_listening(port), f"{name} listens")
+            yield Proxy(f"127.0.0.1:{port}", tls if name == "nginx" else None, log)
+        finally:
+            process.kill()
+
+
+@pytest.fixture(scope="module")
+def proxies(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("proxies")
+    authority = TestAuthority(directory / "ca")
+    shutil.copy(authority.node("proxy").certificate, directory / "proxy.pem")
+    shutil.copy(authority.node("proxy").key, directory / "proxy.key")
+    with NodeCluster(directory / "nodes") as cluster, ExitStack() as stack:
+        ports = []
+        for node in cluster:
+            client, http, closed, also_closed = free_ports(4)
+            ports.append((client, http))
+            addresses = {
+                "client.external_listen": client,
+                "http.listen": http,
+                "client.external": closed,
+                "wire.advertised": also_closed,
+            }
+            settings = {key: f"127.0.0.1:{port}" for key, port in addresses.items()}
+            node.configure(cluster._nodes.settings_of(node.node_id) | settings)
+        cluster.start()
+        cluster.wait_for_leader()
+        tls = Tls(authority.file)
+        yield {name: stack.enter_context(running(name, directory, ports, tls)) for name in CONFIGS}
+
+
+def new_topic(client, partitions=1):
+    name = f"topic-{next(NUMBERS)}"
+    client.create_topic(name, partitions)
+    return name
+
+
+def stored(client, topic):
+    with client.consumer(topic, end="latest", consistency="linearizable") as consumer:
+        return [each.value for each in sorted(consumer, key=lambda each: each.partition)]
+
+
+def random_values(count, size):
+    return [os.urandom(size) for _ in range(count)]
+
+
+@pytest.mark.parametrize("fast_wire", [True, False])
+@pytest.mark.parametrize("name", ["haproxy", "nginx", "defaults"])
+def test_everyday_calls_carry_more_than_a_stream_may(proxies, name, fast_wire):
+    values = random_values(4, 400_000)
+    with proxies[name].client(fast_wire=fast_wire) as client:
+        topic = new_topic(client)
+        for value in values:
+            with client.transaction() as transaction:
+                transaction.send(topic, value)
+        with client.consumer(topic, group=topic) as consumer:
+            assert [each.value for each in itertools.islice(consumer, 4)] == values
+        with client.queue(new_topic(client), group=f"{topic}.jobs") as queue:
+            for value in values:
+                queue.send(value)
+            for value, job in zip(values, queue, strict=False):
+                assert job.value == value
+                job.ack()
+        with client.table(new_topic(client)) as table:
+            for value in values:
+                table.put(b"key", value)
+                assert table.get(b"key") == value
+
+
+@pytest.mark.parametrize("is_idempotent", [True, False])
+@pytest.mark.parametrize("fast_wire", [True, False])
+@pytest.mark.parametrize("name", ["haproxy", "nginx", "defaults"])
+def test_bulk_writes_are_stored_once_and_in_order(proxies, name, fast_wire, is_idempotent):
+    small = random_values(12_000, 100)
+    large = random_values(2400, 1000)
+    single = random_values(4, 400_000)
+    with proxies[name].client(fast_wire=fast_wire) as client:
+        topic = new_topic(client, 3)
+        with client.producer(enable_idempotence=is_idempotent, delivery_timeout_ms=TIMEOUT_MS) as producer:
+            producer.submit_many(topic, small, partition=0)
+            for value in large:
+                producer.submit(topic, value, partition=1)
+            for value in single:
+                producer.send(topic, value, partition=2)
+        assert stored(client, topic) == small + large + single
+
+
+@pytest.mark.parametrize("is_idempotent", [True, False])
+def test_a_record_above_the_limit_fails_alone_and_is_not_written(proxies, is_idempotent):
+    with proxies["defaults"].client() as client:
+        topic = new_topic(client)
+        with client.producer(enable_idempotence=is_idempotent, delivery_timeout_ms=TIMEOUT_MS) as producer:
+            deliveries = [producer.submit(topic, value) for value in (b"before", bytes(MIB), b"after")]
+            with pytest.raises(errors.RecordTooLarge) as raised:
+                deliveries[1].result()
+        assert not raised.value.outcome_unknown
+        assert stored(client, topic) == [b"before", b"after"]
+
+
+@pytest.mark.parametrize("name", ["haproxy", "nginx"])
+def test_the_printed_configurations_take_large_writes(proxies, name):
+    with proxies[name].client() as client:
+        topic = new_topic(client)
+        with client.producer() as producer:
+            producer.send(topic, bytes(MIB))
+        with client.transaction() as transaction:
+            transaction.send(topic, bytes(MIB))
+        assert stored(client, topic) == [bytes(MIB)] * 2
+
+
+@pytest.mark.parametrize("name", ["haproxy", "nginx", "defaults"])
+def test_a_plain_stub_writes_and_reads(proxies, name):
+    proxy = proxies[name]
+    with proxy.client() as client, Records(proxy.address, tls=proxy.tls) as records:
+        topic = new_topic(client)
+        records.produce(topic, b"value")
+        (record,) = eventually(lambda: records.read(topic), "a node has the record")
+        assert record.value == b"value"
+
+
+def test_the_cli_needs_only_the_ca(proxies, tmp_path, monkeypatch):
+    address, tls, _ = proxies["nginx"]
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    assert main(f"topic ls -s {address} --ca {tls.ca}".split()) == 0
+    monkeypatch.setenv("QUORUMLOG_CA", str(tls.ca))
+    assert main(f"topic ls -s {address}".split()) == 0
+    monkeypatch.delenv("QUORUMLOG_CA")
+    assert main(f"profile create proxy -s {address} --ca {tls.ca}".split()) == 0
+    assert main(["topic", "ls"]) == 0
+
+
+def test_a_node_with_tls_refuses_a_client_with_only_the_ca(tmp_path):
+    authority = TestAuthority(tmp_path / "ca")
+    login = f"127.0.0.1:{free_ports(1)[0]}"
+    with NodeCluster(tmp_path / "nodes", 1, {"login.listen": login}, authority=authority) as cluster:
+        cluster.start()
+        with pytest.raises(errors.Unauthenticated), Client(login, tls=Tls(authority.file)) as client:
+            client.list_topics()
+        client = Client(cluster.bootstrap_servers, tls=Tls(authority.file), connect_timeout_ms=500)
+        with pytest.raises(errors.ConnectionFailed), client:
+            client.list_topics()
