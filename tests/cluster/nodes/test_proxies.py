@@ -19,6 +19,7 @@ from tests.support.docs.pages import DOCS, blocks
 from tests.support.nodes import NodeCluster, free_ports
 from tests.support.programs import found
 from tests.support.records import Records
+from tests.support.spans import collect
 from tests.support.waiting import UNIT_S, eventually
 
 PRINTED = {each.argument: each.text for each in blocks(DOCS / "how-to" / "proxies.md")}
@@ -161,6 +162,17 @@ def test_a_record_above_the_limit_fails_alone_and_is_not_written(proxies, is_ide
                 deliveries[1].result()
         assert not raised.value.outcome_unknown
         assert stored(client, topic) == [b"before", b"after"]
+
+
+def test_trace_headers_count_towards_the_limit(proxies, monkeypatch):
+    collect(monkeypatch)
+    values = random_values(8000, 100)
+    with proxies["defaults"].client() as client:
+        topic = new_topic(client)
+        with client.producer(linger_ms=TIMEOUT_MS) as producer:
+            for value in values:
+                producer.submit(topic, value)
+        assert stored(client, topic) == values
 
 
 @pytest.mark.parametrize("name", ["haproxy", "nginx"])
