@@ -81,6 +81,19 @@ class Replica:
         """What this replica can read from `first` on, with `at_least_index` (a raft index) applied."""
         return list(self._records(topic, partition, at_least_index, first))
 
+    def read_retained(self, topic: str, partition: int = 0) -> tuple[int, list[Read]]:
+        """The first offset and the records from there on. It starts over if retention overtakes it."""
+        while True:
+            first = self.earliest(topic, partition)
+            try:
+                return first, self.read_all(topic, partition, first=first)
+            except grpc.RpcError as error:
+                if (
+                    error.code() is not grpc.StatusCode.OUT_OF_RANGE
+                    or self.earliest(topic, partition) <= first
+                ):
+                    raise
+
     def earliest(self, topic: str, partition: int = 0) -> int:
         """The first offset that this replica can read."""
         query = service_pb2.OffsetQuery(partition=partition, earliest=True)

@@ -127,9 +127,8 @@ def check_from_the_start(cluster: NodeCluster, name: str, promised: Sequence[Ack
     """Everything that was acknowledged and is not gone is there, once, in order."""
     replica = cluster.replica(name)
     cluster.wait_until_applied(max(one.raft_index for one in promised), [name], units=60)
-    earliest = replica.earliest(TOPIC)
+    earliest, records = replica.read_retained(TOPIC)
     assert earliest > 0
-    records = replica.read_all(TOPIC, 0, first=earliest)
     found = {record.offset: record.value for record in records}
     assert list(found) == list(range(earliest, earliest + len(records)))
     assert len(set(found.values())) == len(found)
