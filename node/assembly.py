@@ -154,7 +154,7 @@ async def _load_keys(config: Config) -> Keyring:
 
 def _listeners(config: Config) -> dict[str, str]:
     """Return the advertised addresses of the optional listeners by name, except those with port 0."""
-    endpoints = {"http": config.http, "login": config.login}
+    endpoints = {"http": config.http, "login": config.login, "wire": config.wire}
     listeners = {
         name: str(each.advertised) for name, each in endpoints.items() if each and each.advertised.port
     }

@@ -683,14 +683,16 @@ class StatusResponse(_message.Message):
     def __init__(self, cluster: _Optional[str] = ..., leader_id: _Optional[str] = ..., term: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., sync_policy: _Optional[_Union[_entry_pb2.SyncPolicy, str]] = ..., cluster_id: _Optional[bytes] = ..., raft_group: _Optional[int] = ..., feature_level: _Optional[int] = ..., login_addresses: _Optional[_Mapping[str, str]] = ..., forwards_to_members: bool = ..., figures: _Optional[_Union[Figures, _Mapping]] = ..., stale: bool = ..., addresses: _Optional[_Iterable[_Union[NodeAddresses, _Mapping]]] = ...) -> None: ...
 
 class NodeAddresses(_message.Message):
-    __slots__ = ("node_id", "client", "external")
+    __slots__ = ("node_id", "client", "external", "wire")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_FIELD_NUMBER: _ClassVar[int]
     EXTERNAL_FIELD_NUMBER: _ClassVar[int]
+    WIRE_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     client: str
     external: str
-    def __init__(self, node_id: _Optional[str] = ..., client: _Optional[str] = ..., external: _Optional[str] = ...) -> None: ...
+    wire: str
+    def __init__(self, node_id: _Optional[str] = ..., client: _Optional[str] = ..., external: _Optional[str] = ..., wire: _Optional[str] = ...) -> None: ...
 
 class NodeStatus(_message.Message):
     __slots__ = ("node_id", "client_address", "peer_address", "reachable", "error", "role", "term", "leader_id", "commit_index", "applied_index", "log_start", "log_end", "durable_index", "peers", "log_bytes", "segments", "version", "uptime_ms", "alarms", "members", "not_voting", "http_address", "clock_ms", "disk_free_bytes", "disk_total_bytes", "fsync_count", "fsync_p50_us", "fsync_p99_us", "open_files", "open_files_max", "certificate_expires_ms", "copies_unnoticed", "feature_level_max", "wire_address", "key_ids", "key_id", "topics_to_rewrite", "kafka_addresses", "stale", "external_address", "cluster_id")

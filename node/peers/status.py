@@ -94,7 +94,12 @@ class StatusCollector:
             for name, peer in self._consensus.peers.items()
         ]
         return [
-            service_pb2.NodeAddresses(node_id=node_id, client=client, external=external)
+            service_pb2.NodeAddresses(
+                node_id=node_id,
+                client=client,
+                external=external,
+                wire=self._consensus.listeners_of(node_id).get("wire", ""),
+            )
             for node_id, client, external in sorted(rows)
         ]
 

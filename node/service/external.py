@@ -70,7 +70,9 @@ class ExternalView:
         """Return a serialized StatusResponse with the nodes' external addresses."""
         status = service_pb2.StatusResponse.FromString(raw)
         for each in status.addresses:
-            each.client = each.external or each.client
+            if each.external:
+                each.client = each.external
+                each.wire = self._consensus.listeners_of(each.node_id).get("wire.external", "")
         for node in (each for each in status.nodes if each.external_address):
             node.client_address = node.external_address
             node.wire_address = self._consensus.listeners_of(node.node_id).get("wire.external", "")
