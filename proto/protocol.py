@@ -15,6 +15,7 @@ REQUEST_ID: Final = "x-request-id"  # names the call in the logs of the nodes
 
 # Response metadata.
 ACCEPTED: Final = "x-accepted"  # initial metadata, "1": the node has accepted the stream
+NODE: Final = "x-node"  # beside it: the id of that node
 LEADER: Final = "x-leader"  # trailing metadata: "node-id host:port"
 
 # Error metadata.

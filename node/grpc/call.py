@@ -20,6 +20,7 @@ from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import NODE
 from quorumlog.proto.tasks import spawn
 
 LEADER: Final = "x-leader"
@@ -149,7 +150,7 @@ class GrpcCall:
             self._slot = None
 
     async def accept(self) -> None:
-        await self.context.send_initial_metadata(ACCEPTED)
+        await self.context.send_initial_metadata((*ACCEPTED, (NODE, self._runner.node_id)))
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
         self._take = take

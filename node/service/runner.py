@@ -69,6 +69,10 @@ class CallRunner:
         self._cluster = cluster
         self._throttle = throttle
 
+    @property
+    def node_id(self) -> str:
+        return self._consensus.node_id
+
     async def run(
         self, method: Method, request: bytes, call: ListenerCall, view: ExternalView | None = None
     ) -> bytes | None:
