@@ -87,6 +87,25 @@ class Supervised:
             self._on_failure(asyncio.CancelledError())
 
 
+class Background:
+    """Spawned tasks whose outcome nobody takes, and which end with their owner."""
+
+    def __init__(self) -> None:
+        self._tasks: dict[asyncio.Task[None], None] = {}  # a set with an order
+
+    def start(self, work: Work) -> asyncio.Task[None]:
+        task = spawn(work)
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
+        return task
+
+    async def stop(self) -> None:
+        """Cancel the tasks, and wait for them."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+
 def supervise(
     duty: NodeDuty | ClientDuty, work: Work, on_failure: Callable[[BaseException], None]
 ) -> Supervised:

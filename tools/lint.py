@@ -24,13 +24,7 @@ FEATURES: Final = "proto/features.py"
 FORKING: Final = "quorumlog/client/base/forking.py"
 # They check the limits of a request before they parse it.
 PARSERS: Final = ("node/service/call.py", "node/service/appending/produce.py")
-# Files that may still decide by an error's text. Elsewhere such a line needs a comment `# by text: WHY`.
-TEXT_MATCHERS: Final = (
-    "quorumlog/client/base/causes.py",
-    "quorumlog/client/base/retries.py",
-    "quorumlog/client/connection/reaching.py",
-    "quorumlog/client/grpc/link.py",
-)
+# A line that may decide by an error's text needs a comment `# by text: WHY`.
 _ERROR_TEXT: Final = re.compile(
     r"\b(str|repr)\(\w*(error|failure|refusal|cause)\)|\.(message|strerror)\b(?!\.bytes)|\.details\(\)"
 )
@@ -66,8 +60,6 @@ def problems(name: str, source: str) -> Iterator[str]:
 
 def text_matches(name: str, source: str) -> Iterator[str]:
     """Yield a message for each place in a file that decides by the text of an error."""
-    if name in TEXT_MATCHERS:
-        return
     lines = source.split("\n")
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.expr) and _matches_text(node) and "# by text: " not in lines[node.lineno - 1]:

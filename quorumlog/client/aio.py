@@ -27,7 +27,7 @@ from quorumlog.client.consumer.evidence import Ending
 from quorumlog.client.consumer.group.options import Commit, OffsetStore, OnPartitions
 from quorumlog.client.consumer.options import After, Consistency, ConsumerOptions, End
 from quorumlog.client.consumer.starts import Start
-from quorumlog.client.grpc.link import GrpcLink
+from quorumlog.client.network.link import NetworkLink
 from quorumlog.client.producer import exit_flush
 from quorumlog.client.producer.core import ProducerOptions
 from quorumlog.client.producer.deliveries import OnDelivery
@@ -44,7 +44,6 @@ from quorumlog.client.transaction.handling import Handler, Handling
 from quorumlog.client.transaction.outbox import DELIVERY_TIMEOUT_MS, AsyncOutbox
 from quorumlog.client.transaction.processor import AsyncProcessor
 from quorumlog.client.transaction.transaction import AsyncTransaction, TransactorPool
-from quorumlog.client.wire.link import WireLink
 from quorumlog.proto import dead_letters as letter_headers
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import READY, TOPIC_HEADER
@@ -112,7 +111,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
             concurrent_serializers,
         )
         given = with_overrides(options, config or {}, CLIENT_NAMES)
-        new_link = partial(WireLink if given.fast_wire else GrpcLink, given.client_id, given.tls)
+        new_link = partial(NetworkLink, given.client_id, given.tls, fast_wire=given.fast_wire)
         self._connection = Connection(given, new_link(), new_link)
         forking.renew_in_children(self)
 
@@ -156,7 +155,7 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
     async def connect(self) -> None:
         """Connect to a node that knows the leader, or to any node if `require_leader` is False.
 
-        All bootstrap servers are tried in parallel for up to `connect_timeout_ms`. Raises NoLeader if nodes
+        The bootstrap servers race each other for up to `connect_timeout_ms`. Raises NoLeader if nodes
         respond but know no leader, Unsupported or Unauthenticated if every node reports that, and otherwise
         ConnectionFailed. The error lists each address and its failure.
         """

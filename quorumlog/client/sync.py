@@ -1165,7 +1165,7 @@ class Client(Surface):
     def connect(self) -> None:
         """Connect to a node that knows the leader, or to any node if `require_leader` is False.
 
-        All bootstrap servers are tried in parallel for up to `connect_timeout_ms`. Raises NoLeader if nodes
+        The bootstrap servers race each other for up to `connect_timeout_ms`. Raises NoLeader if nodes
         respond but know no leader, Unsupported or Unauthenticated if every node reports that, and otherwise
         ConnectionFailed. The error lists each address and its failure.
         """

@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from quorumlog.client.base.errors import Attempt, ClientClosed, QuorumlogError, Timeout
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.connection.link import Leader, ProduceStream, Response, lost, refusal
+from quorumlog.client.connection.link import Leader, Link, ProduceStream, Response, lost, refusal
 from quorumlog.client.grpc.methods import CALLS, STREAMS
 from quorumlog.embedded.listener import Cluster, LocalCall, LocalListener
 from quorumlog.node.raft_group.refusal import Refusal
@@ -22,7 +22,7 @@ from quorumlog.proto.methods import BY_PATH, Method
 from quorumlog.proto.tasks import spawn
 
 
-class LocalLink:
+class LocalLink(Link):
     """The client's transport to an in-process node. `listener` is set while the log is open."""
 
     def __init__(self, log: object = None) -> None:
@@ -34,9 +34,6 @@ class LocalLink:
 
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
         self._cluster = (name, cluster_id or None)
-
-    def watch_silence(self, suspect: object) -> None:
-        """Do nothing: there is no other node."""
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         listener = self._open_listener()

@@ -1,7 +1,7 @@
 """Short descriptions of connection failures, shared by all transports.
 
-They may influence which node is tried next, but never whether a write counts as applied: an established
-connection can fail with the same words as an attempt to connect.
+They never decide whether a write counts as applied, or which node is tried next: an established connection
+can fail with the same words as an attempt to connect.
 """
 
 from __future__ import annotations
@@ -13,29 +13,7 @@ NO_PONG = "keepalive timeout"
 SLOW_CONNECT = "connection timed out"
 NO_ADDRESS = "the name does not resolve"
 NO_FAST_WIRE = "the fast wire is unreachable, and gRPC cannot run in this process"
-
-# The attempt failed within a round trip, so retrying the same node is cheap.
-SEEN_AT_ONCE = (
-    "connection refused",
-    NO_ADDRESS,
-    NO_FAST_WIRE,
-    "no route to host",
-    "network is unreachable",
-    TLS_FAILED,
-    NOT_GRPC,
-    "no response to the handshake",
-    CLOSED_BY_PEER,
-    "connection reset",
-)
-# The node's machine or process did not respond at all.
-SILENT = (
-    "no route to host",
-    "network is unreachable",
-    "no response to the handshake",
-    "request timed out",
-    SLOW_CONNECT,
-    NO_PONG,
-)
+TIMED_OUT = "request timed out"
 
 # gRPC distinguishes causes only in its message text. These phrases have been stable for years.
 _CAUSES = (
@@ -60,11 +38,11 @@ _CAUSES = (
     ("Method not found", "unknown method: not a quorumlog node, or an incompatible version"),
     ("Connect Failed", "cannot connect"),
     ("Timeout occurred", SLOW_CONNECT),
-    ("Deadline Exceeded", "request timed out"),
+    ("Deadline Exceeded", TIMED_OUT),
     ("ping timeout", NO_PONG),
 )
 
 
 def cause_of(details: str) -> str:
     """Map gRPC's error text to a short cause. Unknown text is returned unchanged."""
-    return next((cause for phrase, cause in _CAUSES if phrase in details), details)
+    return next((cause for phrase, cause in _CAUSES if phrase in details), details)  # by text: for messages

@@ -92,6 +92,8 @@ class QuorumlogError(Exception):
         self.hint = hint or self.default_hint.replace("NAME", self.metadata.get("topic", "NAME"))
         self.answered = False  # True if a node reported the error, False if the client detected it
         self.unsent = False  # True if the link knows that the last attempt's request never left this process
+        self.silent = False  # True if the link gave up on a node that did not respond
+        self.busy = False  # True if the attempt timed out, although its node responded to others
         self.repeated = False  # True: an earlier attempt of the same request may have been applied
         self._hidden_cause: BaseException | None = None
 

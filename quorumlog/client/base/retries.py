@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from quorumlog.client.base import causes, errors
+from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 
 # A shorter attempt would only time out, and its error would be less informative than the previous one.
@@ -100,9 +100,7 @@ def may_be_applied(error: QuorumlogError) -> bool:
 
 def was_silent(error: QuorumlogError) -> bool:
     """Return whether an attempt failed by timing out, as opposed to a refused or closed connection."""
-    if isinstance(error, errors.ConnectionFailed):
-        return not all(attempt.cause.startswith(causes.SEEN_AT_ONCE) for attempt in error.attempts)
-    return isinstance(error, errors.OutcomeUnknown | errors.Timeout)
+    return error.silent or isinstance(error, errors.OutcomeUnknown | errors.Timeout)
 
 
 def unique(attempts: list[Attempt]) -> tuple[Attempt, ...]:

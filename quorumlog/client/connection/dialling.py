@@ -5,46 +5,103 @@ from __future__ import annotations
 import asyncio
 import encodings.idna  # noqa: F401 - else a resolver thread does, and a fork could inherit the import lock
 import ipaddress
+import os
+import random
 import socket
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Final, TypeVar
 
-from quorumlog.client.base import errors
+from quorumlog.client.base import causes, errors
 from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.off_loop import off_loop
 from quorumlog.client.base.threads import unpatched_getaddrinfo
+from quorumlog.client.connection.link import lost
+from quorumlog.client.connection.targets import first_answer
 from quorumlog.client.connection.tls import Tls
+
+DIAL_S: Final = 5.0  # with TLS four round trips, while records may fill the link
+
+
+class Handshaking(asyncio.Protocol):
+    """A protocol that begins with a handshake."""
+
+    transport: asyncio.Transport  # once it is connected
+
+    def __init__(self) -> None:
+        self.handshake: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+
+    def end_handshake(self, failure: str = "") -> None:
+        """Report success, or the cause of a failure. Only the first call counts."""
+        if not self.handshake.done():
+            self.handshake.set_result(failure)
+
+
+_Protocol = TypeVar("_Protocol", bound=Handshaking)
 
 
 async def dial(
-    new_protocol: Callable[[], asyncio.BaseProtocol], address: str, context: ssl.SSLContext | None = None
-) -> asyncio.Transport:
-    """Connect to "host:port", trying each address of the host. Raises OSError.
+    address: str,
+    new_protocol: Callable[[], _Protocol],
+    timeout_s: float,
+    context: ssl.SSLContext | None = None,
+    *,
+    shuffles: bool = False,
+) -> _Protocol:
+    """Race the addresses of "host:port", and return the first to end its handshake. Raises ConnectionFailed.
 
-    It resolves the name itself. If uvloop does, and is cancelled, it later logs the lookup's failure.
+    A TCP connection proves nothing, since the kernel accepts one for a frozen process.
     """
-    loop, (host, _, port) = asyncio.get_running_loop(), address.rpartition(":")
+    host, _, port = address.rpartition(":")
     host = host.strip("[]")
+    losers: list[_Protocol] = []
 
-    async def connect(ip: str) -> asyncio.Transport:
+    async def connect(ip: str) -> _Protocol:
+        losers.append(protocol := new_protocol())
         name = host if context is not None else None
-        return (await loop.create_connection(new_protocol, ip, int(port), ssl=context, server_hostname=name))[
-            0
-        ]
-
-    *others, last = await _resolve(host)
-    for each in others:
         try:
-            return await connect(each)
-        except ssl.SSLError:
-            raise
-        except OSError:
-            continue
-    return await connect(last)
+            await asyncio.get_running_loop().create_connection(
+                lambda: protocol, ip, int(port), ssl=context, server_hostname=name
+            )
+        except OSError as error:
+            raise lost(address, cause_of(error), errors.ConnectionFailed) from error
+        if failure := await protocol.handshake:
+            raise lost(address, failure, errors.ConnectionFailed)
+        return protocol
+
+    try:
+        async with asyncio.timeout(timeout_s):
+            ips = await _resolve(host)
+            if shuffles:
+                random.SystemRandom().shuffle(ips)
+            winner = await first_answer(
+                lambda: connect(ips.pop(0)) if ips else None,
+                lambda error: isinstance(error.cause, ssl.SSLError),
+            )
+        losers.remove(winner)
+    except OSError as error:
+        raise lost(address, cause_of(error), errors.ConnectionFailed) from error
+    finally:
+        for each in losers:
+            if hasattr(each, "transport"):  # an orderly TLS shutdown could outlast the event loop
+                each.transport.abort()
+    return winner
+
+
+def cause_of(error: OSError) -> str:
+    """Return a short description of a socket's error."""
+    if isinstance(error, TimeoutError):
+        return causes.SLOW_CONNECT
+    if isinstance(error, ssl.SSLError):
+        return f"{causes.TLS_FAILED}: {error.reason}"
+    if isinstance(error, socket.gaierror):
+        return causes.NO_ADDRESS
+    return os.strerror(error.errno).lower() if error.errno else causes.CLOSED_BY_PEER
 
 
 async def _resolve(host: str) -> list[str]:
+    """Resolve a name. If uvloop does that for a connection, and is cancelled, it later logs a failure."""
     with suppress(ValueError):
         return [str(ipaddress.ip_address(host))]
     lookup = unpatched_getaddrinfo()

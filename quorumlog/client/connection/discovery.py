@@ -1,100 +1,30 @@
-"""Discovery: learns the cluster's nodes from their status responses, and finds a route to each."""
+"""Discovery: asks nodes for their status, to find an up-to-date one, or a route to a given one."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+import math
+import time
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any, Final, TypeAlias
 
+from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.client.connection.endpoints import Endpoints
-from quorumlog.client.connection.reaching import FetchStatus
-from quorumlog.client.connection.stale_reads import is_current
+from quorumlog.client.connection.address_book import AddressBook, is_current
+from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.connection.targets import SILENCE_S, Targets
 from quorumlog.proto import service_pb2
-from quorumlog.proto.tasks import spawn
+from quorumlog.proto.deadline import Deadline
 
+Status: TypeAlias = service_pb2.StatusResponse
+# Sends a request to one node, and learns from its response. Raises QuorumlogError.
+Send: TypeAlias = Callable[[service_pb2.StatusRequest, Target, float], Awaitable[Any]]
 
-class Discovery:
-    """Learns which nodes exist, and at which address this client reaches each.
-
-    A node may advertise a second, external address for clients outside the cluster's network. The client
-    switches to that address only after the node has responded there, because an address such as
-    `localhost:9660` may lead somewhere else from inside a container.
-    """
-
-    def __init__(self, endpoints: Endpoints, fetch_status: FetchStatus) -> None:
-        self._endpoints = endpoints
-        self._fetch_status = fetch_status
-        self._externals: dict[str, str] = {}  # by node id
-
-    @property
-    def knows_any(self) -> bool:
-        """Whether a node has listed the members. Thread-safe."""
-        return bool(self._externals)
-
-    def learn(self, status: service_pb2.StatusResponse, address: str = "") -> None:
-        """Update the known nodes from a status response. `address` is the responder's, if it is known."""
-        endpoints, is_trusted = self._endpoints, is_current(status)
-        nodes = list(status.addresses) or [  # of a release before 0.3.0
-            service_pb2.NodeAddresses(node_id=each.node_id, client=each.client_address)
-            for each in status.nodes
-        ]
-        is_inside = any(each.client in endpoints.addresses for each in nodes)
-        for node in nodes:
-            if node.client and (is_trusted or endpoints.address_of(node.node_id) is None):
-                endpoints.learn(node.client, node.node_id)
-                self._externals[node.node_id] = "" if is_inside else node.external
-            else:  # a stale node may know an outdated address, which must not replace the node's
-                endpoints.learn(node.client)
-        for own in status.nodes if address else ():
-            endpoints.responded(address, own.node_id)
-            if own.external_address == address:
-                endpoints.use_external(own.node_id, own.client_address, address)
-        if is_trusted and status.addresses:
-            self._externals = {each.node_id: self._externals.get(each.node_id, "") for each in nodes}
-            endpoints.retain(self._externals.keys(), self._externals.values())
-
-    async def try_external(self, timeout_s: float) -> None:
-        """Probe the addresses that nodes advertise for external clients, and adopt those that respond."""
-        await first_status(self._fetch_status, self._untried(), timeout_s, lambda address, status: False)
-
-    async def find_current(self, timeout_s: float) -> tuple[str, service_pb2.StatusResponse] | None:
-        """Return the address and the local status of a node that is in touch with a leader, if any."""
-        addresses = [*(each.address for each in self._endpoints), *self._untried()]
-        return await first_status(
-            self._fetch_status, addresses, timeout_s, lambda _, status: is_current(status)
-        )
-
-    def _untried(self) -> list[str]:
-        in_use = self._endpoints.address_of
-        return [each for node_id, each in self._externals.items() if each not in ("", in_use(node_id))]
-
-
-async def first_status(
-    fetch_status: FetchStatus,
-    addresses: Iterable[str],
-    timeout_s: float,
-    is_wanted: Callable[[str, service_pb2.StatusResponse], bool],
-) -> tuple[str, service_pb2.StatusResponse] | None:
-    """Query all nodes' status concurrently. Return the first (address, status) that `is_wanted`, or None."""
-
-    async def query(address: str) -> tuple[str, service_pb2.StatusResponse]:
-        return address, await fetch_status(address, timeout_s)
-
-    tasks = [spawn(query(address)) for address in addresses]
-    try:
-        for completed in asyncio.as_completed(tasks):
-            try:
-                address, status = await completed
-            except QuorumlogError:
-                continue
-            if is_wanted(address, status):
-                return address, status
-        return None
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+LOOK_S: Final = 2.0  # for a status. It covers a first call, which takes four round trips with TLS
+_PROBE_S: Final = 0.5  # for a node that knows the leader, during connect()
+_ROUND_TRIPS: Final = 4  # the first opens the connection, and the fastest counts
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,30 +36,146 @@ class NodeRoute:
     is_forwarded: bool = False  # the address is another node's
 
 
-async def find_route(
-    fetch_status: FetchStatus, endpoints: Endpoints, node_id: str, advertised: str, timeout_s: float
-) -> NodeRoute:
-    """Return a working route to the node `node_id`, or its advertised address if none works.
+@dataclass(slots=True)
+class Search:
+    """The result of a search for an up-to-date node."""
 
-    The candidates are, in order: its advertised address, its bootstrap address, and a node that forwards.
-    """
+    status: Status | None = None
+    address: str = ""
+    has_leader: bool = False  # a node follows one, even if it lags
+    is_busy: bool = False  # a node responds, but not to this request
 
-    async def status_at(address: str) -> service_pb2.StatusResponse:
-        try:
-            return await fetch_status(address, timeout_s)
-        except QuorumlogError:
-            return service_pb2.StatusResponse()
 
-    if advertised in endpoints.addresses or endpoints.answers(advertised):
-        return NodeRoute(advertised)
-    if (await status_at(advertised)).nodes:
-        return NodeRoute(advertised)
-    statuses = await asyncio.gather(*map(status_at, endpoints.addresses))
-    given = list(zip(endpoints.addresses, statuses, strict=True))
-    for address, status in given:
-        if [node.node_id for node in status.nodes] == [node_id]:
-            return NodeRoute(address, node_id)  # name the node anyway: a load balancer may pick another
-    for address, status in given:
-        if status.forwards_to_members:
-            return NodeRoute(address, node_id, is_forwarded=True)
-    return NodeRoute(advertised)
+class Discovery:
+    """Every status that it gets also updates the address book."""
+
+    def __init__(self, book: AddressBook, send: Send, attempt_s: float) -> None:
+        self._book = book
+        self._send = send
+        self._attempt_s = attempt_s
+
+    async def fetch(self, target: Target, timeout_s: float, replaced_leader: str = "") -> Status:
+        """Return a node's own status. Raises QuorumlogError.
+
+        With `replaced_leader`, the node waits for up to half of the timeout until it knows another leader.
+        """
+        request = service_pb2.StatusRequest(local=True)
+        timeout_s = min(timeout_s, self._attempt_s)
+        if replaced_leader:
+            request.replaced_leader = replaced_leader
+            request.timeout_ms = math.ceil(timeout_s * 500)
+        status: Status = await self._send(request, target, timeout_s)
+        return status
+
+    async def probe(self, addresses: Iterable[str], timeout_s: float) -> list[Status]:
+        """Return the status at each address; it is empty where there is no response."""
+
+        async def status_at(address: str) -> Status:
+            with suppress(QuorumlogError):
+                return await self.fetch(Target(address), timeout_s)
+            return Status()
+
+        return await asyncio.gather(*map(status_at, addresses))
+
+    async def find(
+        self,
+        timeout_s: float,
+        targets: Targets | None = None,
+        is_wanted: Callable[[Status], bool] = lambda _: True,
+        replaced_leader: str = "",
+    ) -> Search:
+        """Look for an up-to-date node that `is_wanted`. That takes one request if the first node will do."""
+        search = Search()
+        deadline = Deadline.after(timeout_s)
+
+        async def attempt(target: Target) -> Search:
+            try:
+                status = await self.fetch(target, max(deadline.left_s, 0.001), replaced_leader)
+            except QuorumlogError as error:
+                search.is_busy |= error.busy or isinstance(error, errors.Busy)
+                raise errors.Unavailable(error.message) from error  # no failure speaks for the other nodes
+            search.has_leader |= bool(status.leader_id)
+            if not (is_current(status) and is_wanted(status)):
+                raise errors.NotCaughtUp("another node is needed")
+            return Search(status, target.address)
+
+        with suppress(QuorumlogError):
+            targets = targets or Targets(self._book, self._candidates)
+            return await targets.first_answer(attempt, min(SILENCE_S, timeout_s / 8))
+        return search
+
+    async def bootstrap(self, address: str, timeout_s: float, *, require_leader: bool) -> Status:
+        """Return the status at an address or, if that node knows no leader, the status of one that does."""
+        deadline = Deadline.after(timeout_s)
+        targets = Targets(self._book, lambda _: [address])
+        status = await targets.first_answer(lambda target: self.fetch(target, max(deadline.left_s, 0.001)))
+        if status.leader_id or not require_leader:
+            return status
+        return (await self.find(deadline.within(_PROBE_S))).status or status
+
+    async def why_stale(self, timeout_s: float) -> str:
+        """Return why no node can serve current reads, or "" if one may."""
+        search = await self.find(timeout_s)
+        if search.status is not None or search.is_busy:
+            return ""
+        if search.has_leader:
+            return "every reachable node lags behind the leader"
+        return "no reachable node is in contact with a quorum"
+
+    async def ask_witness(self, silent: Target, node_id: str, waits: bool) -> str:
+        """See LinkUser."""
+
+        def others(now_s: float) -> list[str]:
+            return [
+                each for each in self._candidates(now_s) if self._book.member_at(each) != (node_id or None)
+            ]
+
+        def is_another(status: Status) -> bool:
+            return all(each.node_id != node_id for each in status.nodes)
+
+        targets = Targets(self._book, others, silent=silent)
+        status = (await self.find(LOOK_S, targets, is_another, node_id if waits else "")).status
+        return "" if status is None else status.leader_id
+
+    async def route(self, node_id: str, advertised: str, timeout_s: float) -> NodeRoute:
+        """Return a working route to the node `node_id`, or its advertised address if none works.
+
+        The candidates are, in order: its own addresses, its bootstrap address, and a node that forwards.
+        """
+        book = self._book
+        if not book.answers(advertised):
+            await self.probe(book.externals(), timeout_s)
+        own = book.resolve(advertised)
+        if own in book.addresses or book.answers(own) or (await self.probe([own], timeout_s))[0].nodes:
+            return NodeRoute(own)
+        given = list(zip(book.addresses, await self.probe(book.addresses, timeout_s), strict=True))
+        for address, status in given:
+            if [node.node_id for node in status.nodes] == [node_id]:
+                return NodeRoute(address, node_id)  # name the node anyway: a load balancer may pick another
+        for address, status in given:
+            if status.forwards_to_members:
+                return NodeRoute(address, node_id, is_forwarded=True)
+        return NodeRoute(own)
+
+    async def nearest(self) -> str:
+        """Return the address with the shortest round trip; a stale node's only if all are stale."""
+        trips: list[tuple[bool, float, str]] = []
+
+        async def measure(address: str) -> None:
+            measured = []
+            with suppress(QuorumlogError):
+                for _ in range(_ROUND_TRIPS):
+                    start_s = time.monotonic()
+                    status = await self.fetch(Target(address), LOOK_S)
+                    measured.append(time.monotonic() - start_s)
+                trips.append((status.stale, min(measured), address))
+
+        addresses = [each.address for each in self._book]
+        await asyncio.gather(*map(measure, addresses))
+        if not trips:
+            attempts = [errors.Attempt(each, "no response") for each in addresses]
+            raise errors.ConnectionFailed("no node responded", attempts=attempts)
+        return min(trips)[2]
+
+    def _candidates(self, now_s: float) -> list[str]:
+        return [*self._book.for_reads(now_s), *self._book.externals()]

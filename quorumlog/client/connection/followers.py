@@ -9,29 +9,29 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
+from functools import partial
 
 from quorumlog.client.base import errors
-from quorumlog.client.connection.endpoints import Endpoints, Target
+from quorumlog.client.connection.address_book import AddressBook
+from quorumlog.client.connection.discovery import LOOK_S, Discovery
+from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ResponseStream
-from quorumlog.client.connection.reaching import FetchStatus
-from quorumlog.client.connection.stale_reads import is_current
 from quorumlog.client.connection.targets import Targets
 from quorumlog.proto import service_pb2
-from quorumlog.proto.tasks import spawn
+from quorumlog.proto.tasks import Background
 
 # Checks are one to two such intervals apart, so that clients do not all move at once. 600 clients send the
 # followers 80 requests per second.
 CHECK_S = 5.0
-_RESPONSE_S: Final = 2.0  # covers a first call, which takes four round trips with TLS
 
 
 class Followers:
     """Sends reads to followers first, and ends streams on the leader once a follower can serve them."""
 
-    def __init__(self, endpoints: Endpoints, fetch_status: FetchStatus) -> None:
-        self._endpoints = endpoints
-        self._fetch_status = fetch_status
+    def __init__(self, book: AddressBook, discovery: Discovery, tasks: Background) -> None:
+        self._book = book
+        self._discovery = discovery
+        self._tasks = tasks
         self._leader_id = ""
         self._streams: dict[ResponseStream, str] = {}  # with the address of each
         self._watch: asyncio.Task[None] | None = None
@@ -39,7 +39,7 @@ class Followers:
     def targets(self, spread: int) -> Targets:
         """Return the nodes for one read, and schedule a check."""
         self._start_watching()
-        return Targets(self._endpoints, spread=spread, prefers=self._is_follower)
+        return self._followers_first(spread)
 
     @contextmanager
     def watching(self, stream: ResponseStream, target: Target) -> Iterator[None]:
@@ -57,38 +57,27 @@ class Followers:
     async def find(self, timeout_s: float) -> service_pb2.StatusResponse | None:
         """Learn who leads. Return the status of an up-to-date follower, or None if none responds."""
 
-        async def follower_status(target: Target) -> service_pb2.StatusResponse:
-            status = await self._fetch_status(target.address, timeout_s)
-            if is_current(status):
-                self._leader_id = status.leader_id
-                if self._is_follower(target.address):
-                    return status
-            raise errors.Unavailable("the node is not an up-to-date follower")
+        def is_follower(status: service_pb2.StatusResponse) -> bool:
+            self._leader_id = status.leader_id
+            return all(each.node_id != status.leader_id for each in status.nodes)
 
-        spread = int(self._endpoints.random() * 1000)
-        targets = Targets(self._endpoints, spread=spread, prefers=self._is_follower)
-        try:
-            return await targets.first_answer(follower_status)
-        except errors.QuorumlogError:
-            return None
+        targets = self._followers_first(int(self._book.random() * 1000))
+        return (await self._discovery.find(timeout_s, targets, is_follower)).status
 
-    async def close(self) -> None:
-        """Stop checking."""
-        if self._watch is not None:
-            self._watch.cancel()
-            await asyncio.gather(self._watch, return_exceptions=True)
+    def _followers_first(self, spread: int) -> Targets:
+        return Targets(self._book, partial(self._book.for_reads, start=spread, prefers=self._is_follower))
 
     def _is_follower(self, address: str) -> bool:
-        return self._endpoints.node_at(address) not in ("", self._leader_id)
+        return self._book.node_at(address) not in ("", self._leader_id)
 
     def _start_watching(self) -> None:
         if self._watch is None or self._watch.done():
-            self._watch = spawn(self._check_while_reading())
+            self._watch = self._tasks.start(self._check_while_reading())
 
     async def _check_while_reading(self) -> None:
         while True:
-            await asyncio.sleep(CHECK_S * (1 + self._endpoints.random()))
-            if await self.find(_RESPONSE_S) is not None:
+            await asyncio.sleep(CHECK_S * (1 + self._book.random()))
+            if await self.find(LOOK_S) is not None:
                 self._leave_leader()
             if not self._streams:
                 return

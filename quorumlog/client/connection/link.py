@@ -1,6 +1,6 @@
 """Link: carries requests to nodes. The rest of the client does not know the transport.
 
-`client/grpc` and `client/wire` implement it over the network, and an embedded log calls its node directly.
+`client/network` implements it with gRPC and the fast wire, and an embedded log calls its node directly.
 A link raises only QuorumlogError: `refusal()` converts a node's error, whatever the transport.
 """
 
@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NamedTuple, Protocol, TypeAlias
+from typing import Any, Final, NamedTuple, Protocol
 
 from google.protobuf.message import Message
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
+from quorumlog.client.connection.address_book import AddressBook
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.proto import service_pb2
 from quorumlog.proto.protocol import MIB
@@ -53,7 +54,7 @@ class ResponseStream(Protocol):
         return
 
     def is_superseded(self) -> bool:
-        """Return whether a faster transport to the node is available now, which a new stream would use."""
+        """Return whether a new stream would use a better connection, so that this one should end soon."""
         return False
 
 
@@ -78,8 +79,16 @@ class ProduceStream(ResponseStream, Protocol):
             take(response)
 
 
-# Ends the Consume streams to a node that is still silent. With True, also what only a leader can answer.
-Abandon: TypeAlias = Callable[[bool], None]
+class LinkUser(Protocol):
+    """What a link needs from its client."""
+
+    book: AddressBook
+
+    def learn_status(self, target: Target, status: Response) -> None:
+        """Take the node's own status from a handshake. Raises WrongCluster."""
+
+    async def ask_witness(self, silent: Target, node_id: str, waits: bool) -> str:
+        """Return the leader that another up-to-date node follows, or "". It `waits` briefly for a new one."""
 
 
 class Link(Protocol):
@@ -91,8 +100,13 @@ class Link(Protocol):
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
         """Name the expected cluster in all requests, so that others reject them. None and b"" match any."""
 
-    def watch_silence(self, suspect: Callable[[str, Abandon], None]) -> None:
-        """Call `suspect` with a node's address, repeatedly, while that node leaves a keepalive unanswered."""
+    def attach(self, user: LinkUser) -> None:
+        """Serve a client."""
+        return
+
+    def redial(self, target: Target) -> None:
+        """Have new requests use a new connection, because the node of this one cannot serve them."""
+        return
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         """Send a request and return its response. Raises QuorumlogError, `unsent` only if that is certain."""
@@ -124,9 +138,9 @@ def refusal(reason: str, message: str, details: Mapping[str, str], address: str 
     return error
 
 
-def lost(address: str, cause: str) -> errors.Unavailable:
+def lost(address: str, cause: str, kind: type[errors.Unavailable] = errors.Unavailable) -> errors.Unavailable:
     """Return the error for a call or stream that ended without a response from its node."""
-    return errors.Unavailable(cause, attempts=[Attempt(address, cause)])
+    return kind(cause, attempts=[Attempt(address, cause)])
 
 
 def being_cancelled() -> bool:
@@ -141,6 +155,11 @@ def transfer_s(size: int) -> float:
     The longer timeout does not delay failover, because unresponsive nodes are detected separately.
     """
     return size / _SLOWEST_BYTES_PER_S if size > SMALL_BYTES else 0.0
+
+
+def is_large(request: Message) -> bool:
+    """Return whether a call may carry so many records that others should not wait behind it."""
+    return record_bytes(request) > SMALL_BYTES
 
 
 def record_bytes(request: Message) -> int:

@@ -1,16 +1,19 @@
-"""The initial connection: probes all endpoints in parallel, with retries, and reports why each one fails."""
+"""The initial connection: races the endpoints, with retries, and reports why each one fails."""
 
 from __future__ import annotations
 
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from typing import TypeAlias
 
 from quorumlog.client.base import causes as known_causes
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.base.retries import Backoff
+from quorumlog.client.connection.targets import SILENCE_S
+from quorumlog.client.connection.tls import Tls
 from quorumlog.proto import service_pb2
 from quorumlog.proto.tasks import spawn
 
@@ -41,10 +44,16 @@ async def reach(
     """
     deadline_s = time.monotonic() + timeout_s
     causes: dict[str, QuorumlogError] = {}
-    asking = {
-        spawn(_ask(fetch_status, random, address, deadline_s, causes, require_leader))
-        for address in addresses
-    }
+    has_failed = asyncio.Event()
+
+    async def ask(address: str) -> bool:
+        if address != addresses[0]:  # a healthy first node spares the others a connection from every client
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(SILENCE_S, timeout_s / 8)):
+                    await has_failed.wait()
+        return await _ask(fetch_status, random, address, deadline_s, causes, require_leader, has_failed)
+
+    asking = {spawn(ask(address)) for address in addresses}
     try:
         while asking:
             done, asking = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
@@ -57,6 +66,17 @@ async def reach(
     raise _failure(causes, addresses, timeout_s)
 
 
+def tls_hint(tls: Tls | None, error: QuorumlogError) -> str:
+    """Return how the client's TLS settings may explain a failure to connect, or ""."""
+    if tls is None and any(each.cause == known_causes.CLOSED_BY_PEER for each in error.attempts):
+        return "a node that uses TLS closes plaintext connections: pass tls=Tls(ca, cert, key)"
+    if tls is None or tls.cert or not isinstance(error, errors.ConnectionFailed):
+        return ""
+    if tls.user or tls.token:
+        return "to use a password or token, connect to a node's login.listen address"
+    return "a CA alone is enough only for a proxy: a node needs a client certificate, password or token"
+
+
 async def _ask(
     fetch_status: FetchStatus,
     random: Callable[[], float],
@@ -64,6 +84,7 @@ async def _ask(
     deadline_s: float,
     causes: dict[str, QuorumlogError],
     require_leader: bool,
+    has_failed: asyncio.Event,
 ) -> bool:
     """Poll a node's status until it is usable. On failure, store the error in `causes` and return False."""
     failures = 0
@@ -77,8 +98,9 @@ async def _ask(
             # A timeout at the deadline says less than an earlier error.
             if address not in causes or not isinstance(error, errors.Timeout):
                 causes[address] = error
-            if _is_final(error):
-                return False
+        has_failed.set()
+        if _is_final(causes[address]):
+            return False
         failures += 1
         pause_s = _BACKOFF.pause_s(failures, random)
         await asyncio.sleep(min(pause_s, max(0.0, deadline_s - time.monotonic())))
@@ -93,7 +115,7 @@ def _no_leader(status: service_pb2.StatusResponse) -> str:
 
 def _is_final(error: QuorumlogError) -> bool:
     cause = error.attempts[-1].cause if error.attempts else ""
-    return not error.retriable or cause.startswith(_FINAL_CAUSES)
+    return not error.retriable or cause.startswith(_FINAL_CAUSES)  # by text: only to fail sooner
 
 
 def _failure(causes: Mapping[str, QuorumlogError], addresses: list[str], timeout_s: float) -> QuorumlogError:

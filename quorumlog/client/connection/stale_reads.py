@@ -2,7 +2,7 @@
 
 Read requests normally set `require_current`, so a stale node refuses them and the client tries another node.
 After a refusal, the client polls all nodes. While none is up to date, typically because quorum is lost, the
-client allows stale reads and logs a warning.
+client allows stale reads and logs a warning. A node that is too busy to tell counts as up to date.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ResponseStream
 from quorumlog.proto import service_pb2
 from quorumlog.proto.protocol import STALENESS_MS
-from quorumlog.proto.tasks import spawn
+from quorumlog.proto.tasks import Background
 
 log = logging.getLogger("quorumlog.client")
 
@@ -40,22 +40,18 @@ def is_stale_refusal(error: errors.QuorumlogError) -> bool:
     return isinstance(error, errors.NotCaughtUp) and STALENESS_MS in error.metadata
 
 
-def is_current(status: service_pb2.StatusResponse) -> bool:
-    """Return whether the node that sent this status is in touch with a leader."""
-    return bool(status.leader_id) and not status.stale
-
-
 class StaleReads:
     """Allows a client to read from stale nodes, but only while no up-to-date node is reachable."""
 
     def __init__(
-        self, has_current_node: Callable[[float], Awaitable[bool]], request_timeout_s: float
+        self, why_stale: Callable[[float], Awaitable[str]], tasks: Background, request_timeout_s: float
     ) -> None:
-        """Disallow stale reads until `has_current_node` reports that no up-to-date node is reachable."""
+        """Disallow stale reads until `why_stale` gives a reason why no node is up to date."""
         self._first_poll_s = min(_POLL_S, request_timeout_s / 12)
         self._poll_timeout_s = min(_POLL_TIMEOUT_S, request_timeout_s / 6)
-        self._has_current_node = has_current_node
-        self._is_allowed = False
+        self._why_stale = why_stale
+        self._tasks = tasks
+        self._reason = ""  # set while stale reads are allowed
         self._streams: WeakKeyDictionary[ResponseStream, None] = WeakKeyDictionary()  # see opened()
         self._watch: asyncio.Task[None] | None = None
         self._read_s = self._warned_s = -math.inf
@@ -65,48 +61,38 @@ class StaleReads:
         if type(request) not in READS:
             return
         self._read_s = time.monotonic()
-        request.require_current = not (self._is_allowed or target.accepts_stale)
+        request.require_current = not (self._reason or target.accepts_stale)
         if request.require_current or self._read_s < self._warned_s + _WARN_S:
             return
         if getattr(request, "consistency", None) == service_pb2.CONSISTENCY_LINEARIZABLE:
             return  # it fails instead
         self._warned_s = self._read_s
-        cause = "no reachable node is in contact with a quorum"
-        if not self._is_allowed:
-            cause = f"the selected node at {target.address} is lagging or has no leader"
+        cause = self._reason or f"the selected node at {target.address} is lagging or has no leader"
         log.warning("reads may be stale: %s. See `quorumlog cluster status`", cause)
 
     def opened(self, request: Any, stream: ResponseStream) -> None:
         """Remember a stream that may read stale data, so that it reconnects once a node is up to date."""
-        if self._is_allowed and type(request) in READS:
+        if self._reason and type(request) in READS:
             self._streams[stream] = None
 
     def refused(self) -> None:
         """Start polling for an up-to-date node, because a stale node has refused a read."""
         if self._watch is None or self._watch.done():
-            self._watch = spawn(self._wait_for_current_node())
-
-    async def close(self) -> None:
-        """Stop polling for an up-to-date node."""
-        if self._watch is not None:
-            self._watch.cancel()
-            await asyncio.gather(self._watch, return_exceptions=True)
+            self._watch = self._tasks.start(self._wait_for_current_node())
 
     async def _wait_for_current_node(self) -> None:
         try:
             await asyncio.sleep(self._first_poll_s)
-            while not await self._has_current_node(
-                _POLL_TIMEOUT_S if self._is_allowed else self._poll_timeout_s
-            ):
+            while reason := await self._why_stale(_POLL_TIMEOUT_S if self._reason else self._poll_timeout_s):
                 if time.monotonic() > self._read_s + _IDLE_S:
                     return
-                self._is_allowed = True
+                self._reason = reason
                 await asyncio.sleep(_POLL_S)
-            if self._is_allowed:
+            if self._reason:
                 log.info("a node is in contact with a quorum again; reads are up to date")
                 self._warned_s = -math.inf
         finally:
-            self._is_allowed = False
+            self._reason = ""
             for stream in list(self._streams):
                 stream.cancel()
             self._streams.clear()

@@ -6,22 +6,25 @@ import asyncio
 import math
 import time
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
-from quorumlog.client.connection.endpoints import Endpoints, Route, Target
+from quorumlog.client.connection.address_book import AddressBook
+from quorumlog.client.connection.endpoints import Route, Target
 from quorumlog.client.connection.stale_reads import is_stale_refusal
 from quorumlog.proto.methods import Method
 from quorumlog.proto.service_pb2 import OpenProducerRequest
 from quorumlog.proto.tasks import spawn
 
 _Answer = TypeVar("_Answer")
+_Place: TypeAlias = tuple[str, int]  # an address and a slot
 
 # The hedging delay. A healthy node responds to lookups within a few milliseconds.
 SILENCE_S = 0.3
+_SLOW_S = 0.24  # reads then prefer other nodes. It is less, because a timer may fire early
 _NEVER_HEDGED = frozenset(f"{each.short_name}Request" for each in Method if not each.is_hedged)
 
 
@@ -36,79 +39,99 @@ class Targets:
     """Chooses the nodes for a hedged request, which also goes to the next node when one is slow.
 
     For a request that needs the leader, pass the client's routing mode as `leader_by`. While the leader is
-    slow, the other nodes are polled in case they elect a new one. Without `leader_by`, any node may respond,
-    and `spread` rotates the order of the nodes to balance the load. `prefers` selects those to try first.
+    slow, the other nodes are polled in case they elect a new one. Without `leader_by`, any node may respond.
+    `addresses` returns the candidates in order. If no member's own address works, the next node is whichever
+    another connection to a shared address reaches.
     """
 
     def __init__(
         self,
-        endpoints: Endpoints,
+        book: AddressBook,
+        addresses: Callable[[float], list[str]] | None = None,
         *,
         leader_by: Route | None = None,
-        spread: int = 0,
-        prefers: Callable[[str], bool] | None = None,
+        silent: Target | None = None,
     ) -> None:
-        self._endpoints = endpoints
+        """`addresses` gets the current time. `silent` is a connection to leave out."""
+        self._book = book
+        self._addresses = addresses or book.for_reads
         self._leader_by = leader_by
-        self._spread = spread
-        self._prefers = prefers
-        self._asked: dict[str, float] = {}  # address -> the time at which it may be asked again
-        self._waiting_since_s: dict[str, float] = {}
+        self._asked: dict[_Place, float] = {}  # with the time at which it may be asked again
+        self._waiting_since_s: dict[_Place, float] = {}  # infinite once its silence is recorded
+        self._doubted: list[str] = []  # addresses at which another node might do better
+        self._redialled: list[_Place] = []  # each only once, so that the request ends
+        if silent is not None:
+            self._asked[silent.address, silent.slot or 0] = math.inf
+            self._doubted.append(silent.address)
 
-    async def first_answer(self, attempt: Callable[[Target], Coroutine[Any, Any, _Answer]]) -> _Answer:
+    async def first_answer(
+        self, attempt: Callable[[Target], Coroutine[Any, Any, _Answer]], delay_s: float = SILENCE_S
+    ) -> _Answer:
         """Run `attempt` on successive nodes and return the first response. Raises if all of them fail."""
 
         def begin() -> Coroutine[Any, Any, _Answer] | None:
+            self._note_silence()
             target = self._next()
             if target is None:
                 return None
-            self._asked[target.address] = math.inf
-            self._waiting_since_s[target.address] = time.monotonic()
-            return self._answer_of(target, attempt)
+            place = target.address, target.slot or 0
+            self._asked[place] = math.inf
+            self._waiting_since_s[place] = time.monotonic()
+            self._doubted.append(target.address)
+            return self._answer_of(target, place, attempt)
 
         try:
-            return await first_answer(begin, self._is_final)
+            return await first_answer(begin, self._is_final, delay_s)
         finally:
-            self._note_silence(time.monotonic())
+            self._note_silence()
 
     async def _answer_of(
-        self, target: Target, attempt: Callable[[Target], Coroutine[Any, Any, _Answer]]
+        self, target: Target, place: _Place, attempt: Callable[[Target], Coroutine[Any, Any, _Answer]]
     ) -> _Answer:
         try:
             answer = await attempt(target)
         except QuorumlogError as error:
-            del self._waiting_since_s[target.address]
-            if self._names_awaited(error) or is_stale_refusal(
-                error
-            ):  # either may change while others are silent
-                self._asked[target.address] = time.monotonic() + SILENCE_S
+            del self._waiting_since_s[place]
+            if not isinstance(error, errors.NotCaughtUp | errors.NoLeader):
+                self._doubted.remove(target.address)
+            if error.silent and place not in self._redialled and self._book.proxies():
+                self._redialled.append(place)
+                del self._asked[place]
+            if self._names_awaited(error) or is_stale_refusal(error):
+                self._asked[place] = time.monotonic() + SILENCE_S  # either may change while others are silent
             raise
-        del self._waiting_since_s[target.address]
+        del self._waiting_since_s[place]
+        self._book.use_slot(*place)
         return answer
 
     def _next(self) -> Target | None:
         now_s = time.monotonic()
         no_forward = False
         if self._leader_by is not None:
-            target = self._endpoints.for_write(now_s, self._leader_by)
-            if self._may_ask(target.address, now_s):
+            target = self._book.for_write(now_s, self._leader_by)
+            if self._may_ask((target.address, target.slot or 0), now_s):
                 return target
             no_forward = target.no_forward  # a redirect to an unreachable leader would end all attempts
-        addresses = self._endpoints.for_reads(now_s, self._spread, self._prefers)
-        left = (each for each in addresses if self._may_ask(each, now_s))
-        # Prefer nodes that were not asked yet.
-        address = min(left, key=self._asked.__contains__, default=None)
-        return None if address is None else Target(address, no_forward=no_forward)
+        left = (each for each in self._places(now_s) if self._may_ask(each, now_s))
+        place = min(left, key=self._asked.__contains__, default=None)  # prefers those not asked yet
+        if place is None:
+            return None
+        return Target(place[0], no_forward=no_forward, slot=place[1], is_write=self._leader_by is not None)
 
-    def _may_ask(self, address: str, now_s: float) -> bool:
-        return self._asked.get(address, -math.inf) <= now_s
+    def _places(self, now_s: float) -> list[_Place]:
+        places = [(each, self._book.slot_of(each)) for each in self._addresses(now_s)]
+        if spares := [(each, slot) for each in self._doubted for slot in self._book.spare_slots(each)]:
+            usable = len(self._book.proxies()) or len(places)
+            places[usable:usable] = spares
+        return places
+
+    def _may_ask(self, place: _Place, now_s: float) -> bool:
+        return self._asked.get(place, -math.inf) <= now_s
 
     def _names_awaited(self, error: QuorumlogError) -> bool:
         """Return whether the error is a redirect to a node whose response is already being awaited."""
-        return (
-            isinstance(error, errors.NotLeader)
-            and self._endpoints.resolve(error.leader_address) in self._waiting_since_s
-        )
+        awaited = (address for address, _ in self._waiting_since_s)
+        return isinstance(error, errors.NotLeader) and self._book.resolve(error.leader_address) in awaited
 
     def _is_final(self, error: QuorumlogError) -> bool:
         """Return whether the error is final, because every other node would report the same."""
@@ -120,10 +143,12 @@ class Targets:
         names_leader = isinstance(error, errors.NotLeader | errors.NoLeader)
         return self._leader_by is not None and names_leader and self._next() is None
 
-    def _note_silence(self, now_s: float) -> None:
-        for address, since_s in self._waiting_since_s.items():
-            if now_s - since_s >= SILENCE_S:
-                self._endpoints.was_silent(address, now_s)
+    def _note_silence(self) -> None:
+        now_s = time.monotonic()
+        for place, since_s in self._waiting_since_s.items():
+            if now_s - since_s >= _SLOW_S:
+                self._waiting_since_s[place] = math.inf
+                self._book.was_silent(place[0], now_s)
 
 
 async def first_answer(
@@ -146,8 +171,7 @@ async def first_answer(
             if another is not None:
                 running.append(spawn(another))
             elif not running:
-                assert failure is not None, "a request must be tried on at least one node"
-                raise failure
+                raise failure or errors.Unavailable("no other node is known")
             await asyncio.wait(running, timeout=silence_s, return_when=asyncio.FIRST_COMPLETED)
             done = [task for task in running if task.done()]
             running = [task for task in running if task not in done]

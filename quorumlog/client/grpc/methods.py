@@ -25,6 +25,12 @@ def _methods(*, streams: bool) -> Iterator[tuple[str, tuple[str, Any]]]:
 # By the full name of a request's type: the path of its method, and the decoder of its response.
 CALLS: Final = dict(_methods(streams=False))
 STREAMS: Final = dict(_methods(streams=True))
+# Of the responses on a stream, by the path of its method.
+DECODERS: Final = {
+    **dict(STREAMS.values()),
+    Method.PRODUCE_STREAM: service_pb2.ProduceResponse.FromString,
+    Method.JOIN_GROUP: service_pb2.GroupMessage.FromString,
+}
 
 
 class Methods:
@@ -33,8 +39,6 @@ class Methods:
     def __init__(self, channel: Any) -> None:
         self._channel = channel
         self._calls: dict[type[Message], Any] = {}
-        self._produce: Any = None
-        self._join: Any = None
 
     def call(self, request: type[Message]) -> Any:
         """Return the unary method for this type of request."""
@@ -45,23 +49,8 @@ class Methods:
             )
         return self._calls[request]
 
-    def stream(self, request: type[Message]) -> Any:
-        """Return the server-streaming method for this type of request."""
-        path, decode = STREAMS[request.DESCRIPTOR.full_name]
-        return self._channel.unary_stream(
-            path, request_serializer=request.SerializeToString, response_deserializer=decode
-        )
-
-    def produce(self) -> Any:
-        """Return the stub of the Log.ProduceStream RPC, which takes already serialized requests."""
-        if self._produce is None:
-            decode = service_pb2.ProduceResponse.FromString
-            self._produce = self._channel.stream_stream(Method.PRODUCE_STREAM, response_deserializer=decode)
-        return self._produce
-
-    def join(self) -> Any:
-        """Return the stub of the Groups.Join RPC, which takes already serialized requests."""
-        if self._join is None:
-            decode = service_pb2.GroupMessage.FromString
-            self._join = self._channel.stream_stream(Method.JOIN_GROUP, response_deserializer=decode)
-        return self._join
+    def open(self, method: Method, request: bytes | None, metadata: object) -> Any:
+        """Start a stream, whose requests are already serialized. Without `request`, it is bidirectional."""
+        if request is None:
+            return self._channel.stream_stream(method, None, DECODERS[method])(metadata=metadata)
+        return self._channel.unary_stream(method, None, DECODERS[method])(request, metadata=metadata)

@@ -1,26 +1,37 @@
-"""Keeps writes within the limits of an HTTP proxy, such as nginx with `grpc_pass`.
+"""What a gRPC connection does differently if it ends at an HTTP proxy, such as nginx with `grpc_pass`.
 
 To such a proxy a whole stream is one request body. nginx resets a stream after 1 MiB, or after 60 idle
 seconds, just as it does when the node dies. So a failure explains nothing, and leaves a write's outcome
 unknown. The client therefore avoids both limits, and probes before it sends a request that exceeds the first.
+
+The proxy also chooses a node for each call, so a ping says nothing about the node of a stream.
 """
 
 from __future__ import annotations
 
 import asyncio
-import math
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import grpc.aio
 from google.protobuf.any_pb2 import Any as AnyMessage
+from google.protobuf.message import Message
 from grpc_health.v1.health_pb2 import HealthCheckRequest
 
-from quorumlog.client.base.errors import Attempt, QuorumlogError, RecordTooLarge
-from quorumlog.client.connection.link import ProduceStream, being_cancelled, transfer_s
-from quorumlog.proto.protocol import MIB
+from quorumlog.client.base.errors import Attempt, QuorumlogError, RecordTooLarge, TransactionTooLarge
+from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.connection.link import ProduceStream, Response, transfer_s
+from quorumlog.client.connection.silence import DEAD_S, Stake
+from quorumlog.client.connection.targets import SILENCE_S
+from quorumlog.client.connection.transport import Owner, Watched
+from quorumlog.client.grpc.channels import Channels
+from quorumlog.client.grpc.transport import GrpcRequest, GrpcStream, GrpcTransport
+from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import MIB, NODE
+from quorumlog.proto.service_pb2 import TransactRequest
 from quorumlog.proto.tasks import spawn
 
 _BODY_BYTES: Final = MIB  # the default of nginx's client_max_body_size
@@ -30,76 +41,89 @@ _PROBE_S: Final = 5.0
 _FLUSH_PAUSES_S: Final = (0.01, 0.03, 0.1, 0.3, 1.0)  # after these, keepalive pings do it
 
 
-def shows_proxy(headers: Any) -> bool:
-    """Return whether a response has headers that an HTTP proxy adds, and that no node sends."""
-    return any(name in ("server", "date") for name, _ in headers or ())
+class ProxyAwareTransport(GrpcTransport):
+    """Is a plain GrpcTransport unless the handshake's response has come through a proxy."""
 
+    def __init__(self, owner: Owner, channels: Channels, channel: grpc.aio.Channel) -> None:
+        super().__init__(owner, channels, channel)
+        self._passed_bytes = _BODY_BYTES - _PREFIX_BYTES
+        self._upstreams: dict[str, _Upstream] = {}  # by node id
 
-class Prober:
-    """Sends health checks to an address that may be a proxy."""
+    async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
+        if self.is_proxied and isinstance(request, TransactRequest):
+            deadline = Deadline.after(timeout_s)
+            await self.check_size(request.ByteSize(), TransactionTooLarge, timeout_s)
+            timeout_s = max(deadline.left_s, 0.001)
+        return await super().call(target, request, timeout_s)
 
-    def __init__(self, address: str, check_health: Callable[[HealthCheckRequest, float], Any]) -> None:
-        """`check_health(request, timeout_s)` starts a gRPC call on the connection for streams."""
-        self._address = address
-        self._check_health = check_health
-        self._passed_bytes: float = _BODY_BYTES - _PREFIX_BYTES
+    def open(self, target: Target, method: Method, request: bytes | None) -> ProduceStream:
+        if not self.is_proxied:
+            return self.open_call(target, method, request)
 
-    async def check_size(self, size: int, kind: type[QuorumlogError] = RecordTooLarge) -> None:
-        """Raise `kind` if a proxy refuses requests of `size` bytes."""
-        if size > self._passed_bytes and await self._is_refused(size):
-            cause = f"a proxy refuses requests of {size} bytes"
-            hint = "raise the proxy's limit (nginx: client_max_body_size 0), or write less at a time"
-            error = kind(cause, attempts=[Attempt(self._address, cause)], hint=hint)
-            error.unsent = True
-            raise error
+        def open_call() -> GrpcStream:
+            stream = self.open_call(target, method, request)
+            self._tasks.start(self._await_headers(stream))
+            return stream
 
-    async def flushing(self, headers: Awaitable[bool]) -> bool:
-        """Await a stream's headers. With TLS, nginx holds them back until it has something else to send."""
-        flushing = spawn(self._flush())
+        return RenewingStream(self, open_call) if method is Method.PRODUCE_STREAM else open_call()
+
+    async def check_size(self, size: int, kind: type[QuorumlogError], timeout_s: float) -> None:
+        """Raise `kind` if the proxy refuses requests of `size` bytes."""
+        if size <= self._passed_bytes:
+            return
         try:
-            return await headers
+            await self.call_unwatched(_padded(size), timeout_s)
+            self._passed_bytes = size
+        except QuorumlogError as failure:
+            # gRPC maps HTTP 413 to UNKNOWN, and a proxy's 502 to 504 for a failed node to UNAVAILABLE.
+            status = failure.cause
+            if isinstance(status, grpc.aio.AioRpcError) and status.code() is grpc.StatusCode.UNKNOWN:
+                cause = f"a proxy refuses requests of {size} bytes"
+                hint = "raise the proxy's limit (nginx: client_max_body_size 0), or write less at a time"
+                error = kind(cause, attempts=[Attempt(self.address, cause)], hint=hint)
+                error.unsent = True
+                raise error from None
+
+    async def _await_headers(self, stream: GrpcStream) -> None:
+        flushing = self._tasks.start(self._flush())
+        try:
+            node_id = (await stream.rpc.initial_metadata()).get(NODE)
         finally:
             flushing.cancel()
+        # Writes and group members have timeouts of their own, but a reader would wait forever.
+        if node_id and stream.stake is Stake.READ and (owner := self._owner()) is not None:
+            self._upstreams.setdefault(node_id, _Upstream(owner, node_id)).add(stream)
 
     async def _flush(self) -> None:
-        with suppress(grpc.aio.AioRpcError, QuorumlogError):
-            for pause_s in _FLUSH_PAUSES_S:
-                await asyncio.sleep(pause_s)
-                if not await self._is_proxy():
-                    return
+        """With TLS, nginx holds a stream's headers back until it has something else to send."""
+        for pause_s in _FLUSH_PAUSES_S:
+            await asyncio.sleep(pause_s)
+            with suppress(QuorumlogError):
+                await self.call_unwatched(HealthCheckRequest(), SILENCE_S)
 
-    async def _is_proxy(self) -> bool:
-        call = self._check_health(HealthCheckRequest(), _PROBE_S)
-        await call
-        return shows_proxy(await call.initial_metadata())
 
-    async def _is_refused(self, size: int) -> bool:
-        is_proxy = False
-        try:
-            is_proxy = await self._is_proxy()
-            if is_proxy:
-                await self._check_health(_padded(size), _PROBE_S + transfer_s(size))
-            self._passed_bytes = size if is_proxy else math.inf
-        except grpc.aio.AioRpcError as error:
-            # gRPC maps HTTP 413 to UNKNOWN, and a proxy's 502 to 504 for a failed node to UNAVAILABLE.
-            return is_proxy and error.code() is grpc.StatusCode.UNKNOWN
-        except asyncio.CancelledError:
-            if being_cancelled():
-                raise
-        return False
+class _Upstream(Watched):
+    """The readers of one node behind the proxy. Only its peers can ping it, so that is done rarely."""
+
+    def add(self, stream: GrpcStream) -> None:
+        reading = GrpcRequest(stream.rpc, Stake.IDLE)
+        self.watch(reading)
+        stream.rpc.add_done_callback(lambda _: self.unwatch(reading))
+
+    def ping(self) -> None:
+        self._tasks.start(self._ask_peers())
+
+    async def _ask_peers(self) -> None:
+        with suppress(QuorumlogError):
+            if (owner := self._owner()) is not None:
+                await owner.vouch_for(self.node_id, DEAD_S)
+                self.heard += 1
 
 
 def _padded(size: int) -> HealthCheckRequest:
     """Return a health check of `size` bytes. They are in field 2, which it lacks and a node skips."""
     framing = AnyMessage(value=bytes(size)).ByteSize() - size
     return HealthCheckRequest.FromString(AnyMessage(value=bytes(size - framing)).SerializeToString())
-
-
-class Call(ProduceStream, Protocol):
-    """A produce stream that is a single gRPC call."""
-
-    async def is_proxied(self) -> bool:
-        """Wait for the response headers, and return whether they came through an HTTP proxy."""
 
 
 class RenewingStream(ProduceStream):
@@ -109,14 +133,12 @@ class RenewingStream(ProduceStream):
     - Nothing is written after a failure. So if no response is outstanding then, the error is `unsent`.
     """
 
-    def __init__(self, open_call: Callable[[], Call], prober: Prober) -> None:
-        self.has_fast_wire: Callable[[], bool] = lambda: False
+    def __init__(self, transport: ProxyAwareTransport, open_call: Callable[[], GrpcStream]) -> None:
+        self._transport = transport
         self._open_call = open_call
-        self._prober = prober
         self._call = open_call()
         self._written_bytes = 0  # on this call
         self._written_s = time.monotonic()
-        self._is_direct = False  # False while that is unknown
         self._outstanding = 0
         self._progress = asyncio.Event()  # set by each response
         self._has_ended = False
@@ -124,10 +146,10 @@ class RenewingStream(ProduceStream):
         self._preparing: asyncio.Task[bool] | None = None  # a write that has to wait
 
     def is_superseded(self) -> bool:
-        return self.has_fast_wire()
+        return self._call.is_superseded()
 
     async def accepted(self) -> bool:
-        return await self._prober.flushing(self._call.accepted())
+        return await self._call.accepted()
 
     async def read(self) -> Any | None:
         while True:
@@ -174,8 +196,6 @@ class RenewingStream(ProduceStream):
             self._preparing.cancel()
 
     def _fits(self, request: bytes) -> bool:
-        if self._is_direct:
-            return True
         size = self._written_bytes + _PREFIX_BYTES + len(request)
         return size <= _BODY_BYTES and time.monotonic() < self._written_s + _IDLE_S
 
@@ -191,8 +211,7 @@ class RenewingStream(ProduceStream):
         return not self._has_ended and (self._preparing is None or self._preparing.result())
 
     async def _prepare_and_write(self, request: bytes) -> bool:
-        self._is_direct = not await self._prober.flushing(self._call.is_proxied())
-        if not self._is_direct and not await self._renew(len(request)):
+        if not await self._renew(len(request)):
             return False
         self._count(request)
         return await self._call.write(request)
@@ -204,7 +223,7 @@ class RenewingStream(ProduceStream):
             await self._progress.wait()
         old = self._call
         try:
-            await self._prober.check_size(size)
+            await self._transport.check_size(size, RecordTooLarge, _PROBE_S + transfer_s(size))
             self._call = self._open_call()
         except QuorumlogError as error:
             self._refusal = error

@@ -7,25 +7,24 @@ import math
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from typing import Any, Final
 
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
-from quorumlog.client.base import errors
-from quorumlog.client.base.errors import Attempt, QuorumlogError
-from quorumlog.client.connection.link import Abandon, Leader, ProduceStream, lost, refusal
+from quorumlog.client.base import causes, errors
+from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.connection.dialling import Handshaking
+from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.connection.link import Leader, Response, lost, refusal
+from quorumlog.client.connection.transport import Owner, Pending, Transport, TransportStream
+from quorumlog.client.grpc.methods import CALLS, DECODERS
 from quorumlog.proto import service_pb2
-from quorumlog.proto.methods import Method
+from quorumlog.proto.methods import BY_PATH, Method
 from quorumlog.proto.wire.connection import WireConnection
 from quorumlog.proto.wire.frames import CALL_HEADER, MESSAGE, NO_FORWARD, ROOM, BadFrame, Frame, Kind
 from quorumlog.proto.wire.stream import Stream, StreamEnded
 
-# Keepalive, while a response is outstanding: after these periods of silence, ping the node, suspect it, and
-# close the connection.
-_ASK_S: Final = 1.0
-_SUSPECT_S: Final = 0.5  # after the ping
-_SILENT_S: Final = 5.0
+_CLOSE_S: Final = 0.2  # for the last frames, and the round trip that ends TLS
 _READ_BYTES: Final = 256 * 1024  # as much as asyncio reads at once
 
 
@@ -39,79 +38,59 @@ class _Scratch(threading.local):
 _scratch = _Scratch()
 
 
-class ClientConnection(WireConnection, asyncio.BufferedProtocol):
-    """A fast wire connection to one node. It calls `ended(connection)` once when it closes."""
+class ClientConnection(WireConnection, Handshaking, Transport, asyncio.BufferedProtocol):
+    """A fast wire connection to one node. Any other node ends the handshake."""
 
-    def __init__(self, address: str, hello: bytes, ended: Callable[[ClientConnection], None]) -> None:
-        """Set up a fast wire connection, not yet open. `address` identifies the node in error messages."""
-        super().__init__()
-        self.address = address
+    def __init__(self, owner: Owner, node_id: str, hello: service_pb2.WireHello) -> None:
+        WireConnection.__init__(self)
+        Transport.__init__(self, owner, node_id)
+        Handshaking.__init__(self)
         self.leader: Leader | None = None  # as last reported by the node
         self._hello = hello
-        self._tell_end = ended
-        self._loop = asyncio.get_running_loop()
         self._numbers = 0
-        self._calls: dict[int, asyncio.Future[bytes]] = {}
+        self._calls: dict[int, Pending] = {}
         self._deadlines_s: dict[int, float] = {}  # of the calls
         self._expiry: asyncio.TimerHandle | None = None  # one for all calls: a timer for each costs more
         self._expiry_s = math.inf  # when it fires
         self._streams: dict[int, ClientStream] = {}
-        self.on_silence: Callable[[str, Abandon], None] = lambda address, abandon: None
-        self._leader_calls: set[int] = set()
-        self._heard_s = self._asked_s = 0.0
-        self._watch: asyncio.TimerHandle | None = None
-        self._welcome: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._why: QuorumlogError | None = None  # the error that closed the connection
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self.send_hello(self._hello)
+        self.send_hello()
 
-    def send_hello(self, hello: bytes) -> None:
-        """Send the HELLO frame, which names this client and the expected cluster."""
-        self.send(Kind.HELLO, 0, hello)
+    def send_hello(self) -> None:
+        """Send the HELLO frame, which names this client, the node and the expected cluster."""
+        hello = service_pb2.WireHello(node_id=self.node_id)
+        hello.MergeFrom(self._hello)
+        self.send(Kind.HELLO, 0, hello.SerializeToString())
 
-    async def wait_for_hello(self) -> None:
-        """Wait for the node's HELLO. Raises ConnectionError."""
-        await self._welcome
+    def ping(self) -> None:
+        self.send(Kind.PING, 0)
 
-    @property
-    def is_open(self) -> bool:
-        """Whether new calls can be started."""
-        return self._why is None and not self.transport.is_closing()
-
-    async def call(self, method: int, request: bytes, timeout_s: float, *, no_forward: bool) -> bytes:
-        """Send a request and return its response. Raises QuorumlogError."""
+    async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
+        path, decode = CALLS[request.DESCRIPTOR.full_name]
         number = self._next_number()
-        answered = self._calls[number] = self._loop.create_future()
-        self.send(Kind.CALL, number, _request(method, request, timeout_s, no_forward=no_forward))
-        self._keep_watch()
-        if no_forward:
-            self._leader_calls.add(number)
+        self.send(Kind.CALL, number, _request(BY_PATH[path], request.SerializeToString(), timeout_s, target))
+        answered = self._calls[number] = Pending(loop=self._loop)
+        answered.stake = target.stake
+        self.watch(answered)
         deadline_s = self._deadlines_s[number] = self._loop.time() + timeout_s
         if deadline_s < self._expiry_s:
             self._expire_at(deadline_s)
         try:
-            response: bytes = await answered
-            return response
-        except asyncio.CancelledError:
-            self.send(Kind.CANCEL, number)
+            return Response(decode(await answered), self.leader)
+        except (asyncio.CancelledError, QuorumlogError) as error:
+            if not (isinstance(error, QuorumlogError) and error.answered):
+                self.send(Kind.CANCEL, number)
             raise
         finally:
             del self._calls[number], self._deadlines_s[number]
-            self._leader_calls.discard(number)
+            self.unwatch(answered)
 
-    def open(
-        self, method: int, request: bytes, decode: Callable[[bytes], Any], *, no_forward: bool
-    ) -> ClientStream:
-        """Open a stream."""
+    def open(self, target: Target, method: Method, request: bytes | None) -> ClientStream:
         number = self._next_number()
-        stream = self._streams[number] = ClientStream(self, number, decode)
-        stream.is_read = method == Method.CONSUME.number
-        stream.needs_leader = no_forward and method == Method.JOIN_GROUP.number
-        self.send(Kind.OPEN, number, _request(method, request, 0.0, no_forward=no_forward))
-        self._keep_watch()
+        stream = self._streams[number] = ClientStream(self, target, method, number)
+        self.send(Kind.OPEN, number, _request(method, request or b"", 0.0, target))
         return stream
 
     def forget(self, number: int) -> None:
@@ -124,12 +103,11 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         with suppress(RuntimeError):  # the event loop is closed
             self._loop.call_soon_threadsafe(self.transport.abort)
 
-    def close(self, why: QuorumlogError) -> None:
-        """Close the connection, failing all calls and streams in flight."""
-        if self._why is None:
-            self._why = why
+    def _disconnect(self) -> None:
+        if not self.disconnected.done():
             self.transport.close()
-            self._end_all(why)
+            timer = self._loop.call_later(_CLOSE_S, self.transport.abort)
+            self.disconnected.add_done_callback(lambda _: timer.cancel())
 
     def received(self, frame: Frame) -> None:
         kind, number, payload = frame
@@ -154,8 +132,7 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
             node_id, _, address = payload.decode().partition(" ")
             self.leader = Leader(node_id, address)
         elif kind == Kind.HELLO:
-            if not self._welcome.done():
-                self._welcome.set_result(None)
+            self.end_handshake()
         elif kind != Kind.PONG:
             raise BadFrame(f"the node sent a frame of unexpected kind {kind}")
 
@@ -166,21 +143,15 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         self.data_received(_scratch.view[:nbytes])  # type: ignore[arg-type] # the splitter takes a view
 
     def data_received(self, data: bytes) -> None:
-        """Note the time for the keepalive check, and parse the received bytes into frames."""
-        self._heard_s = self._loop.time()
+        self.heard += 1
         WireConnection.data_received(self, data)
 
     def lost(self, why: str) -> None:
-        self._why = self._why or lost(self.address, why)
-        if not self._welcome.done():
-            self._welcome.set_exception(ConnectionError(why))
-            self._welcome.exception()  # whoever dialled may have given up
-        for timer in (self._watch, self._expiry):
-            if timer is not None:
-                timer.cancel()
-        self._end_all(self._why)
-        self._tell_end(self)
-        self.ended.set_result(None)
+        self.end_handshake(why or causes.CLOSED_BY_PEER)
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self.disconnected.set_result(None)
+        self.close(lost(self.address, why))
 
     def _refused(self, number: int, payload: bytes) -> None:
         try:
@@ -188,20 +159,10 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         except DecodeError as problem:
             raise BadFrame("the node sent an error response that cannot be decoded") from problem
         error = refusal(failure.reason, failure.message, failure.metadata, self.address)
-        if (answered := self._calls.get(number)) is not None and not answered.done():
-            answered.set_exception(error)
-        if isinstance(error, errors.Unauthenticated):  # streams try again: the certificate may be renewed
-            self.close(lost(self.address, error.message))
+        if (answered := self._calls.get(number)) is not None:
+            answered.abort(error)
         elif (stream := self._streams.pop(number, None)) is not None:
-            stream.end(error)
-
-    def _end_all(self, why: QuorumlogError) -> None:
-        for answered in self._calls.values():
-            if not answered.done():
-                answered.set_exception(why)
-        streams, self._streams = self._streams, {}
-        for stream in streams.values():
-            stream.end(why)
+            stream.end(self.refused(error))
 
     def _expire_at(self, deadline_s: float) -> None:
         if self._expiry is not None:
@@ -215,10 +176,8 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         for number, deadline_s in self._deadlines_s.items():
             if deadline_s > now_s:
                 next_s = min(next_s, deadline_s)
-            elif not (answered := self._calls[number]).done():
-                self.send(Kind.CANCEL, number)
-                cause = "request timed out"
-                answered.set_exception(errors.Timeout(cause, attempts=[Attempt(self.address, cause)]))
+            else:
+                self._calls[number].abort(lost(self.address, causes.TIMED_OUT, errors.Timeout))
         if next_s < math.inf:
             self._expire_at(next_s)
 
@@ -226,57 +185,17 @@ class ClientConnection(WireConnection, asyncio.BufferedProtocol):
         self._numbers = self._numbers % (2**32 - 1) + 1
         return self._numbers
 
-    # Keepalive.
 
-    def _keep_watch(self) -> None:
-        if self._watch is None:
-            loop = asyncio.get_running_loop()
-            self._heard_s = loop.time()
-            self._watch = loop.call_later(_ASK_S, self._look)
-
-    def _look(self) -> None:
-        self._watch = None
-        if not self._calls and not self._streams:
-            return
-        loop = asyncio.get_running_loop()
-        silent_s = loop.time() - self._heard_s
-        if silent_s >= _SILENT_S:
-            self._why = lost(self.address, f"no data from the node for {silent_s:.0f} s")
-            self.transport.abort()
-            return
-        now_s, wait_s = loop.time(), _SUSPECT_S
-        if self._asked_s > self._heard_s:
-            self.on_silence(self.address, partial(self._abandon, self._heard_s))
-        elif silent_s >= _ASK_S:
-            self._asked_s = now_s
-            self.send(Kind.PING, 0)
-        else:
-            wait_s = max(_ASK_S - silent_s, _SUSPECT_S / 10)
-        self._watch = loop.call_later(wait_s, self._look)
-
-    def _abandon(self, heard_s: float, is_deposed: bool) -> None:
-        if self._heard_s != heard_s:
-            return
-        why = lost(self.address, "no response, while another node responds")
-        for number, stream in list(self._streams.items()):
-            if stream.is_read or (is_deposed and stream.needs_leader):
-                self.forget(number)
-                stream.end(why)
-        for number in self._leader_calls if is_deposed else ():
-            if not self._calls[number].done():
-                self.send(Kind.CANCEL, number)
-                self._calls[number].set_exception(why)
-
-
-class ClientStream(ProduceStream):
+class ClientStream(TransportStream):
     """The client's end of a streaming call over the fast wire."""
 
-    def __init__(self, connection: ClientConnection, number: int, decode: Callable[[bytes], Any]) -> None:
+    _transport: ClientConnection
+
+    def __init__(self, connection: ClientConnection, target: Target, method: Method, number: int) -> None:
+        super().__init__(connection, target, method)
         self.stream = Stream(connection, number)
-        self._connection = connection
         self._number = number
-        self._decode = decode
-        self.is_read = self.needs_leader = False
+        self._decode = DECODERS[method]
         self._is_accepted: bool | None = None  # None: the node has not decided yet
         self._deciding: asyncio.Future[None] | None = None
 
@@ -301,6 +220,7 @@ class ClientStream(ProduceStream):
         self.stream.offer = offer
 
     async def write(self, request: bytes) -> bool:
+        self._note_request()
         try:
             if not self.stream.is_free:  # put() has filled it
                 await self.stream.wait_writable()
@@ -315,14 +235,15 @@ class ClientStream(ProduceStream):
 
     def put(self, request: bytes) -> None:
         self.stream.put(request)
+        self._note_request()
 
     async def feed(self, take: Callable[[Any], None]) -> None:
         """Call `take` with each response, in the loop iteration in which it arrives."""
         await self.stream.feed(lambda message: take(self._decode(message)))
 
-    def cancel(self) -> None:
-        self._connection.forget(self._number)
-        self.end(lost(self._connection.address, "the stream was cancelled"))
+    def abort(self, why: QuorumlogError) -> None:
+        self._transport.forget(self._number)
+        self.end(why)
 
     # For the connection.
 
@@ -330,12 +251,14 @@ class ClientStream(ProduceStream):
         """Handle a received message."""
         if self._is_accepted is None:
             self.decided(is_accepted=True)
+        self._note_response()
         self.stream.arrived(message)
 
     def end(self, why: QuorumlogError | None) -> None:
         """End the stream, with an error or normally."""
         self.decided(is_accepted=why is None)
         self.stream.close(why)
+        self._transport.unwatch(self)
 
     def decided(self, *, is_accepted: bool) -> None:
         """Record whether the node has accepted the stream."""
@@ -345,6 +268,7 @@ class ClientStream(ProduceStream):
                 self._deciding.set_result(None)
 
 
-def _request(method: int, request: bytes, timeout_s: float, *, no_forward: bool) -> bytes:
+def _request(method: Method, request: bytes, timeout_s: float, target: Target) -> bytes:
     timeout_ms = max(1, int(timeout_s * 1000)) if timeout_s else 0
-    return CALL_HEADER.pack(method, NO_FORWARD if no_forward else 0, min(timeout_ms, 2**32 - 1)) + request
+    flags = NO_FORWARD if target.no_forward else 0
+    return CALL_HEADER.pack(method.number, flags, min(timeout_ms, 2**32 - 1)) + request

@@ -12,11 +12,11 @@ from importlib import metadata
 from quorumlog.client.admin.describe import ClusterStatus, NodeStatus, cluster_status, node_status
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.client.connection.dialling import dial
+from quorumlog.client.connection.dialling import Handshaking, dial
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Link
 from quorumlog.client.connection.tls import Tls
-from quorumlog.client.grpc.link import GrpcLink
+from quorumlog.client.network.link import NetworkLink
 from quorumlog.command.doctor.checkup import Clock, Evidence, HttpProbe, Probe, is_disk_low
 from quorumlog.command.shell.node_http import METRICS_BYTES, get
 from quorumlog.proto import service_pb2
@@ -36,7 +36,7 @@ _TABLE_METRIC = re.compile(
 
 async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
     """Probe all nodes within a few seconds. Raises UnknownOption if a file for TLS is unreadable."""
-    link = GrpcLink("quorumlog-cli", tls)
+    link = NetworkLink("quorumlog-cli", tls, fast_wire=False)
     try:
         given = await _probe_all(link, addresses, given=True)
         status = await _status(link, given)
@@ -137,15 +137,22 @@ async def _status(link: Link, probes: Iterable[Probe]) -> ClusterStatus | None:
     return None
 
 
+class _Knock(Handshaking):
+    """Disconnects as soon as it is connected."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport.close()
+        self.end_handshake()
+
+
 async def _closed(addresses: list[str]) -> frozenset[str]:
     """Return the addresses that accept no TCP connection from this machine."""
 
     async def is_open(address: str) -> bool:
         try:
-            transport = await asyncio.wait_for(dial(asyncio.Protocol, address), _ANSWER_S)
-        except (OSError, ValueError):  # TimeoutError is an OSError
+            await dial(address, _Knock, _ANSWER_S)
+        except (QuorumlogError, ValueError):
             return False
-        transport.abort()
         return True
 
     found = await asyncio.gather(*map(is_open, addresses))

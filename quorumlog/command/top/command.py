@@ -63,11 +63,11 @@ async def top(options: Options) -> int:
     """
     from quorumlog.client.base.errors import Attempt, ConnectionFailed
     from quorumlog.client.connection.endpoints import parse_servers
-    from quorumlog.client.grpc.link import GrpcLink
+    from quorumlog.client.network.link import NetworkLink
     from quorumlog.command.top.watcher import Watcher
 
     addresses = parse_servers(servers_of(options))
-    link = GrpcLink("quorumlog-cli", tls_of(options))
+    link = NetworkLink("quorumlog-cli", tls_of(options), fast_wire=False)
     async with Watcher(link, addresses, min(options.interval, 1.0)) as watcher:
         await watcher.first()
         if not watcher.sample().nodes:

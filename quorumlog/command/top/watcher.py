@@ -15,7 +15,8 @@ from types import TracebackType
 
 from quorumlog.client.admin.describe import NodeStatus, Topic, node_status, topic_description
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.client.connection.endpoints import MAX_ENDPOINTS, Target
+from quorumlog.client.connection.address_book import MAX_ENDPOINTS
+from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Link
 from quorumlog.client.producer.core import POLICY_NAMES
 from quorumlog.command.top.view import Sample

@@ -17,7 +17,7 @@ import pytest
 from confluent_kafka import Producer
 
 from quorumlog.client import Client
-from quorumlog.client.grpc.link import error_info
+from quorumlog.client.grpc.statuses import error_info
 from quorumlog.proto import service_pb2, service_pb2_grpc
 from quorumlog.testing.compose import UnsupportedFault
 from tests.conftest import SHOWN_ON_FAILURE

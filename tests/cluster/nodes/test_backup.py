@@ -17,7 +17,7 @@ from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.target import DirectoryTarget
 from quorumlog.client import AsyncClient, Client, QuorumlogError, TopicPartition
-from quorumlog.client.grpc.link import from_rpc
+from quorumlog.client.grpc.statuses import from_rpc
 from quorumlog.proto import protocol, service_pb2
 from tests.conftest import StartCluster
 from tests.explore.chaos.checker import Verdict, check

@@ -37,7 +37,7 @@ async def test_a_producer_starts_although_only_followers_reach_the_leader(slow, 
             return await call(target, request, timeout_s)
 
         monkeypatch.setattr(link, "call", call_a_follower)
-        for endpoint in client._connection.endpoints:
+        for endpoint in client._connection.book:
             endpoint.reached = endpoint.reached and endpoint.address != leader
         async with client.producer(delivery_timeout_ms=15_000) as producer:
             assert (await producer.send("orders", b"first")).offset == 0

@@ -8,8 +8,7 @@ import urllib.request
 import pytest
 
 from quorumlog.client import Client, NotCaughtUp, OutcomeUnknown, Timeout
-from quorumlog.client.grpc import link as grpc_link
-from quorumlog.client.wire import connection as wire_connection
+from quorumlog.client.connection import silence
 from quorumlog.testing.cluster import LocalCluster
 from tests.support.waiting import eventually
 
@@ -182,8 +181,7 @@ def test_a_resolved_transaction_joins_the_session(cluster, topic):
 
 @pytest.mark.parametrize("fast_wire", [True, False])
 def test_a_reader_leaves_a_frozen_node_without_waiting_for_a_timeout(cluster, topic, fast_wire, monkeypatch):
-    monkeypatch.setattr(wire_connection, "_SILENT_S", 600.0)
-    monkeypatch.setattr(grpc_link, "_PROBE_S", 600.0)
+    monkeypatch.setattr(silence, "DEAD_S", 600.0)
     frozen = cluster.wait_leader()
     with Client(cluster.servers, fast_wire=fast_wire) as client, client.producer() as producer:
         consumer = client.consumer(topic, start="latest", from_node="leader")

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.base.retries import Backoff, was_silent
-from quorumlog.client.connection.endpoints import Endpoints, Target
+from quorumlog.client.connection.address_book import AddressBook
+from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.producer.batch import Batch
 from quorumlog.client.producer.core import ProducerCore, ProducerOptions
@@ -43,7 +44,7 @@ class Client:
         self.random = random.Random(cluster.random.random())
         addresses = [f"{node}:9650" for node in cluster.names]
         self.random.shuffle(addresses)
-        self.endpoints = Endpoints(addresses, self.random.random, Backoff(most_s=1.0))
+        self.endpoints = AddressBook(addresses, self.random.random, Backoff(most_s=1.0))
 
     @property
     def now(self) -> float:

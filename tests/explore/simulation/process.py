@@ -17,7 +17,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
-from quorumlog.client.connection import connection, stale_reads, targets, topics
+from quorumlog.client.connection import connection, discovery, stale_reads, targets, topics
 from quorumlog.client.consumer.fetching import reader, replica_choice
 from quorumlog.client.consumer.group import membership, stream
 from quorumlog.client.producer import producer as producer_module
@@ -230,7 +230,8 @@ def install() -> None:
     engine_module.install_time(monotonic, randomness)
     in_groups = reader, replica_choice, membership, stream, queue_jobs, job_sender
     producing = producer_module, sender
-    for module in (connection, stale_reads, targets, topics, outbox, transaction, *in_groups, *producing):
+    connecting = connection, discovery, stale_reads, targets, topics
+    for module in (*connecting, outbox, transaction, *in_groups, *producing):
         module.time = clocks  # type: ignore[attr-defined]
     connection.Random = lambda: randomness  # type: ignore[assignment]
     queue_manager.random = randomness  # type: ignore[assignment]

@@ -14,7 +14,7 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.connection import Connection, ConnectionOptions
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.connection.link import Leader, ProduceStream, Response, lost
+from quorumlog.client.connection.link import Leader, Link, ProduceStream, Response, lost
 from quorumlog.client.grpc.methods import CALLS, STREAMS
 from quorumlog.client.producer.core import ProducerOptions
 from quorumlog.client.producer.producer import AsyncProducer
@@ -72,7 +72,7 @@ class SimulatedStream(ProduceStream):
         self._call.cancel()
 
 
-class SimulatedLink:
+class SimulatedLink(Link):
     """See client.connection.link.Link."""
 
     def __init__(self, cluster: Cluster, loop: SimulatedLoop) -> None:
@@ -81,9 +81,6 @@ class SimulatedLink:
 
     def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
         """See Link: there is one cluster."""
-
-    def watch_silence(self, suspect) -> None:
-        """See Link: there are no keepalives."""
 
     async def call(self, target: Target, request: Message, timeout_s: float) -> Response:
         """See Link."""

@@ -3,12 +3,12 @@
 import asyncio
 
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.grpc.link import GrpcLink
+from quorumlog.client.network.link import NetworkLink
 from quorumlog.local.addresses import free_ports
 
 
 async def test_a_read_is_cancelled_at_any_moment_while_its_stream_fails_to_open():
-    link, nobody = GrpcLink("test"), Target(f"127.0.0.1:{free_ports(1)[0]}")
+    link, nobody = NetworkLink("test", fast_wire=False), Target(f"127.0.0.1:{free_ports(1)[0]}")
     for number in range(600):
         reading = asyncio.create_task(link.open_join(nobody).read())
         for _ in range(number % 30):

@@ -45,7 +45,7 @@ async def test_one_node_that_answers_is_enough_and_the_others_are_found(cluster:
         discovery = client._connection._discovery
         assert discovery is not None
         await discovery
-        assert client._connection.endpoints.address_of("n3") == cluster.nodes["n3"].address
+        assert client._connection.book.address_of("n3") == cluster.nodes["n3"].address
 
 
 async def test_a_client_notices_new_nodes_though_none_fails_it(cluster: FakeCluster) -> None:
@@ -53,13 +53,13 @@ async def test_a_client_notices_new_nodes_though_none_fails_it(cluster: FakeClus
         connection = client._connection
         assert connection._discovery is not None
         await connection._discovery
-        del connection.endpoints._table[cluster.nodes["n3"].address]  # as if it had come later
+        del connection.book._table[cluster.nodes["n3"].address]  # as if it had come later
         await client.list_topics()
         assert connection._discovery.done()
         connection.nodes_age_s = 0.0
         await client.list_topics()
         await connection._discovery
-        assert connection.endpoints.address_of("n3") == cluster.nodes["n3"].address
+        assert connection.book.address_of("n3") == cluster.nodes["n3"].address
 
 
 async def test_topics_come_and_go(cluster: FakeCluster) -> None:

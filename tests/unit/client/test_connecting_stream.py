@@ -6,13 +6,13 @@ import asyncio
 import socket
 
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.grpc.link import GrpcLink
+from quorumlog.client.network.link import NetworkLink
 from tests.support.waiting import UNIT_S
 
 
 async def test_a_write_ends_when_its_stream_is_cancelled() -> None:
     """A producer has one writer: if that waited for ever, it would use no other node."""
-    link = GrpcLink("test")
+    link = NetworkLink("test", fast_wire=False)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         silent.setblocking(False)
         stream = link.open_produce(Target(f"127.0.0.1:{silent.getsockname()[1]}"))

@@ -5,18 +5,12 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.client.base.errors import UnknownOption
-from quorumlog.client.connection.endpoints import (
-    MAX_ENDPOINTS,
-    STALE_HINT_S,
-    Endpoints,
-    Route,
-    Target,
-    parse_servers,
-)
+from quorumlog.client.connection.address_book import MAX_ENDPOINTS, STALE_HINT_S, AddressBook
+from quorumlog.client.connection.endpoints import Route, Target, parse_servers
 
 
-def endpoints(*addresses: str) -> Endpoints:
-    return Endpoints(list(addresses), random=lambda: 0.5)
+def endpoints(*addresses: str) -> AddressBook:
+    return AddressBook(list(addresses), random=lambda: 0.5)
 
 
 def test_servers_are_a_list_or_one_string() -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.wire import link
-from quorumlog.proto import service_pb2
+from quorumlog.client.network import pool
+from quorumlog.client.network.link import NetworkLink
 from tests.support.local_node import LocalNode, config_for, until
 from tests.unit.client.conftest import addresses
 
@@ -47,7 +47,7 @@ async def gate(tmp_path, monkeypatch):
 async def test_a_producer_and_a_consumer_move_to_the_fast_wire_and_keep_the_order(
     gate, monkeypatch, is_idempotent, is_pipelined
 ):
-    monkeypatch.setattr(link, "_AGAIN_S", 0.05)
+    monkeypatch.setattr(pool, "_WIRE_AGAIN_S", 0.05)
     async with (
         asyncio.timeout(30),
         AsyncClient(gate.node.address, attempt_timeout_ms=2000) as client,
@@ -78,21 +78,19 @@ async def test_a_producer_and_a_consumer_move_to_the_fast_wire_and_keep_the_orde
 
 
 async def test_a_group_member_joins_over_the_fast_wire_right_after_a_failed_dial(gate, monkeypatch):
-    monkeypatch.setattr(link, "_AGAIN_S", 3600)
-    monkeypatch.setattr(link, "_LATE_S", 20)
+    monkeypatch.setattr(pool, "_WIRE_AGAIN_S", 3600)
+    monkeypatch.setattr(pool, "_FIRST_WIRE_S", 20)
     async with asyncio.timeout(30), AsyncClient(gate.node.address) as client:
-        await until(lambda: bool(client._connection._link._not_before_s))
+        assert gate.refused
         gate.is_open = True
         async with client.queue("orders", group="workers"):
             assert gate.streams == 1
 
 
 async def test_a_group_member_asks_the_leader_for_its_fast_wire_before_it_joins(gate, monkeypatch):
-    monkeypatch.setattr(link, "_LATE_S", 20)
+    monkeypatch.setattr(pool, "_FIRST_WIRE_S", 20)
     gate.is_open = True
-    wire_link = link.WireLink("worker", None)
-    follower = service_pb2.NodeStatus(node_id="n2", client_address="n2:9650", wire_address="n2:9653")
-    wire_link._learn("n3:9650", service_pb2.StatusResponse(nodes=[follower, service_pb2.NodeStatus()]))
+    wire_link = NetworkLink("worker")
     stream = wire_link.open_join(Target(gate.node.address))
     try:
         await asyncio.wait_for(until(lambda: gate.streams == 1), 30)
@@ -108,6 +106,6 @@ async def test_a_producer_leaves_a_follower_once_the_leader_responds(near):
         offsets = [(await producer.send("one", b"relayed")).offset]
         await leader.start()
         while not leader.requests:
-            client._connection.discover()  # as it does once a minute
+            client._connection.discover(0)  # as it does once a minute
             offsets.append((await producer.send("one", b"value")).offset)
     assert offsets == list(range(len(offsets)))

@@ -10,7 +10,7 @@ import pytest
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
-from quorumlog.client.connection.endpoints import Endpoints
+from quorumlog.client.connection.address_book import AddressBook
 from quorumlog.client.connection.targets import Targets, first_answer, is_hedged
 from quorumlog.proto import service_pb2
 
@@ -134,7 +134,7 @@ def test_a_request_whose_copy_would_have_an_effect_is_not_hedged():
 
 
 async def test_a_forwarded_request_outlasts_its_hedges_while_the_leader_is_unreachable():
-    endpoints = Endpoints(["follower:1", "follower:2"], lambda: 0.5)
+    endpoints = AddressBook(["follower:1", "follower:2"], lambda: 0.5)
     endpoints.set_leader("leader:1")
     endpoints.failed("leader:1", 0.0)
     leader_was_asked = asyncio.Event()

@@ -180,40 +180,6 @@ async def test_a_leader_that_sleeps_is_left_when_the_others_follow_another(clust
     assert stored(cluster) == [b"1", b"2"]
 
 
-async def test_a_slow_leader_that_the_others_follow_is_waited_for(
-    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(module, "SUSPECT_S", 0.02)
-    client = AsyncClient(addresses(cluster), attempt_timeout_ms=60_000)
-    async with client, client.producer() as producer:
-        await producer.send("one", b"1")
-        call = producer._sender._stream
-        cluster.nodes["n1"].stalled = True
-        asked = cluster.nodes["n2"].statuses
-        waiting = asyncio.create_task(producer.send("one", b"2"))
-        while cluster.nodes["n2"].statuses < asked + 3:  # noqa: ASYNC110
-            await asyncio.sleep(0)
-        assert producer._sender._stream is call
-        assert not waiting.done()
-        await cluster.nodes["n1"].stop()
-        cluster.leader = "n2"
-        await waiting
-    assert stored(cluster) == [b"1", b"2"]
-
-
-async def test_a_slow_leader_is_not_mistaken_for_its_own_successor_at_another_address(
-    cluster: FakeCluster,
-) -> None:
-    alias = cluster.nodes["n1"].address.replace("127.0.0.1", "localhost")
-    client = AsyncClient([alias, *addresses(cluster)], attempt_timeout_ms=60_000)
-    async with client:
-        await client._connection.fetch_status(alias, UNIT_S)
-        await client.status()
-        assert await client._connection.leader_besides(alias) is None
-        cluster.leader = "n2"
-        assert await client._connection.leader_besides(alias) == cluster.nodes["n2"].address
-
-
 async def test_flush_raises_for_undelivered_records_that_no_task_awaited(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         producer = client.producer()
@@ -493,7 +459,7 @@ async def test_a_pause_ends_in_time(
     cluster: FakeCluster, fault: Fault, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The writer slept until an answer would have been overdue: up to a second after a change of leader."""
-    monkeypatch.setattr(module, "SUSPECT_S", 3_600.0)
+    monkeypatch.setattr(module, "_RING_S", 3_600.0)
     async with (
         AsyncClient(addresses(cluster), attempt_timeout_ms=3_600_000) as client,
         client.producer(delivery_timeout_ms=10_000) as producer,

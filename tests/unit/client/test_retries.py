@@ -82,7 +82,10 @@ def test_a_connection_that_ends_is_no_silence() -> None:
     assert not was_silent(errors.ConnectionFailed(reset, attempts=[Attempt("a:1", reset)]))
     assert not was_silent(errors.Unavailable("the node ended the stream"))
     assert was_silent(errors.OutcomeUnknown("no answer within 5000 ms"))
-    assert was_silent(errors.ConnectionFailed(late, attempts=[Attempt("a:1", late)]))
+    error = errors.ConnectionFailed(late, attempts=[Attempt("a:1", late)])
+    assert not was_silent(error), "its text decides nothing"
+    error.silent = True
+    assert was_silent(error)
 
 
 def test_attempts_are_kept_in_the_order_in_which_they_last_happened() -> None:

@@ -123,7 +123,7 @@ async def test_a_sleeping_node_is_asked_last_and_comes_back(cluster: FakeCluster
         await client.list_topics()
         assert first.arrived.count("ListTopics") == asked
         first.asleep = False
-        client._connection.endpoints.succeeded(first.address)
+        client._connection.book.succeeded(first.address)
         await client.list_topics()
         assert first.arrived.count("ListTopics") == asked + 1
 
@@ -152,6 +152,8 @@ async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> 
         async with client.producer() as producer:
             for partition in range(200):
                 await producer.submit("many", b"value", partition=partition)
+        for node in cluster.nodes.values():  # a node that sleeps through the handshake gets no request
+            await client.status(node=node.address, local=True)
         async with client.consumer("many") as consumer:
             for node in cluster.nodes.values():
                 node.asleep = True

@@ -9,15 +9,16 @@ import pytest
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt
-from quorumlog.client.connection.endpoints import Endpoints, Target
+from quorumlog.client.connection.address_book import AddressBook
+from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.targets import Targets
 
 LEADER, FOLLOWERS = "n1:1", ("n2:1", "n3:1")
 
 
 @pytest.fixture
-def endpoints() -> Endpoints:
-    endpoints = Endpoints([LEADER, *FOLLOWERS], random=lambda: 0.5)
+def endpoints() -> AddressBook:
+    endpoints = AddressBook([LEADER, *FOLLOWERS], random=lambda: 0.5)
     endpoints.set_leader(LEADER, "n1")
     return endpoints
 
@@ -25,7 +26,7 @@ def endpoints() -> Endpoints:
 class Nodes:
     """Followers name a leader; leaders answer when the test says so."""
 
-    def __init__(self, endpoints: Endpoints) -> None:
+    def __init__(self, endpoints: AddressBook) -> None:
         self.asked: Counter[str] = Counter()
         self.answers = {address: asyncio.Event() for address in (LEADER, *FOLLOWERS)}
         self.leader = LEADER
@@ -47,7 +48,7 @@ class Nodes:
         )
 
 
-async def test_a_slow_leader_that_the_others_name_is_awaited(endpoints: Endpoints) -> None:
+async def test_a_slow_leader_that_the_others_name_is_awaited(endpoints: AddressBook) -> None:
     """A commit may take longer than others are waited for: given up each time, it would never end."""
     nodes = Nodes(endpoints)
     async with asyncio.timeout(20):
@@ -60,7 +61,7 @@ async def test_a_slow_leader_that_the_others_name_is_awaited(endpoints: Endpoint
 
 @pytest.mark.slow
 async def test_a_leader_that_is_gone_is_replaced_by_the_one_that_the_others_name_next(
-    endpoints: Endpoints,
+    endpoints: AddressBook,
 ) -> None:
     nodes = Nodes(endpoints)
     async with asyncio.timeout(20):

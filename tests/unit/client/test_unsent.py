@@ -6,10 +6,11 @@ import grpc.aio
 import pytest
 
 from quorumlog.client import AsyncClient, ConnectionFailed, OutcomeUnknown
+from quorumlog.client.base import forking
 from quorumlog.client.base.retries import may_be_applied
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import SMALL_BYTES
-from quorumlog.client.wire import link as wire_link
+from quorumlog.client.network.link import NetworkLink
 from quorumlog.local.addresses import free_ports
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
@@ -39,12 +40,12 @@ async def test_no_error_text_makes_a_received_write_certain(text):
 @pytest.mark.parametrize("has_grpcio", [True, False])
 @pytest.mark.parametrize("size", [1, 2 * SMALL_BYTES])
 async def test_a_refused_connection_is_certain(has_grpcio, size, monkeypatch):
-    monkeypatch.setattr(wire_link, "can_use_grpc", lambda: has_grpcio)
-    link = wire_link.WireLink("test", None)
+    monkeypatch.setattr(forking, "is_grpc_inherited", lambda: not has_grpcio)
+    link = NetworkLink("test")
     nobody = Target(f"127.0.0.1:{free_ports(1)[0]}")
     request = service_pb2.TransactRequest(batches=[{"body": bytes(size)}])
     try:
-        for _ in range(2):  # a new channel, then one that waits to reconnect
+        for _ in range(2):  # a new dial, then the pause after it
             with pytest.raises(ConnectionFailed) as caught:
                 await link.call(nobody, request, 10 * UNIT_S)
             assert not may_be_applied(caught.value)

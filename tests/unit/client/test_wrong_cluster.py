@@ -10,6 +10,7 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.client.base import errors
+from quorumlog.client.connection.endpoints import Target
 from tests.support.local_node import LocalNode, config_for
 
 
@@ -49,10 +50,10 @@ async def test_nothing_goes_to_a_second_cluster(orders: LocalNode, bills: LocalN
     async with AsyncClient(orders.address) as client, client.producer() as producer:
         await producer.send("t", b"to orders")
         connection = client._connection
-        for each in list(connection.endpoints):
-            connection.endpoints._table.pop(each.address)
-        connection.endpoints.learn(bills.address)
-        connection.endpoints.set_leader(bills.address)
+        for each in list(connection.book):
+            connection.book._table.pop(each.address)
+        connection.book.learn(bills.address)
+        connection.book.set_leader(bills.address)
         with pytest.raises(errors.WrongCluster):
             await client.create_topic("new")
         with pytest.raises(errors.WrongCluster):
@@ -89,10 +90,10 @@ async def test_two_clusters_of_one_name_are_told_apart(orders: LocalNode, tmp_pa
         async with AsyncClient(orders.address) as client:
             assert await client.list_topics()
             with pytest.raises(errors.WrongCluster):
-                await client._connection.fetch_status(twin.address, 5)
-            for each in list(client._connection.endpoints):
-                client._connection.endpoints._table.pop(each.address)
-            client._connection.endpoints.learn(twin.address)
+                await client._connection.nodes.fetch(Target(twin.address), 5)
+            for each in list(client._connection.book):
+                client._connection.book._table.pop(each.address)
+            client._connection.book.learn(twin.address)
             with pytest.raises(errors.WrongCluster):
                 await client.create_topic("new")
         async with AsyncClient(twin.address) as client:

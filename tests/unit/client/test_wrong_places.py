@@ -61,6 +61,7 @@ async def test_a_client_says_that_it_is_in_use_on_another_loop(cluster: FakeClus
         await consumer.close()
 
 
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # asyncio cannot close a socket without its loop
 async def test_a_client_whose_loop_has_ended_can_be_closed_on_another(distant: FakeCluster) -> None:
     made: list[AsyncClient] = []
 
@@ -71,7 +72,9 @@ async def test_a_client_whose_loop_has_ended_can_be_closed_on_another(distant: F
     assert await on_a_second_loop(use) is None
     await made[0].close()
     with pytest.raises(errors.QuorumlogError):
-        await made[0].list_topics()
+        await made.pop().list_topics()
+    for _ in range(2):  # the first releases what the client's finalizer holds
+        gc.collect()
 
 
 @pytest.mark.slow

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from quorumlog.client import AsyncClient, QuorumlogError
-from quorumlog.client.grpc import link
-from quorumlog.client.grpc.link import from_rpc
+from quorumlog.client.grpc import transport
+from quorumlog.client.grpc.statuses import from_rpc
 from quorumlog.proto import service_pb2
 from tests.support.local_node import TIMEOUT_S, batch_of, until
 from tests.unit.node.conftest import StartNode
@@ -32,7 +32,7 @@ async def test_a_refused_call_is_retried(
         refusals.append(error)
         return from_rpc(error, address)
 
-    monkeypatch.setattr(link, "from_rpc", noting)
+    monkeypatch.setattr(transport, "from_rpc", noting)
     node = await start_node(limits__concurrent_calls=str(CALLS))
     await node.create("orders")
     await node.produce(batch_of("orders", [b"first"]))

@@ -8,7 +8,9 @@ from contextlib import AsyncExitStack
 import pytest
 
 from quorumlog.client import AsyncClient
-from quorumlog.client.grpc.channels import FOR_CALLS, StreamSlots
+from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.network import pool
+from quorumlog.client.network.link import NetworkLink
 from quorumlog.node.grpc import listener as listening
 from quorumlog.node.peers import channels as node_channels
 from quorumlog.proto import service_pb2, service_pb2_grpc
@@ -24,17 +26,23 @@ def test_a_connection_is_never_given_more_streams_than_a_node_takes() -> None:
         assert most <= listening._STREAMS_PER_CONNECTION // 2
 
 
-def test_streams_share_connections_up_to_a_bound_and_reuse_free_ones() -> None:
-    places = StreamSlots()
-    numbers = [places.take("a") for _ in range(STREAMS_PER_CONNECTION * 2 + 1)]
-    assert [numbers.count(each) for each in (FOR_CALLS, 1, 2, 3)] == [
-        0,
-        *[STREAMS_PER_CONNECTION] * 2,
-        1,
-    ]
-    assert places.take("b") == 1
-    places.release("a", 2)
-    assert [places.take("a") for _ in range(2)] == [2, 3]
+async def test_streams_share_connections_up_to_a_bound_and_reuse_free_ones(node, monkeypatch) -> None:
+    monkeypatch.setattr(pool, "STREAMS_PER_CONNECTION", 2)
+    link, target = NetworkLink("test"), Target(node.address)
+
+    def counts():
+        return [each.bulk for each in link._pool(target)._channels]
+
+    try:
+        streams = [link.open_produce(target) for _ in range(5)]
+        await until(lambda: counts() == [2, 2, 1])
+        await link.call(target, service_pb2.ListTopicsRequest(), TIMEOUT_S)
+        streams[0].cancel()
+        await until(lambda: counts() == [1, 2, 1, 0])
+        streams.append(link.open_produce(target))
+        assert counts() == [2, 2, 1, 0]
+    finally:
+        await link.close()
 
 
 @pytest.mark.sample(3)

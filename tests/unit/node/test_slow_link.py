@@ -11,7 +11,7 @@ import pytest
 from quorumlog.client import AsyncClient
 from quorumlog.client.base import causes, errors
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.grpc.link import GrpcLink
+from quorumlog.client.network.link import NetworkLink
 from quorumlog.local.addresses import free_ports
 from quorumlog.proto import service_pb2
 from quorumlog.testing.relay import Relay
@@ -64,11 +64,10 @@ async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, 
 
 
 @pytest.mark.sample(2)
-async def test_a_stream_ends_when_its_node_falls_silent(start_node, monkeypatch):
-    monkeypatch.setattr("quorumlog.client.grpc.channels._STREAM_OPTIONS", ())  # no pings of its own
+async def test_a_stream_ends_when_its_node_falls_silent(start_node):
     node, (port,) = await start_node(), free_ports(1)
     await node.create("quiet")
-    link, target = GrpcLink("test"), Target(f"127.0.0.1:{port}")
+    link, target = NetworkLink("test", fast_wire=False), Target(f"127.0.0.1:{port}")
     async with slow_link(port, node.address) as relay:
         await link.call(target, service_pb2.StatusRequest(local=True), 30)
         stream = link.open_consume(target, service_pb2.ConsumeRequest(topic="quiet"))
@@ -81,4 +80,4 @@ async def test_a_stream_ends_when_its_node_falls_silent(start_node, monkeypatch)
 
 @pytest.mark.parametrize("text", ["Handshake timed out", "handshaker shutdown"])
 def test_a_slow_handshake_is_no_failure_of_tls(text):
-    assert causes.cause_of(f"failed to connect to all addresses; last error: {text}") in causes.SILENT
+    assert causes.cause_of(f"failed to connect to all addresses; last error: {text}") == causes.SLOW_CONNECT

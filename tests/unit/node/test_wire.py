@@ -334,7 +334,7 @@ async def test_each_role_may_call_what_the_matrix_says(
 async def test_a_client_goes_over_it_with_tls(guarded: LocalNode, authority: TestAuthority) -> None:
     async with AsyncClient(guarded.address, tls=authority.client("admin")) as client:
         await client.create_topic("orders")
-        assert client._connection._link._connections  # type: ignore[attr-defined]
+        assert client._connection._link._dialler.has_used_wire
         with pytest.raises(PermissionDenied):
             async with client.producer() as producer:
                 await producer.send("orders", b"1")
@@ -358,12 +358,12 @@ async def test_a_client_that_gives_up_a_dial_ends_its_connection_at_once(guarded
     node_loop, may_answer = asyncio.get_running_loop(), threading.Event()
 
     async def program():
-        def cancel_the_dial(connection, hello):
+        def cancel_the_dial(connection):
             node_loop.call_soon_threadsafe(may_answer.wait, 20)  # a TLS shutdown gets no answer meanwhile
-            greet(connection, hello)
+            greet(connection)
             descriptor = connection.transport.get_extra_info("socket").fileno()
             greeted.append((descriptor, os.fstat(descriptor)))
-            client._connection._link._dialling[connection.address].cancel()
+            connection._owner()._upgrade.cancel()
 
         monkeypatch.setattr(ClientConnection, "send_hello", cancel_the_dial)
         client = AsyncClient(guarded.address, tls=authority.client("admin"))

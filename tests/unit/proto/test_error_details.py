@@ -8,7 +8,7 @@ import pytest
 from google.protobuf import any_pb2
 from google.rpc import error_details_pb2, status_pb2
 
-from quorumlog.client.grpc.link import error_info
+from quorumlog.client.grpc.statuses import error_info
 from quorumlog.proto.error_details import DETAILS_KEY, pack, unpack
 
 

@@ -86,13 +86,12 @@ class ReplicaChoice:
         async with self._measuring:
             if self._prefers_followers is None:
                 await self._connection.learn_followers(deadline)
-                self._prefers_followers = self._connection.endpoints.address_of("follower") is None
+                self._prefers_followers = self._connection.book.address_of("follower") is None
             return self._prefers_followers
 
     async def _nearest_address(self, deadline: Deadline) -> str:
         async with self._measuring:
             if not self._nearest or time.monotonic() - self._measured_s > _MEASURE_AGAIN_S:
-                round_trips = await self._connection.round_trips_s(deadline)
-                self._nearest = min(round_trips, key=lambda address: round_trips[address])
+                self._nearest = await self._connection.nearest_address(deadline)
                 self._measured_s = time.monotonic()
             return self._nearest

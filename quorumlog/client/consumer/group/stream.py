@@ -56,7 +56,7 @@ class MemberStream:
 
     async def run(self, join: service_pb2.MemberJoin) -> None:
         """Join, and handle messages until the leader ends the stream. Raises QuorumlogError."""
-        target = self._connection.endpoints.for_write(time.monotonic(), self._connection.options.route)
+        target = self._connection.book.for_write(time.monotonic(), self._connection.options.route)
         stream = self._connection.open_join(target)
         try:
             async with asyncio.timeout(None) as silence:

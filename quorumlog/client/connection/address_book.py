@@ -1,0 +1,305 @@
+"""All that a client knows of its cluster: id, members, addresses and leader. No I/O, and no clock."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+
+from quorumlog.client.base.retries import Backoff
+from quorumlog.client.connection.endpoints import Endpoint, Route, Target
+from quorumlog.proto import service_pb2
+from quorumlog.proto.features import Feature
+
+SLOTS = 3  # connections to a shared address, so that hedged requests can reach as many nodes
+MAX_ENDPOINTS = 64  # bounds the table, which grows by responses; the largest clusters have 7 members
+
+# An unresponsive node delays each read that tries it first by about 0.3 s, so retry it with backoff.
+_QUIET = Backoff(first_s=2.0, most_s=30.0)
+
+# A follower may name a leader that has just fallen silent for about an election timeout (0.8 s by default).
+STALE_HINT_S = 3.0
+
+
+def is_current(status: service_pb2.StatusResponse) -> bool:
+    """Return whether the node that sent this status is in touch with a leader."""
+    return bool(status.leader_id) and not status.stale
+
+
+@dataclass(slots=True)
+class AddressBook:
+    """The known nodes, in order of preference: bootstrap addresses first, then discovered ones.
+
+    - Bootstrap addresses are never dropped.
+    - An endpoint that failed comes last until its backoff ends.
+    - For a few seconds after the leader times out, redirects to it are ignored as probably outdated.
+    - If the leader's advertised address is unreachable, writes are forwarded through another node. If the
+      other nodes fail too, the leader is tried again.
+    - A node's external address replaces its advertised one only after the node has responded there, because
+      an address such as `localhost:9660` may lead somewhere else from inside a container.
+    """
+
+    addresses: list[str]
+    random: Callable[[], float] = random.random
+    backoff: Backoff = field(default_factory=Backoff)
+    leader: str | None = None
+    cluster_id: bytes = b""
+    feature_level: int = 0  # the highest that an up-to-date node has reported
+    members: dict[str, service_pb2.NodeAddresses] = field(default_factory=dict)  # by node id
+    _may_lack_id: bool = False
+    _logins: dict[str, str] = field(default_factory=dict)  # by client address
+    _table: dict[str, Endpoint] = field(default_factory=dict)
+    _external: dict[str, str] = field(default_factory=dict)  # advertised address -> the one that works here
+    _turn: int = 0  # advances when a node cannot take a write, so that another is tried next
+
+    def __post_init__(self) -> None:
+        self._table = {address: Endpoint(address) for address in self.addresses}
+
+    def __iter__(self) -> Iterator[Endpoint]:
+        return iter(self._table.values())
+
+    @property
+    def is_identified(self) -> bool:
+        """Whether the cluster's id is known, or the cluster is so old that it may have none."""
+        return bool(self.cluster_id) or self._may_lack_id
+
+    def learn_status(self, status: service_pb2.StatusResponse, address: str = "") -> None:
+        """Take the members and their addresses from a status. `address`: it is that node's own status."""
+        is_trusted = is_current(status)
+        nodes = list(status.addresses) or [  # of a release before 0.3.0
+            service_pb2.NodeAddresses(node_id=each.node_id, client=each.client_address)
+            for each in status.nodes
+        ]
+        self._logins.update(status.login_addresses)
+        for node in nodes:
+            member = self.members.setdefault(node.node_id, service_pb2.NodeAddresses())
+            if node.client and (is_trusted or self.address_of(node.node_id) is None):
+                self.learn(node.client, node.node_id)
+                member.external = node.external
+                member.MergeFrom(node)  # releases before 0.5.0 omit the fast wire here
+            else:  # a stale node may know an outdated address, which must not replace the node's
+                self.learn(node.client)
+        for own in status.nodes:
+            if own.reachable and own.node_id in self.members:
+                self.members[own.node_id].wire = own.wire_address
+            if address and own.external_address == address:
+                self._use_external(own.node_id, own.client_address, address)
+            if address in self._table:
+                self._table[address].responder = own.node_id
+        if is_trusted:
+            self.feature_level = max(self.feature_level, status.feature_level)
+            newest = max((each.feature_level_max for each in status.nodes), default=0)
+            self._may_lack_id = not Feature.BIRTH_ID.is_in(
+                self.feature_level or newest
+            )  # 0: nothing is written
+            if status.addresses:
+                self._retain([each.node_id for each in nodes])
+        advertised = [self.resolve(each.client) for each in self.members.values()]
+        for endpoint in self:
+            endpoint.is_common = advertised.count(endpoint.address) > 1
+
+    def learn(self, address: str, node_id: str = "") -> None:
+        """Add an address that the cluster reported."""
+        if not address:
+            return
+        address = self.resolve(address)
+        known = self._table.get(address)
+        if known is None and len(self._table) < MAX_ENDPOINTS:
+            known = self._table[address] = Endpoint(address)
+        if known is not None and node_id and known.node_id != node_id:
+            for other in self._table.values():
+                if other.node_id == node_id:
+                    other.node_id = ""  # it has another address now
+            known.node_id = node_id
+
+    def resolve(self, advertised: str) -> str:
+        """Map a node's advertised address to the address at which this client can reach the node."""
+        return self._external.get(advertised, advertised)
+
+    def _use_external(self, node_id: str, advertised: str, external: str) -> None:
+        """From now on, connect to a node at the address that it advertises for external clients."""
+        self._external[advertised] = external
+        self.learn(external, node_id)
+        if advertised != external and advertised not in self.addresses:
+            self._table.pop(advertised, None)
+        if self.leader == advertised:
+            self.set_leader(external)
+
+    def _retain(self, node_ids: list[str]) -> None:
+        """Forget former members, and the addresses that members no longer advertise."""
+        self.members = {each: self.members[each] for each in node_ids}
+        externals = {each.external for each in self.members.values()}
+        self._external = {key: each for key, each in self._external.items() if each in externals}
+        self._table = {
+            address: each
+            for address, each in self._table.items()
+            if each.node_id in node_ids or address in self.addresses or address == self.leader
+        }
+
+    def set_leader(self, address: str, node_id: str = "") -> None:
+        """Record that the node at this address is reported to be the leader."""
+        address = self.resolve(address)
+        if node_id or address not in self._table:
+            self.learn(address, node_id)
+        self.leader = address if address in self._table else None
+
+    def clear_leader(self, address: str) -> None:
+        """Record that the node at `address` is not the leader, and does not know which node is."""
+        if self.leader == address:
+            self.leader = None
+        self._turn += 1
+
+    def succeeded(self, address: str) -> None:
+        """Record that this node responded."""
+        endpoint = self._table.get(address)
+        if endpoint is not None:
+            endpoint.failures = 0
+            endpoint.not_before_s = 0.0
+            endpoint.silences = 0
+            endpoint.quiet_until_s = 0.0
+            endpoint.reached = True
+            endpoint.is_down = False
+
+    def failed(self, address: str, now_s: float, *, silent: bool = False, unsent: bool = False) -> None:
+        """Record a failed request to a node. `silent` means that it timed out without any response."""
+        endpoint = self._table.get(address)
+        if endpoint is None:
+            return
+        endpoint.failures += 1
+        endpoint.failed_s = now_s
+        endpoint.silent = silent
+        endpoint.is_down = unsent and not silent
+        endpoint.not_before_s = now_s + self.backoff.pause_s(endpoint.failures, self.random)
+        if self.leader == address and endpoint.reached:
+            self.leader = None  # it has probably died; an unreached one stays named: see for_write
+        self._turn += 1
+
+    def was_silent(self, address: str, now_s: float) -> None:
+        """Record that a node was slow to respond, so that reads prefer other nodes for a while."""
+        endpoint = self._table.get(address)
+        if endpoint is not None:
+            endpoint.silences += 1
+            endpoint.quiet_until_s = now_s + _QUIET.pause_s(endpoint.silences, self.random)
+
+    def for_write(self, now_s: float, route: Route) -> Target:
+        """Choose the node to send the next write to: normally the leader, if it is known and reachable."""
+        endpoint, is_direct = self._choose_for_write(now_s, route)
+        return Target(endpoint.address, no_forward=is_direct, slot=endpoint.slot, is_write=True)
+
+    def _choose_for_write(self, now_s: float, route: Route) -> tuple[Endpoint, bool]:
+        if route == "any" or self.proxies():
+            return self._in_order(now_s), False
+        leader = self._table.get(self.leader or "")
+        if leader is None:
+            return self._in_order(now_s), True
+        if leader.failures == 0:
+            return leader, True
+        if not leader.reached:  # reported by others, but unreachable from here
+            other = self._in_order(now_s, avoid=leader)
+            # The others fail too, so try the leader again.
+            if other.failures and now_s >= leader.not_before_s:
+                return leader, True
+            return other, False
+        if not leader.silent and now_s >= leader.not_before_s:  # it may be back, and elected
+            return leader, True
+        hint_is_fresh = now_s - leader.failed_s < STALE_HINT_S
+        return self._in_order(now_s, avoid=leader), hint_is_fresh
+
+    def for_reads(
+        self, now_s: float, start: int = 0, prefers: Callable[[str], bool] | None = None
+    ) -> list[str]:
+        """Return node addresses for a read, healthy ones first, rotated by `start` to spread the load.
+
+        Among the healthy ones, the addresses that `prefers` accepts come first.
+        """
+        table = list(self._table.values())
+        turned = _rotated(table, start)
+        if prefers is not None:
+            preferred = [each for each in table if prefers(each.address)]
+            others = [each for each in turned if not prefers(each.address)]
+            turned = _rotated(preferred, start) + others
+        turned.sort(key=lambda each: max(each.not_before_s, each.quiet_until_s, now_s))  # stable
+        if proxies := self.proxies():
+            turned.sort(key=lambda each: each not in proxies)
+        return [endpoint.address for endpoint in turned]
+
+    def proxies(self) -> list[Endpoint]:
+        """Return the shared addresses that work, if the members' own addresses are out of reach."""
+        own = [each for each in self if not each.is_shared]
+        tried = sum(bool(each.failures or each.silences) for each in own)
+        if not self.members or any(each.reached for each in own) or tried < min(2, len(own)):
+            return []  # one failure may be that node's
+        return [each for each in self if each.is_shared and each.reached and not each.is_down]
+
+    def spare_slots(self, address: str) -> list[int]:
+        """Return the other slots of an address, if only they can lead to another node."""
+        has_others = any(self.answers(each.address) and not each.is_shared for each in self)
+        has_untried = not self.members and len(self.addresses) > 1
+        if self.member_at(address) or len(self.members) == 1 or has_others or has_untried:
+            return []
+        return [each for each in range(SLOTS) if each != self.slot_of(address)]
+
+    def slot_of(self, address: str) -> int:
+        """Return the slot that new requests to an address use."""
+        return self._table[address].slot if address in self._table else 0
+
+    def use_slot(self, address: str, slot: int) -> None:
+        """Record that this connection to an address has responded first."""
+        if address in self._table:
+            self._table[address].slot = slot
+
+    def externals(self) -> list[str]:
+        """Return the members' external addresses that this client may need, but does not use yet."""
+        members = self.members.values()
+        if any(each.client in self.addresses for each in members):
+            return []  # it is inside the cluster's network
+        return [each.external for each in members if each.external not in ("", self.address_of(each.node_id))]
+
+    def avoided(self) -> list[str]:
+        """Return the addresses that requests avoid, so that only a probe can show that they work."""
+        own = [each for each in self if not each.is_shared]
+        if any(each.failures for each in own) and not any(each.reached for each in own):
+            return [each.address for each in own]
+        return [each.address for each in own if each.failures and each.address == self.leader]
+
+    def wire_of(self, node_id: str) -> str:
+        """Return the address of a member's fast wire, or "" if none is known."""
+        return self.members[node_id].wire if node_id in self.members else ""
+
+    def login_at(self, address: str) -> str:
+        """Return where the node with this client address accepts passwords and tokens."""
+        return self._logins.get(address, address)
+
+    def member_at(self, address: str) -> str:
+        """Return the id of the one member that advertises an address, or "" if it is shared."""
+        endpoint = self._table.get(address)
+        return "" if endpoint is None or endpoint.is_shared else endpoint.node_id
+
+    def answers(self, address: str) -> bool:
+        """Return whether this node responded to its last request."""
+        endpoint = self._table.get(address)
+        return endpoint is not None and endpoint.reached and not endpoint.failures
+
+    def address_of(self, node: str) -> str | None:
+        """Return the address of a node given by id or by address, or None if it is not known."""
+        if node in self._table:
+            return node
+        return next((known.address for known in self._table.values() if known.node_id == node), None)
+
+    def node_at(self, address: str) -> str:
+        """Return the id of the node at an address, or "" if it is not known."""
+        endpoint = self._table.get(address)
+        return "" if endpoint is None else endpoint.node_id or endpoint.responder
+
+    def _in_order(self, now_s: float, avoid: Endpoint | None = None) -> Endpoint:
+        table = [endpoint for endpoint in self.proxies() or self if endpoint is not avoid]
+        if not table:
+            return next(iter(self._table.values()))
+        turned = _rotated(table, self._turn)
+        # min() is stable: it picks the first available endpoint, or else the one whose backoff ends first.
+        return min(turned, key=lambda endpoint: max(endpoint.not_before_s, now_s))
+
+
+def _rotated(endpoints: list[Endpoint], start: int) -> list[Endpoint]:
+    first = start % max(len(endpoints), 1)
+    return endpoints[first:] + endpoints[:first]

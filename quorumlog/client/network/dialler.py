@@ -1,0 +1,133 @@
+"""Opens one client's connections, with its credentials, and closes them all in the end."""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+from quorumlog.client.base import errors, forking
+from quorumlog.client.connection.address_book import AddressBook
+from quorumlog.client.connection.dialling import DIAL_S, dial, ssl_context
+from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.connection.link import LinkUser, Response
+from quorumlog.client.connection.tls import Tls, authorization_of
+from quorumlog.client.connection.transport import Owner, Transport
+from quorumlog.client.grpc.channels import Channels, can_use_grpc
+from quorumlog.client.grpc.proxies import ProxyAwareTransport
+from quorumlog.client.grpc.transport import GrpcTransport
+from quorumlog.client.wire.connection import ClientConnection
+from quorumlog.proto import service_pb2
+from quorumlog.proto.tasks import Background
+from quorumlog.proto.wire.frames import VERSION
+
+_Transport = TypeVar("_Transport", bound=Transport)
+
+
+class Dialler:
+    """What the pools of a link share. Without a `user`, nodes may belong to any cluster."""
+
+    def __init__(self, client_id: str, tls: Tls | None, *, fast_wire: bool) -> None:
+        """Load the TLS credentials, if any. Raises UnknownOption if their files cannot be read."""
+        self.fast_wire = fast_wire
+        self.has_used_wire = False
+        self.book = AddressBook([])
+        self.user: LinkUser | None = None
+        self.tasks = Background()
+        self._tls = tls
+        self._channels = Channels(f"{client_id} quorumlog-python", tls)
+        self._hello = service_pb2.WireHello(
+            version=VERSION, client_id=client_id, authorization=authorization_of(tls)
+        )
+        self._open: dict[asyncio.Future[None], Transport] = {}  # by `disconnected`
+        self._is_closed = False
+        # The event loop keeps open sockets alive, so they would outlive a client that is never closed.
+        self._wires: weakref.WeakSet[ClientConnection] = weakref.WeakSet()
+        weakref.finalize(self, _abort_all, self._wires, forking.generation()).atexit = False
+
+    def expect_cluster(self, name: str | None, cluster_id: bytes) -> None:
+        """Name the cluster in all further requests."""
+        self._channels.expect_cluster(name, cluster_id)
+        self._hello.cluster = name or ""
+        self._hello.cluster_id = cluster_id
+        for each in self._wires:
+            each.send_hello()
+
+    def identify(self, target: Target, status: Response) -> str:
+        """Learn from a node's own status, and return its id. Raises WrongCluster."""
+        if self.user is None:
+            self.book.learn_status(status.message)
+        else:
+            self.user.learn_status(target, status)
+        return next((each.node_id for each in status.message.nodes), "")
+
+    async def ask_witness(self, silent: Target, node_id: str, waits: bool) -> str:
+        """See LinkUser."""
+        return "" if self.user is None else await self.user.ask_witness(silent, node_id, waits)
+
+    def open_channel(self, owner: Owner, *, shuffles: bool) -> GrpcTransport:
+        """Return a gRPC connection, which its first call opens. Raises ForkedClient, WrongEventLoop."""
+        channel = self._channels.open(self._port_of(owner.target), shuffles=shuffles)
+        return self._keep(ProxyAwareTransport(owner, self._channels, channel))
+
+    async def open_wire(self, owner: Owner, node_id: str) -> ClientConnection:
+        """Connect to a node's fast wire. Raises QuorumlogError."""
+        cluster_id = self._hello.cluster_id
+        wire = await dial(
+            self.book.wire_of(node_id),
+            lambda: ClientConnection(owner, node_id, self._hello),
+            DIAL_S,
+            ssl_context(self._tls),
+        )
+        if cluster_id != self._hello.cluster_id:
+            wire.send_hello()
+        self.has_used_wire = True
+        self.book.succeeded(owner.target.address)
+        self._wires.add(wire)
+        return self._keep(wire)
+
+    async def call_once(
+        self, owner: Owner, request: Message, timeout_s: float, *, shuffles: bool = False
+    ) -> Response:
+        """Make a gRPC call on a connection of its own, also where grpcio cannot run."""
+        if not can_use_grpc():
+            from quorumlog.client.grpc.plain_call import plain_call  # few processes need h2
+
+            address = self._port_of(owner.target)
+            return await plain_call(address, self._tls, self._channels.metadata, request, timeout_s, shuffles)
+        transport = self.open_channel(owner, shuffles=shuffles)
+        try:
+            return await transport.call(owner.target, request, timeout_s)
+        finally:
+            transport.retire()
+
+    def check_open(self) -> None:
+        """Raise ClientClosed after close()."""
+        if self._is_closed:
+            raise errors.ClientClosed("the client was closed")
+
+    async def close(self) -> None:
+        """Close all connections, and wait until their sockets are released: the event loop may end next."""
+        self._is_closed = True
+        for each in list(self._open.values()):
+            each.close(errors.ClientClosed("the client was closed"))
+        await self.tasks.stop()
+        if self._open:
+            await asyncio.wait(self._open)
+        await self._channels.flush()
+
+    def _port_of(self, target: Target) -> str:
+        return self.book.login_at(target.address) if self._hello.authorization else target.address
+
+    def _keep(self, transport: _Transport) -> _Transport:
+        self._open[transport.disconnected] = transport
+        transport.disconnected.add_done_callback(self._open.pop)
+        return transport
+
+
+def _abort_all(wires: weakref.WeakSet[ClientConnection], generation: int) -> None:
+    if generation == forking.generation():  # else they belong to the parent process
+        for each in list(wires):
+            each.abort_threadsafe()
