@@ -91,6 +91,12 @@ class Topics:
             self._used.add(topic)
         return count
 
+    def unverified_partitions(self, topic: str) -> PartitionCount | None:
+        """Return the cached partition count at any age, unless the client enforces a limit. Thread-safe."""
+        if topic in self._turns or topic in self.record_limits:
+            return None
+        return self._partitions.get(topic)
+
     async def close(self) -> None:
         """Wait briefly for background metadata refreshes, then cancel them."""
         if tasks := [task for task, _ in self._refreshes.values()]:

@@ -157,7 +157,9 @@ class Inbox:
     ) -> _Entry | None:
         """Build a record's queue entry, or return None if the record cannot be accepted without waiting."""
         producer = self._producer
-        if producer._inbox is not self or (admitted := producer._admit(topic, record, self._size)) is None:
+        if producer._inbox is not self:
+            return None
+        if (admitted := producer._admit(topic, record, self._size, type(who) is _Blocked)) is None:
             return None
         value, key, headers, _, _ = record
         partition, stamp, size, count = admitted

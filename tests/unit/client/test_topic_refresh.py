@@ -33,7 +33,29 @@ async def enqueue(client, key):
     return await client.queue("t", group="g").send(b"v", key)
 
 
-@pytest.mark.parametrize("write", [transact, enqueue])
+async def send(client, key):
+    return await client.producer().send("t", b"v", key)
+
+
+async def send_pinned(client, key):
+    count = len((await client.describe_topic("t")).partitions)
+    return await client.producer().send("t", b"v", partition=partition_of_key(key, count))
+
+
+async def test_a_lone_send_needs_no_lookup_and_still_meets_a_new_limit(node):
+    async with AsyncClient(node.address) as admin, AsyncClient(node.address) as client:
+        await admin.create_topic("t")
+        producer = client.producer()
+        await producer.send("t", b"v")
+        checked_s = dict(age(client, topics.EXPIRY_S)._checked_s)
+        await producer.send("t", b"v")
+        assert age(client, 0)._checked_s == checked_s
+        await admin.alter_topic("t", max_record_bytes=2000)
+        with pytest.raises(errors.RecordTooLarge):
+            await producer.send("t", bytes(3000))
+
+
+@pytest.mark.parametrize("write", [transact, enqueue, send, send_pinned])
 async def test_the_first_write_after_a_pause_sees_the_change(node, write, monkeypatch):
     monkeypatch.setattr(topics, "WAIT_S", 10 * UNIT_S)
     async with AsyncClient(node.address) as admin, AsyncClient(node.address) as client:
