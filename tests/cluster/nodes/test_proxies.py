@@ -12,6 +12,8 @@ from typing import NamedTuple
 import pytest
 
 from quorumlog.client import Client, Tls, errors
+from quorumlog.client.connection import silence
+from quorumlog.client.grpc.transport import GrpcTransport
 from quorumlog.command.main import main
 from quorumlog.proto.protocol import MIB
 from tests.support.certificates import TestAuthority
@@ -28,6 +30,8 @@ CONFIGS = {
     "haproxy": PRINTED["haproxy.cfg"],
     "nginx": PRINTED["quorumlog.conf"],
     "defaults": DEFAULTS,
+    "small": DEFAULTS.replace("location", "client_max_body_size 1k; location"),
+    "impatient": DEFAULTS.replace("location", "grpc_read_timeout 1s; location"),
 }
 TIMEOUT_MS = int(20_000 * UNIT_S)
 NUMBERS = itertools.count()
@@ -72,12 +76,18 @@ def running(name, directory, ports, tls):
 
 
 @pytest.fixture(scope="module")
-def proxies(tmp_path_factory):
+def cluster(tmp_path_factory):
+    with NodeCluster(tmp_path_factory.mktemp("nodes")) as nodes:
+        yield nodes
+
+
+@pytest.fixture(scope="module")
+def proxies(cluster, tmp_path_factory):
     directory = tmp_path_factory.mktemp("proxies")
     authority = TestAuthority(directory / "ca")
     shutil.copy(authority.node("proxy").certificate, directory / "proxy.pem")
     shutil.copy(authority.node("proxy").key, directory / "proxy.key")
-    with NodeCluster(directory / "nodes") as cluster, ExitStack() as stack:
+    with ExitStack() as stack:
         ports = []
         for node in cluster:
             client, http, closed, also_closed = free_ports(4)
@@ -175,6 +185,17 @@ def test_trace_headers_count_towards_the_limit(proxies, monkeypatch):
         assert stored(client, topic) == values
 
 
+def test_a_transaction_above_the_limit_fails_and_the_next_one_commits(proxies):
+    with proxies["defaults"].client() as client:
+        topic = new_topic(client)
+        with pytest.raises(errors.TransactionTooLarge) as raised, client.transaction() as transaction:
+            transaction.send(topic, bytes(MIB))
+        assert not raised.value.outcome_unknown
+        with client.transaction() as transaction:
+            transaction.send(topic, b"next")
+        assert stored(client, topic) == [b"next"]
+
+
 @pytest.mark.parametrize("name", ["haproxy", "nginx"])
 def test_the_printed_configurations_take_large_writes(proxies, name):
     with proxies[name].client() as client:
@@ -184,6 +205,37 @@ def test_the_printed_configurations_take_large_writes(proxies, name):
         with client.transaction() as transaction:
             transaction.send(topic, bytes(MIB))
         assert stored(client, topic) == [bytes(MIB)] * 2
+
+
+def test_members_outlive_streams_that_reach_the_limit(proxies):
+    values = random_values(150, 10)
+    with proxies["defaults"].client() as client, client.producer() as producer:
+        topic = new_topic(client)
+        producer.send_many(topic, values)
+    with proxies["small"].client() as client:
+        with client.consumer(topic, group=topic, commit="manual") as consumer:
+            for value, record in zip(values, consumer, strict=False):
+                assert record.value == value
+                consumer.commit()
+        resets = proxies["small"].log.read_text().count("/Join")
+        with client.queue(topic, group=f"{topic}.jobs") as queue:
+            for value, job in zip(values, queue, strict=False):
+                assert (job.value, job.attempt) == (value, 1)
+                job.ack()
+    assert 0 < resets < proxies["small"].log.read_text().count("/Join")
+
+
+def test_a_producer_and_a_member_outlive_idle_timeouts(proxies):
+    proxy = proxies["impatient"]
+    with proxy.client() as client, client.producer(enable_idempotence=False) as producer:
+        topic = new_topic(client)
+        producer.send(topic, b"before")
+        with client.consumer(topic, group=topic) as consumer:
+            assert next(consumer).value == b"before"
+            eventually(lambda: "/ProduceStream" in proxy.log.read_text(), "the producer's stream ends")
+            eventually(lambda: proxy.log.read_text().count("/Join") > 1, "the member's stream ends twice")
+            producer.send(topic, b"after")
+            assert next(consumer).value == b"after"
 
 
 @pytest.mark.parametrize("name", ["haproxy", "nginx", "defaults"])
@@ -205,6 +257,29 @@ def test_the_cli_needs_only_the_ca(proxies, tmp_path, monkeypatch):
     monkeypatch.delenv("QUORUMLOG_CA")
     assert main(f"profile create proxy -s {address} --ca {tls.ca}".split()) == 0
     assert main(["topic", "ls"]) == 0
+
+
+@pytest.mark.parametrize("name", ["haproxy", "nginx"])
+def test_readers_leave_a_frozen_node(proxies, cluster, name, monkeypatch):
+    async def answered_by_another_node(self):
+        pass
+
+    if name == "nginx":
+        monkeypatch.setattr(silence, "_IDLE_LOOK_S", 0.5)
+        monkeypatch.setattr(GrpcTransport, "_check_health", answered_by_another_node)
+    with Client(cluster.bootstrap_servers) as direct, direct.producer() as producer, ExitStack() as stack:
+        topic = new_topic(direct)
+        producer.send(topic, b"before")
+        frozen = next(node for node in cluster if node.node_id != direct.status().leader_id)
+        consumers = []
+        for _ in range(8):
+            consumers.append(stack.enter_context(proxies[name].client()).consumer(topic))
+            assert consumers[-1].getone().value == b"before"
+        frozen.pause()
+        stack.callback(frozen.resume)
+        producer.send(topic, b"after")
+        for consumer in consumers:
+            assert [each.value for each in consumer.getmany(TIMEOUT_MS)] == [b"after"]
 
 
 def test_a_node_with_tls_refuses_a_client_with_only_the_ca(tmp_path):
