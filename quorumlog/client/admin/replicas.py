@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from quorumlog.client.admin.comparing import Comparison, SegmentSum, comparison
 from quorumlog.client.admin.describe import NodeStatus, cluster_status
@@ -15,10 +15,8 @@ from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.retries import Retry
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.connection.link import ResponseStream
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
-from quorumlog.proto.tasks import spawn
 
 _CATCH_UP_S: Final = 3.0  # how long a comparison waits for lagging nodes
 _POLL_S: Final = 0.05
@@ -75,13 +73,12 @@ async def _read_sums(
     request: service_pb2.SumSegmentsRequest,
     report: Callable[[int, int], None],
 ) -> list[service_pb2.SegmentSum]:
-    await _check_awake(connection, address)  # unlike a stream, a call survives a replaced certificate
     stream = connection.open_consume(Target(address), request)
     sums: list[service_pb2.SegmentSum] = []
     size = files = 0
     try:
         report(size, files)
-        while (each := await _next_of(stream, connection, address)) is not None:
+        while (each := await stream.read()) is not None:
             sums.append(each)
             size, files = size + each.bytes, files + bool(each.archive_file)
             report(size, files)
@@ -145,21 +142,3 @@ async def _members(connection: Connection) -> tuple[NodeStatus, ...]:
     )
     members = {each.node_id for each in status.members}
     return tuple(node for node in status.nodes if node.node_id in members) or status.nodes
-
-
-async def _next_of(stream: ResponseStream, connection: Connection, address: str) -> Any | None:
-    """Wait for the next response of a slow stream, for as long as the node stays responsive."""
-    reading = spawn(stream.read())
-    try:
-        while not reading.done():
-            await asyncio.wait((reading,), timeout=connection.options.attempt_timeout_ms / 1000)
-            if not reading.done():
-                await _check_awake(connection, address)
-        return reading.result()
-    finally:
-        reading.cancel()
-
-
-async def _check_awake(connection: Connection, address: str) -> None:
-    """Raise QuorumlogError if a node does not respond."""
-    await connection.call(service_pb2.StatusRequest(local=True), node=address)

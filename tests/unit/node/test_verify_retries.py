@@ -9,10 +9,9 @@ async def test_a_stream_whose_connection_breaks_is_retried(node):
 
     class Proxy(Relay):
         async def intercept(self, pipe, link, chunk):
-            if pipe not in seen:
-                seen.add(pipe)
-                if len(seen) == 2:  # the first connection is for calls, the second for streams
-                    raise ConnectionResetError
+            seen.add(pipe)
+            if len(seen) == 1 and b"SumSegments" in chunk:
+                raise ConnectionResetError
             return chunk
 
     async with Proxy() as proxy, AsyncClient(node.address) as client:
@@ -21,4 +20,4 @@ async def test_a_stream_whose_connection_breaks_is_retried(node):
         direct = await client.sum_segments("n1", through_index=last)
         address = await proxy.serve("n1", "127.0.0.1:0", node.address, dialler="client")
         assert await client.sum_segments(address, through_index=last) == direct != []
-    assert len(seen) > 2
+    assert len(seen) > 1
