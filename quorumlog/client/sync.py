@@ -20,6 +20,7 @@ from typing import (
     Any,
     Generic,
     Literal,
+    Protocol,
     TypeVar,
 )
 
@@ -54,13 +55,21 @@ from quorumlog.client.base.arguments import (
 )
 from quorumlog.client.base.callback_lock import serializer_scope
 from quorumlog.client.base.callback_thread import CallbackThread
-from quorumlog.client.base.errors import ClientClosed, GuardFailed, QuorumlogError
+from quorumlog.client.base.errors import (
+    ClientClosed,
+    GuardFailed,
+    OutcomeUnknown,
+    QuorumlogError,
+    Timeout,
+)
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.loop_thread import LoopThread, NextThread
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.base.records import K, Record, RecordBatch, V
 from quorumlog.client.base.surface import Surface, shorten
 from quorumlog.client.base.topic_partition import Offsets, TopicPartition
+from quorumlog.client.base.wait_limit import WaitLimit
+from quorumlog.client.connection.connection import Connection
 from quorumlog.client.connection.endpoints import Route
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.consumer.consumer import WAIT_MS, AsyncConsumer, count_of
@@ -107,6 +116,38 @@ _CALLBACK_BACKLOG_MAX = 100
 _Metadata = TypeVar("_Metadata")
 
 
+class _Twin(Protocol):
+    @property
+    def _connection(self) -> Connection: ...
+
+
+def _timeout_ms(twin: _Twin, given: object = None) -> float:
+    if isinstance(given, int | float) and given > 0:  # the call itself rejects invalid values
+        return given
+    return twin._connection.options.request_timeout_ms
+
+
+def _read(twin: _Twin, timeout_ms: int | None = None) -> WaitLimit:
+    return WaitLimit(_timeout_ms(twin, timeout_ms), Timeout)
+
+
+def _write(twin: _Twin, timeout_ms: int | None = None) -> WaitLimit:
+    return WaitLimit(_timeout_ms(twin, timeout_ms), OutcomeUnknown)
+
+
+def _reads(twin: _Twin) -> WaitLimit:
+    return WaitLimit(_timeout_ms(twin), Timeout, has_steps=True)
+
+
+def _writes(twin: _Twin) -> WaitLimit:
+    return WaitLimit(_timeout_ms(twin), OutcomeUnknown, has_steps=True)
+
+
+def _must_run(twin: _Twin) -> WaitLimit:
+    """Return the limit for closing, and for an outbox's row, which a later row would otherwise skip."""
+    return WaitLimit(_timeout_ms(twin), OutcomeUnknown, has_steps=True, must_run=True)
+
+
 async def _delivered(
     submit: Callable[..., Awaitable[Iterable[Awaitable[_Metadata]]]], *given: object
 ) -> list[_Metadata]:
@@ -133,6 +174,7 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         self._thread = thread
         self._producer = producer
         self._inbox = Inbox(thread, producer)
+        self._bulk_limit = self._inbox.limit._replace(has_steps=True)
         self._callbacks = producer._callbacks = CallbackThread("quorumlog-on-delivery")
         forking.renew_in_children(self)
 
@@ -150,7 +192,7 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         with _then_callbacks([self._callbacks], error):
-            self._thread.end(self._producer.__aexit__(kind, error, trace))
+            self._thread.end(self._producer.__aexit__(kind, error, trace), _must_run(self._producer))
 
     def send(
         self,
@@ -181,7 +223,9 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
                 metadata = self._inbox.send(topic, record)
             else:
                 end = None if expected_end is None else checked_end(expected_end, partition)
-                metadata = self._thread.call(self._producer._send, topic, record, end)
+                metadata = self._thread.call(
+                    self._producer._send, topic, record, end, limit=self._inbox.limit
+                )
         except QuorumlogError:
             self._callbacks.wait()
             raise
@@ -210,7 +254,9 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
                 function("on_delivery", on_delivery)
             record = self._producer._checked(value, key, headers, partition, timestamp_ms)
             if not is_ready:
-                return self._thread.call(self._inbox.submit_on_loop, topic, record, on_delivery)
+                return self._thread.call(
+                    self._inbox.submit_on_loop, topic, record, on_delivery, limit=self._inbox.limit
+                )
             return self._inbox.submit(topic, record, on_delivery)
         except Exception as error:
             shorten(error)
@@ -231,7 +277,7 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         _before_submit(self)
         given = topic, self._producer._contents(values), partition, timestamp_ms
         with _then_callbacks([self._callbacks]):
-            return self._thread.run(_delivered(self._producer._submit_values, *given))
+            return self._thread.run(_delivered(self._producer._submit_values, *given), self._bulk_limit)
 
     def submit_many(
         self,
@@ -249,14 +295,16 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         """
         _before_submit(self)
         given = topic, self._producer._contents(values), partition, timestamp_ms
-        return self._thread.call(self._producer._submit_values, *given, accepted)
+        return self._thread.call(self._producer._submit_values, *given, accepted, limit=self._bulk_limit)
 
     def send_records(self, topic: str, records: Iterable[ProducerRecord[K, V]]) -> list[RecordMetadata]:
         """Send ProducerRecord tuples in order, and return their metadata once all are acknowledged."""
         _before_submit(self)
         checked = self._producer._all_checked(records)
         with _then_callbacks([self._callbacks]):
-            return self._thread.run(_delivered(self._producer._submit_checked, topic, checked))
+            return self._thread.run(
+                _delivered(self._producer._submit_checked, topic, checked), self._bulk_limit
+            )
 
     def submit_records(
         self,
@@ -271,7 +319,9 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         """
         _before_submit(self)
         checked = self._producer._all_checked(records)
-        return self._thread.call(self._producer._submit_checked, topic, checked, accepted)
+        return self._thread.call(
+            self._producer._submit_checked, topic, checked, accepted, limit=self._bulk_limit
+        )
 
     def flush(self, timeout_ms: int | None = None) -> None:
         """Wait until all records buffered so far are acknowledged.
@@ -280,13 +330,16 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         result. Raises DeliveryTimeout after `timeout_ms`; the remaining records stay in flight.
         """
         wait_s = None if timeout_ms is None else arguments.timeout_s(timeout_ms)
+        limit = self._inbox.limit
+        if wait_s is not None:
+            limit = limit._replace(timeout_ms=wait_s * 1000)
         with _then_callbacks([self._callbacks], within_s=wait_s):
-            self._thread.run(self._producer.flush(timeout_ms))
+            self._thread.run(self._producer.flush(timeout_ms), limit)
 
     def close(self) -> None:
         """Flush and close the producer. Raises the errors of flush()."""
         with _then_callbacks([self._callbacks]):
-            self._thread.end(self._producer.close())
+            self._thread.end(self._producer.close(), _must_run(self._producer))
 
     @property
     def pending(self) -> int:
@@ -354,7 +407,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
     def __enter__(self) -> Consumer[K, V]:
         try:
-            self._thread.run(self._consumer.start())
+            self._thread.run(self._consumer.start(), _reads(self._consumer))
         except BaseException:
             self.close()
             raise
@@ -363,7 +416,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._thread.end(self._consumer.__aexit__(kind, error, trace))
+        self._thread.end(self._consumer.__aexit__(kind, error, trace), _must_run(self._consumer))
 
     def __iter__(self) -> Consumer[K, V]:
         forking.notice_fork()
@@ -389,14 +442,14 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
     def start(self) -> None:
         """Resolve the start offsets and begin fetching. The first read calls this if you do not."""
-        self._thread.run(self._consumer.start())
+        self._thread.run(self._consumer.start(), _reads(self._consumer))
 
     def subscribe(self, topics: TopicChoice | Iterable[TopicChoice]) -> None:
         """Replace the subscription with these topics. Partitions that remain keep their positions.
 
         Raises UnknownTopic and leaves the subscription unchanged if a topic does not exist.
         """
-        self._thread.run(self._consumer.subscribe(topics))
+        self._thread.run(self._consumer.subscribe(topics), _reads(self._consumer))
 
     def close(self) -> None:
         """Close the consumer. In a group, first commit the records that are known to be processed.
@@ -405,7 +458,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         committed, and will be redelivered. A `with` block that ends normally does commit such a record.
         """
         self._handover.conclude(Ending.of_close())
-        self._thread.end(self._consumer.close())
+        self._thread.end(self._consumer.close(), _must_run(self._consumer))
 
     def getone(self) -> Record[K, V]:
         """Wait for the next record and return it. Raises ClientClosed once the consumer has reached `end`."""
@@ -423,7 +476,8 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         count = count_of(max_records)
         if not self._handover.records or self._consumer._closed or self._thread.is_inherited:
             ahead = count * max(1, _AT_ONCE // count) if self._consumer._may_read_ahead else count
-            self._thread.call(self._consumer._hand_over, ahead, WAIT_MS if timeout_ms is None else timeout_ms)
+            wait_ms = WAIT_MS if timeout_ms is None else timeout_ms
+            self._thread.call(self._consumer._hand_over, ahead, wait_ms, limit=_reads(self._consumer))
         return self._handover.at_most(count, for_user=True)
 
     def getbatch(self, timeout_ms: int | None = None) -> RecordBatch | None:
@@ -431,7 +485,8 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
         Keys and values in a batch are bytes: deserializers are not applied.
         """
-        while self._thread.call(self._consumer._hand_over, None, timeout_ms):
+        limit = None if timeout_ms is None else _reads(self._consumer)
+        while self._thread.call(self._consumer._hand_over, None, timeout_ms, limit=limit):
             if (batch := self._handover.take_batch()) is not None:
                 return batch
         return None
@@ -443,7 +498,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
     def assignment(self) -> list[TopicPartition]:
         """Return the assigned (topic, partition) pairs."""
-        return self._thread.run(self._consumer.assignment())
+        return self._thread.run(self._consumer.assignment(), _read(self._consumer))
 
     def assign(
         self,
@@ -456,7 +511,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         Partitions that remain keep their positions, and new ones begin at `start`. After UnknownTopic or
         UnknownPartition, the assignment is unchanged. `places` is a deprecated name for `partitions`.
         """
-        self._thread.run(self._consumer.assign(partitions, places=places))
+        self._thread.run(self._consumer.assign(partitions, places=places), _reads(self._consumer))
 
     def position(self, topic: str, partition: int) -> int:
         """Return the offset of the next record that the consumer will return.
@@ -468,15 +523,15 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
             is_next = type(partition) is int and record.partition == partition and record.topic == topic
             if is_next and self._thread.is_ready and not self._consumer._closed:
                 return record.offset
-        return self._thread.run(self._consumer.position(topic, partition))
+        return self._thread.run(self._consumer.position(topic, partition), _read(self._consumer))
 
     def highwater(self, topic: str, partition: int) -> int:
         """Return the high watermark that the replica last reported, or 0 before its first response."""
-        return self._thread.run(self._consumer.highwater(topic, partition))
+        return self._thread.run(self._consumer.highwater(topic, partition), _read(self._consumer))
 
     def high_watermark(self, topic: str, partition: int) -> int:
         """Return the offset after the last readable record. This is an alias of highwater()."""
-        return self._thread.run(self._consumer.high_watermark(topic, partition))
+        return self._thread.run(self._consumer.high_watermark(topic, partition), _read(self._consumer))
 
     @property
     def finished(self) -> bool:
@@ -489,46 +544,46 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
         With `reverse=True`, a numeric offset is inclusive: that record is read next. The other forms are
         exclusive, so "latest" reads the last record next.
         """
-        self._thread.run(self._consumer.seek(topic, partition, offset))
+        self._thread.run(self._consumer.seek(topic, partition, offset), _read(self._consumer))
 
     def seek_to_beginning(self, *partitions: tuple[str, int]) -> None:
         """Move to the first readable record of each partition."""
-        self._thread.run(self._consumer.seek_to_beginning(*partitions))
+        self._thread.run(self._consumer.seek_to_beginning(*partitions), _read(self._consumer))
 
     def seek_to_end(self, *partitions: tuple[str, int]) -> None:
         """Move to the offset after the last readable record of each partition."""
-        self._thread.run(self._consumer.seek_to_end(*partitions))
+        self._thread.run(self._consumer.seek_to_end(*partitions), _read(self._consumer))
 
     def pause(self, *partitions: tuple[str, int]) -> None:
         """Stop returning records of these partitions until resume(). None are buffered meanwhile."""
-        self._thread.run(self._consumer.pause(*partitions))
+        self._thread.run(self._consumer.pause(*partitions), _read(self._consumer))
 
     def resume(self, *partitions: tuple[str, int]) -> None:
         """Resume paused partitions at their next record."""
-        self._thread.run(self._consumer.resume(*partitions))
+        self._thread.run(self._consumer.resume(*partitions), _read(self._consumer))
 
     def paused(self) -> list[TopicPartition]:
         """Return the paused partitions."""
-        return self._thread.run(self._consumer.paused())
+        return self._thread.run(self._consumer.paused(), _read(self._consumer))
 
     def commit(self, offsets: Offsets | None = None) -> None:
         """Commit all records returned so far, or `offsets`, which maps partitions to the next offset to read.
 
         Raises GroupFenced if one of the partitions has been reassigned to another consumer.
         """
-        self._thread.run(self._consumer.commit(offsets))
+        self._thread.run(self._consumer.commit(offsets), _write(self._consumer))
 
     def committed(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int | None]:
         """Return the group's committed offset for each partition, assigned or not; None if it has none."""
-        return self._thread.run(self._consumer.committed(*partitions))
+        return self._thread.run(self._consumer.committed(*partitions), _read(self._consumer))
 
     def beginning_offsets(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int]:
         """Return the first readable offset of each partition."""
-        return self._thread.run(self._consumer.beginning_offsets(*partitions))
+        return self._thread.run(self._consumer.beginning_offsets(*partitions), _read(self._consumer))
 
     def end_offsets(self, *partitions: tuple[str, int]) -> dict[TopicPartition, int]:
         """Return the offset after the last readable record of each partition."""
-        return self._thread.run(self._consumer.end_offsets(*partitions))
+        return self._thread.run(self._consumer.end_offsets(*partitions), _read(self._consumer))
 
     def offsets_for_times(
         self, times: Mapping[TopicPartition, Moment] | Mapping[tuple[str, int], Moment]
@@ -537,7 +592,7 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
 
         A time is a datetime, milliseconds since the Unix epoch, or an age such as "-1h30m" or a timedelta.
         """
-        return self._thread.run(self._consumer.offsets_for_times(times))
+        return self._thread.run(self._consumer.offsets_for_times(times), _read(self._consumer))
 
 
 def _let_go(thread: LoopThread, consumer: AsyncConsumer[Any, Any] | AsyncQueue[Any, Any]) -> None:
@@ -566,13 +621,18 @@ class Transaction(Surface, Generic[K, V]):
         return repr(self._transaction).replace(AsyncTransaction.__name__, type(self).__name__, 1)
 
     def __enter__(self) -> Transaction[K, V]:
-        self._thread.run(self._transaction.__aenter__())
+        self._thread.run(
+            self._transaction.__aenter__(), _read(self._transaction, self._transaction._timeout_ms)
+        )
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._thread.run(self._transaction.__aexit__(kind, error, trace))
+        limit = None  # a consumer must not read on before the loop has committed or rewound it
+        if self._transaction._consumed is None:
+            limit = _write(self._transaction, self._transaction._timeout_ms)
+        self._thread.run(self._transaction.__aexit__(kind, error, trace), limit)
 
     def send(
         self,
@@ -637,7 +697,7 @@ class Transaction(Surface, Generic[K, V]):
         False is final: the transaction cannot commit later. Raises Unavailable while no leader responds, and
         OutcomeUnknown if the cluster, which remembers only the last 10,000 producers, no longer knows.
         """
-        return self._thread.run(self._transaction.outcome())
+        return self._thread.run(self._transaction.outcome(), _read(self._transaction))
 
 
 class Processor(Surface, Generic[K, V]):
@@ -666,7 +726,7 @@ class Processor(Surface, Generic[K, V]):
 
     def __enter__(self) -> Processor[K, V]:
         try:
-            self._thread.run(self._processor.__aenter__())
+            self._thread.run(self._processor.__aenter__(), _reads(self._processor._consumer))
         except BaseException as error:
             self.__exit__(type(error), error, None)
             raise
@@ -675,7 +735,7 @@ class Processor(Surface, Generic[K, V]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._thread.end(self._processor.__aexit__(kind, error, trace))
+        self._thread.end(self._processor.__aexit__(kind, error, trace), _must_run(self._processor._consumer))
 
     def __iter__(self) -> Processor[K, V]:
         aiter(self._processor)
@@ -723,13 +783,13 @@ class Outbox(Surface, Generic[K, V]):
         return repr(self._outbox).replace(AsyncOutbox.__name__, type(self).__name__, 1)
 
     def __enter__(self) -> Outbox[K, V]:
-        self._thread.run(self._outbox.__aenter__())
+        self._thread.run(self._outbox.__aenter__(), _write(self._outbox))
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._thread.run(self._outbox.__aexit__(kind, error, trace))
+        self._thread.run(self._outbox.__aexit__(kind, error, trace), _must_run(self._outbox))
 
     @property
     def mark(self) -> int:
@@ -754,7 +814,7 @@ class Outbox(Surface, Generic[K, V]):
         """
         self._thread.check_process()
         row, mark = self._outbox._checked(topic, value, key, headers, partition, timestamp_ms, mark)
-        return self._thread.call(self._outbox._send, row, mark)
+        return self._thread.call(self._outbox._send, row, mark, limit=_must_run(self._outbox))
 
     def submit(
         self,
@@ -774,11 +834,11 @@ class Outbox(Surface, Generic[K, V]):
         self._thread.check_process()
         row, mark = self._outbox._checked(topic, value, key, headers, partition, timestamp_ms, mark)
         if not self._thread.is_ready or self._outbox._add(row, mark) is None:
-            self._thread.call(self._outbox._accept, row, mark)
+            self._thread.call(self._outbox._accept, row, mark, limit=_must_run(self._outbox))
 
     def flush(self) -> None:
         """Wait until all buffered records are committed. If one fails, raise its error and send no more."""
-        self._thread.run(self._outbox.flush())
+        self._thread.run(self._outbox.flush(), _writes(self._outbox))
 
 
 class Job(Surface, Generic[K, V]):
@@ -839,7 +899,7 @@ class Job(Surface, Generic[K, V]):
         was deleted, or access to it was revoked. Raises OutcomeUnknown if no leader responds; the job may
         then be redelivered.
         """
-        return self._thread.run(self._job.ack())
+        return self._thread.run(self._job.ack(), _write(self._job))
 
     def ack_nowait(self) -> None:
         """Acknowledge the job without waiting. If that does not reach a leader, the job is redelivered."""
@@ -851,15 +911,15 @@ class Job(Surface, Generic[K, V]):
         The default delay grows with each attempt, from 1 second to 10 minutes. After the last attempt, the
         job moves to the dead-letter topic, or without one keeps being retried. For the result, see ack().
         """
-        return self._thread.run(self._job.nack(delay, reason))
+        return self._thread.run(self._job.nack(delay, reason), _write(self._job))
 
     def term(self, reason: str = "") -> bool:
         """Reject the job permanently. It moves to the dead-letter topic, or is dropped if there is none."""
-        return self._thread.run(self._job.term(reason))
+        return self._thread.run(self._job.term(reason), _write(self._job))
 
     def extend(self) -> None:
         """Restart the job's handler timeout, which is 10 minutes unless the queue's settings change it."""
-        self._thread.run(self._job.extend())
+        self._thread.run(self._job.extend(), _write(self._job))
 
 
 class Queue(Surface, Generic[K, V]):
@@ -893,13 +953,13 @@ class Queue(Surface, Generic[K, V]):
         return repr(self._queue).replace(AsyncQueue.__name__, type(self).__name__, 1)
 
     def __enter__(self) -> Queue[K, V]:
-        self._thread.run(self._queue.__aenter__())
+        self._thread.run(self._queue.__aenter__(), _reads(self._queue))
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._thread.end(self._queue.__aexit__(kind, error, trace))
+        self._thread.end(self._queue.__aexit__(kind, error, trace), _must_run(self._queue))
 
     def __iter__(self) -> Queue[K, V]:
         forking.notice_fork()
@@ -957,7 +1017,9 @@ class Queue(Surface, Generic[K, V]):
         by this machine's clock. Delivery can be up to 2 s late.
         `expires`: a duration after which the job is no longer delivered.
         """
-        return self._thread.run(self._queue.send(value, key, headers, delay, at, expires))
+        return self._thread.run(
+            self._queue.send(value, key, headers, delay, at, expires), _writes(self._queue)
+        )
 
     def close(self) -> None:
         """Wait for the handlers of run(), commit all outcomes, and leave the group.
@@ -966,7 +1028,7 @@ class Queue(Surface, Generic[K, V]):
         `with` block, jobs that you have already received stay yours until the block ends, so you can still
         acknowledge them. A handler may call close(); run() then returns after that job.
         """
-        self._thread.end(self._queue.close())
+        self._thread.end(self._queue.close(), _must_run(self._queue))
 
 
 class Table(Surface, Generic[K, V]):
@@ -988,17 +1050,17 @@ class Table(Surface, Generic[K, V]):
         return repr(self._table).replace(AsyncTable.__name__, type(self).__name__, 1)
 
     def __enter__(self) -> Table[K, V]:
-        self._thread.run(self._table.__aenter__())
+        self._thread.run(self._table.__aenter__(), _reads(self._table))
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._thread.end(self._table.close())
+        self._thread.end(self._table.close(), _must_run(self._table))
 
     def close(self) -> None:
         """Stop following the topic and close the store."""
-        self._thread.end(self._table.close())
+        self._thread.end(self._table.close(), _must_run(self._table))
 
     def get(self, key: K, *, consistency: Consistency = "committed") -> V | None:
         """Return the value of a key, or None if it has none.
@@ -1016,16 +1078,17 @@ class Table(Surface, Generic[K, V]):
         raw = self._table._serdes.key_bytes(key)
         found = self._table._peek(raw) if consistency == "committed" and is_ready else False
         if found is False:
-            found = self._thread.call(self._table._stored, raw, consistency)
+            found = self._thread.call(self._table._stored, raw, consistency, limit=_reads(self._table))
         return None if found is None else self._table._serdes.entry(found)
 
     def items(self) -> list[tuple[K, V]]:
         """Return all (key, value) pairs."""
-        return self._table._serdes.items(self._thread.call(self._table._all_stored))
+        stored = self._thread.call(self._table._all_stored, limit=_reads(self._table))
+        return self._table._serdes.items(stored)
 
     def count(self) -> int:
         """Return the number of keys."""
-        return self._thread.run(self._table.count())
+        return self._thread.run(self._table.count(), _reads(self._table))
 
     def changes(self) -> Iterator[Record[K, V]]:
         """Iterate over new records from now on. Each is applied to the table before you receive it."""
@@ -1041,7 +1104,7 @@ class Table(Surface, Generic[K, V]):
         """
         self._thread.check_process()
         raw, content = self._table._serdes.key_bytes(key), self._table._serdes.value_bytes(value)
-        return self._thread.call(self._table._put, raw, content, if_unchanged)
+        return self._thread.call(self._table._put, raw, content, if_unchanged, limit=_writes(self._table))
 
     def delete(self, key: K) -> RecordMetadata:
         """Write a tombstone for a key, whether or not the key exists."""
@@ -1070,11 +1133,13 @@ def _stepped(thread: LoopThread, records: AsyncIterator[Record[K, V]]) -> Iterat
         yield thread.run(step())
 
 
-def _connect(thread: LoopThread, client: AsyncClient) -> None:
+def _connect(thread: LoopThread, client: AsyncClient, limit: WaitLimit | None) -> None:
     try:
-        thread.run(client.connect())
+        thread.run(client.connect(), limit)
     except BaseException:
-        thread.end(client.close())
+        if limit is not None:
+            limit = WaitLimit(0, Timeout, must_run=True)  # the call has had its time
+        thread.end(client.close(), limit)
         raise
 
 
@@ -1106,7 +1171,10 @@ class Client(Surface):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         with _then_callbacks(_callbacks_of(self._client), error):
-            self._thread.end(self._client.__aexit__(kind, error, trace))
+            self._thread.end(self._client.__aexit__(kind, error, trace), _must_run(self._client))
+
+    def _connect_limit(self) -> WaitLimit | None:
+        return _read(self._client, connection_of(self._client).options.connect_timeout_ms)
 
     def __init__(
         self,
@@ -1169,13 +1237,13 @@ class Client(Surface):
         respond but know no leader, Unsupported or Unauthenticated if every node reports that, and otherwise
         ConnectionFailed. The error lists each address and its failure.
         """
-        _connect(self._thread, self._client)
+        _connect(self._thread, self._client, self._connect_limit())
 
     def close(self) -> None:
         """Flush and close all producers and consumers, then disconnect. Raises the errors of flush()."""
         self._client._conclude_consumers()
         with _then_callbacks(_callbacks_of(self._client)):
-            self._thread.end(self._client.close())
+            self._thread.end(self._client.close(), _must_run(self._client))
 
     def producer(
         self,
@@ -1447,7 +1515,7 @@ class Client(Surface):
         Other consumers of the original topic do not see these jobs. Dead letters that arrive during the call
         are not requeued. Raises UnknownGroup.
         """
-        return self._thread.run(self._client.redrive_group(name))
+        return self._thread.run(self._client.redrive_group(name), _writes(self._client))
 
     def table(
         self,
@@ -1582,7 +1650,8 @@ class Client(Surface):
                 local_retention=local_retention,
                 local_retention_bytes=local_retention_bytes,
                 config=config,
-            )
+            ),
+            _write(self._client),
         )
 
     def alter_topic(
@@ -1623,7 +1692,8 @@ class Client(Surface):
                 local_retention=local_retention,
                 local_retention_bytes=local_retention_bytes,
                 config=config,
-            )
+            ),
+            _write(self._client),
         )
 
     def undo_compaction(self, name: str) -> Topic:
@@ -1631,7 +1701,7 @@ class Client(Surface):
 
         This also disables compaction; alter_topic(name, cleanup="compact") enables it again.
         """
-        return self._thread.run(self._client.undo_compaction(name))
+        return self._thread.run(self._client.undo_compaction(name), _write(self._client))
 
     def add_partitions(self, name: str, partitions: int, *, force: bool = False) -> Topic:
         """Increase a topic's partition count to `partitions`. Raises UnknownTopic.
@@ -1640,14 +1710,18 @@ class Client(Surface):
         record. `force` is required if the topic has the `key_guards` setting (conditional writes by key), or
         is compacted: the old values of remapped keys then remain in their old partitions.
         """
-        return self._thread.run(self._client.add_partitions(name, partitions, force=force))
+        return self._thread.run(
+            self._client.add_partitions(name, partitions, force=force), _write(self._client)
+        )
 
     def trim_topic(self, name: str, before: Start, *, partition: int | None = None) -> Topic:
         """Delete the records before a position, in one partition or in all. Raises UnknownTopic.
 
         `before` takes the same forms as a consumer's `start`. The records become unreadable immediately.
         """
-        return self._thread.run(self._client.trim_topic(name, before, partition=partition))
+        return self._thread.run(
+            self._client.trim_topic(name, before, partition=partition), _write(self._client)
+        )
 
     def redact(self, name: str, partition: int, offset: int) -> Topic:
         """Erase one record permanently, for example personal data. Raises UnknownTopic or InvalidRequest.
@@ -1657,7 +1731,7 @@ class Client(Surface):
         compactions can no longer be undone. Backups and other topics may still contain the record.
         If the record is in a malformed batch, the whole batch is erased, and a warning is logged.
         """
-        return self._thread.run(self._client.redact(name, partition, offset))
+        return self._thread.run(self._client.redact(name, partition, offset), _write(self._client))
 
     def ensure_topic(
         self,
@@ -1696,32 +1770,37 @@ class Client(Surface):
                 local_retention=local_retention,
                 local_retention_bytes=local_retention_bytes,
                 config=config,
-            )
+            ),
+            _write(self._client),
         )
 
     def delete_topic(self, name: str) -> None:
         """Delete a topic and its records. Raises UnknownTopic."""
-        self._thread.run(self._client.delete_topic(name))
+        self._thread.run(self._client.delete_topic(name), _write(self._client))
 
     def describe_topic(self, name: str, *, consistency: Consistency = "session") -> Topic:
         """Return a topic's settings, partitions and offsets. Raises UnknownTopic."""
-        return self._thread.run(self._client.describe_topic(name, consistency=consistency))
+        return self._thread.run(
+            self._client.describe_topic(name, consistency=consistency), _read(self._client)
+        )
 
     def list_topics(self, *, consistency: Consistency = "session") -> list[Topic]:
         """Return all topics, sorted by name."""
-        return self._thread.run(self._client.list_topics(consistency=consistency))
+        return self._thread.run(self._client.list_topics(consistency=consistency), _read(self._client))
 
     def measure_topic(self, name: str) -> tuple[PartitionMeasure, ...]:
         """Return each partition's size and time range on the responding node. Raises UnknownTopic."""
-        return self._thread.run(self._client.measure_topic(name))
+        return self._thread.run(self._client.measure_topic(name), _read(self._client))
 
     def beginning_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
         """Return the first readable offset of each partition. Raises UnknownTopic."""
-        return self._thread.run(self._client.beginning_offsets(topic, consistency=consistency))
+        return self._thread.run(
+            self._client.beginning_offsets(topic, consistency=consistency), _read(self._client)
+        )
 
     def end_offsets(self, topic: str, *, consistency: Consistency = "session") -> dict[int, int]:
         """Return the offset after the last readable record of each partition. Raises UnknownTopic."""
-        return self._thread.run(self._client.end_offsets(topic, consistency=consistency))
+        return self._thread.run(self._client.end_offsets(topic, consistency=consistency), _read(self._client))
 
     def offsets_for_time(
         self, topic: str, moment: Moment, *, consistency: Consistency = "session"
@@ -1730,15 +1809,19 @@ class Client(Surface):
 
         `moment`: a datetime, milliseconds since the Unix epoch, or an age such as "-1h30m" or a timedelta.
         """
-        return self._thread.run(self._client.offsets_for_time(topic, moment, consistency=consistency))
+        return self._thread.run(
+            self._client.offsets_for_time(topic, moment, consistency=consistency), _read(self._client)
+        )
 
     def list_groups(self, *, consistency: Consistency = "session") -> list[GroupSummary]:
         """Return all consumer groups and queues, sorted by name."""
-        return self._thread.run(self._client.list_groups(consistency=consistency))
+        return self._thread.run(self._client.list_groups(consistency=consistency), _read(self._client))
 
     def describe_group(self, name: str, *, consistency: Consistency = "session") -> Group:
         """Return a group's members, offsets, lag and recent events. Raises UnknownGroup."""
-        return self._thread.run(self._client.describe_group(name, consistency=consistency))
+        return self._thread.run(
+            self._client.describe_group(name, consistency=consistency), _read(self._client)
+        )
 
     def seek_group(
         self, name: str, to: Start | Offsets, *, topics: Iterable[str] | None = None
@@ -1749,20 +1832,20 @@ class Client(Surface):
         latter applies to all partitions of `topics`, by default those of the group. Records that the
         consumers have already received can no longer be committed.
         """
-        return self._thread.run(self._client.seek_group(name, to, topics=topics))
+        return self._thread.run(self._client.seek_group(name, to, topics=topics), _write(self._client))
 
     def group_offsets_at(
         self, name: str, to: Start, *, topics: Iterable[str] | None = None
     ) -> dict[TopicPartition, int]:
         """Return the offsets that seek_group() would set, without setting them. Raises UnknownGroup."""
-        return self._thread.run(self._client.group_offsets_at(name, to, topics=topics))
+        return self._thread.run(self._client.group_offsets_at(name, to, topics=topics), _read(self._client))
 
     def commit_offsets(self, group: str, offsets: Offsets) -> None:
         """Commit offsets for manually assigned partitions, creating the group if necessary.
 
         Raises GroupFenced if a member of the group owns one of the partitions.
         """
-        self._thread.run(self._client.commit_offsets(group, offsets))
+        self._thread.run(self._client.commit_offsets(group, offsets), _write(self._client))
 
     def configure_group(
         self,
@@ -1812,16 +1895,17 @@ class Client(Surface):
                 max_per_second=max_per_second,
                 max_age_ms=max_age_ms,
                 weights=weights,
-            )
+            ),
+            _write(self._client),
         )
 
     def pause_group(self, name: str, for_ms: int | None = None, reason: str = "") -> None:
         """Stop delivering a queue's jobs, for `for_ms` or until resume_group(). Raises UnknownGroup."""
-        self._thread.run(self._client.pause_group(name, for_ms, reason))
+        self._thread.run(self._client.pause_group(name, for_ms, reason), _write(self._client))
 
     def resume_group(self, name: str) -> None:
         """Resume delivering the jobs of a paused queue. Raises UnknownGroup."""
-        self._thread.run(self._client.resume_group(name))
+        self._thread.run(self._client.resume_group(name), _write(self._client))
 
     def peek_group(
         self, name: str, which: QueuePart = "ready", *, max_records: int = 10
@@ -1830,11 +1914,13 @@ class Client(Surface):
 
         `max_records` is at most 1,000. Raises UnknownGroup, or InvalidRequest if the group is not a queue.
         """
-        return self._thread.run(self._client.peek_group(name, which, max_records=max_records))
+        return self._thread.run(
+            self._client.peek_group(name, which, max_records=max_records), _read(self._client)
+        )
 
     def delete_group(self, name: str) -> None:
         """Delete a group and its offsets. Raises UnknownGroup, or GroupNotEmpty if it has members."""
-        self._thread.run(self._client.delete_group(name))
+        self._thread.run(self._client.delete_group(name), _write(self._client))
 
     @property
     def session_token(self) -> Token:
@@ -1847,7 +1933,10 @@ class Client(Surface):
         `node` is the id or address of the node to query. Without it, the client tries other nodes if the
         first is stale or knows no leader, because that node may be partitioned or removed.
         """
-        return self._thread.run(self._client.status(local=local, node=node, timeout_ms=timeout_ms))
+        return self._thread.run(
+            self._client.status(local=local, node=node, timeout_ms=timeout_ms),
+            _read(self._client, timeout_ms),
+        )
 
     def use_key(self, key_id: str, *, rewrite: bool = False) -> None:
         """Encrypt new records with this key; "none" disables encryption.
@@ -1855,7 +1944,7 @@ class Client(Surface):
         `rewrite` also rewrites all stored records in the background; status() reports the progress as
         `topics_to_rewrite`. Raises InvalidRequest if a member lacks the key or does not respond.
         """
-        self._thread.run(self._client.use_key(key_id, rewrite=rewrite))
+        self._thread.run(self._client.use_key(key_id, rewrite=rewrite), _write(self._client))
 
     def set_setting(self, key: str, value: str) -> None:
         """Change a cluster-wide setting, such as "log.retention_age" to "7d". Raises InvalidRequest.
@@ -1864,19 +1953,19 @@ class Client(Surface):
         configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration. If
         a wrong clock has pushed append times into the future, set "log.time" to "now" to reset them.
         """
-        self._thread.run(self._client.set_setting(key, value))
+        self._thread.run(self._client.set_setting(key, value), _write(self._client))
 
     def set_sync_policy(self, policy: SyncPolicy) -> None:
         """Deprecated: use `set_setting("log.sync", policy)`. Raises UnknownOption."""
-        self._thread.run(self._client.set_sync_policy(policy))
+        self._thread.run(self._client.set_sync_policy(policy), _write(self._client))
 
     def list_grants(self, *, consistency: Consistency = "session") -> tuple[Grant, ...]:
         """Return the grants (ACL entries) by id, except those defined in nodes' configuration files."""
-        return self._thread.run(self._client.list_grants(consistency=consistency))
+        return self._thread.run(self._client.list_grants(consistency=consistency), _read(self._client))
 
     def list_roles(self, *, consistency: Consistency = "session") -> dict[str, Rights]:
         """Return the custom roles, by name."""
-        return self._thread.run(self._client.list_roles(consistency=consistency))
+        return self._thread.run(self._client.list_roles(consistency=consistency), _read(self._client))
 
     def grant(
         self,
@@ -1896,7 +1985,8 @@ class Client(Surface):
         `topics`, `groups`, `producers`: name patterns. A grant without `topics` covers the whole cluster.
         """
         return self._thread.run(
-            self._client.grant(clients, roles, topics=topics, groups=groups, producers=producers)
+            self._client.grant(clients, roles, topics=topics, groups=groups, producers=producers),
+            _write(self._client),
         )
 
     def revoke(self, grant_id: int, *, last: bool = False) -> None:
@@ -1905,7 +1995,7 @@ class Client(Surface):
         Removing the last grant requires `last=True`: once no grants exist, every client whose certificate
         does not restrict its roles has full access.
         """
-        self._thread.run(self._client.revoke(grant_id, last=last))
+        self._thread.run(self._client.revoke(grant_id, last=last), _write(self._client))
 
     def set_role(
         self,
@@ -1918,16 +2008,17 @@ class Client(Surface):
     ) -> None:
         """Create or replace a custom role, made of built-in roles; see grant(). Raises InvalidRequest."""
         self._thread.run(
-            self._client.set_role(name, roles, topics=topics, groups=groups, producers=producers)
+            self._client.set_role(name, roles, topics=topics, groups=groups, producers=producers),
+            _write(self._client),
         )
 
     def delete_role(self, name: str) -> None:
         """Delete a custom role. Raises InvalidRequest, for example if a grant still uses it."""
-        self._thread.run(self._client.delete_role(name))
+        self._thread.run(self._client.delete_role(name), _write(self._client))
 
     def list_users(self, *, consistency: Consistency = "session") -> tuple[User, ...]:
         """Return the users, sorted by name."""
-        return self._thread.run(self._client.list_users(consistency=consistency))
+        return self._thread.run(self._client.list_users(consistency=consistency), _read(self._client))
 
     def set_password(self, name: str, password: str) -> None:
         """Create a user, or replace its password or token. A user has no access until a grant names it.
@@ -1935,7 +2026,7 @@ class Client(Surface):
         Only SCRAM verifiers are sent to the cluster, never the password. Raises UnknownOption if the name is
         invalid or the password has fewer than 12 characters.
         """
-        self._thread.run(self._client.set_password(name, password))
+        self._thread.run(self._client.set_password(name, password), _write(self._client))
 
     def issue_token(self, name: str, *, expires_after: str | dt.timedelta | None = None) -> str:
         """Create a user or replace its secret, and return a random token that cannot be retrieved again.
@@ -1943,11 +2034,13 @@ class Client(Surface):
         `expires_after`: a duration such as "30d", after which the token stops working, even on open
         connections. With None it never expires.
         """
-        return self._thread.run(self._client.issue_token(name, expires_after=expires_after))
+        return self._thread.run(
+            self._client.issue_token(name, expires_after=expires_after), _write(self._client)
+        )
 
     def delete_user(self, name: str) -> None:
         """Delete a user, but keep its grants. Its open streams fail on next use. Raises InvalidRequest."""
-        self._thread.run(self._client.delete_user(name))
+        self._thread.run(self._client.delete_user(name), _write(self._client))
 
     def check_access(
         self, role: str = "", *, client: str = "", topic: str = "", group: str = "", producer: str = ""
@@ -1958,16 +2051,17 @@ class Client(Surface):
         lists the roles that the client has for any resource.
         """
         return self._thread.run(
-            self._client.check_access(role, client=client, topic=topic, group=group, producer=producer)
+            self._client.check_access(role, client=client, topic=topic, group=group, producer=producer),
+            _read(self._client),
         )
 
     def diagnose(self, node: str) -> Diagnosis:
         """Return the recent log lines, the files and the platform of a node, given by id or address."""
-        return self._thread.run(self._client.diagnose(node))
+        return self._thread.run(self._client.diagnose(node), _read(self._client))
 
     def settings(self, node: str = "") -> tuple[Setting, ...]:
         """Return the cluster's settings, then those of `node` (an id or address; by default any node)."""
-        return self._thread.run(self._client.settings(node))
+        return self._thread.run(self._client.settings(node), _read(self._client))
 
     def sum_segments(
         self, node: str, *, bytes_per_second: int = 0, through_index: int = 0
@@ -1981,7 +2075,8 @@ class Client(Surface):
         `through_index`: checksum the entries up to this Raft index, including those in the active segment.
         """
         return self._thread.run(
-            self._client.sum_segments(node, bytes_per_second=bytes_per_second, through_index=through_index)
+            self._client.sum_segments(node, bytes_per_second=bytes_per_second, through_index=through_index),
+            _reads(self._client),
         )
 
     def compare_replicas(self, *, bytes_per_second: int = 0) -> Comparison:
@@ -1990,7 +2085,9 @@ class Client(Surface):
         `bytes_per_second` limits each node's read rate; 0 uses the node's default. Corruption, and nodes that
         are unreachable or lagging, are reported in the result, not raised.
         """
-        return self._thread.run(self._client.compare_replicas(bytes_per_second=bytes_per_second))
+        return self._thread.run(
+            self._client.compare_replicas(bytes_per_second=bytes_per_second), _reads(self._client)
+        )
 
     def check_health(self, service: str = "", *, node: str = "", timeout_ms: int = 3_000) -> bool:
         """Run a gRPC health check against `node` (an id or address; by default any node).
@@ -1999,32 +2096,37 @@ class Client(Surface):
         vote, and "intact" that it has found no corruption.
         Raises UnknownOption for an unknown service, and ConnectionFailed or Timeout if there is no response.
         """
-        return self._thread.run(self._client.check_health(service, node=node, timeout_ms=timeout_ms))
+        return self._thread.run(
+            self._client.check_health(service, node=node, timeout_ms=timeout_ms),
+            _read(self._client, timeout_ms),
+        )
 
     def upgrade(self, level: int = 0) -> int:
         """Raise the cluster's feature level, and return it. 0 selects the highest that all members support.
 
         This is irreversible. Raises Unsupported, naming the nodes that are too old or do not respond.
         """
-        return self._thread.run(self._client.upgrade(level))
+        return self._thread.run(self._client.upgrade(level), _write(self._client))
 
     def describe_tiering(self, *, timeout_ms: int = 120_000) -> TieringStatus:
         """Return the state of the cluster's objects. The leader lists the bucket. Raises InvalidRequest."""
-        return self._thread.run(self._client.describe_tiering(timeout_ms=timeout_ms))
+        return self._thread.run(
+            self._client.describe_tiering(timeout_ms=timeout_ms), _read(self._client, timeout_ms)
+        )
 
     def adopt_objects(self, *, emptied: bool = False) -> None:
         """Let this cluster delete its objects, without waiting for the grace period.
 
         Call it only if no copy of the cluster needs them. `emptied` accepts a bucket that has lost objects.
         """
-        self._thread.run(self._client.adopt_objects(emptied=emptied))
+        self._thread.run(self._client.adopt_objects(emptied=emptied), _write(self._client))
 
     def purge_objects(self, *, timeout_ms: int = 3_600_000) -> None:
         """Erase all versions of the released and unlisted objects. It takes at least 30 s.
 
         Raises InvalidRequest if the cluster has not adopted its objects, or if one is lost.
         """
-        self._thread.run(self._client.purge_objects(timeout_ms=timeout_ms))
+        self._thread.run(self._client.purge_objects(timeout_ms=timeout_ms), _write(self._client, timeout_ms))
 
     def repair_object(
         self, name: str, *, accept_loss: bool = False, timeout_ms: int = 600_000
@@ -2035,12 +2137,13 @@ class Client(Surface):
         `quorumlog tiering repair --from`.
         """
         return self._thread.run(
-            self._client.repair_object(name, accept_loss=accept_loss, timeout_ms=timeout_ms)
+            self._client.repair_object(name, accept_loss=accept_loss, timeout_ms=timeout_ms),
+            _write(self._client, timeout_ms),
         )
 
     def members(self) -> tuple[Member, ...]:
         """Return the cluster's members according to the leader, sorted by node id."""
-        return self._thread.run(self._client.members())
+        return self._thread.run(self._client.members(), _read(self._client))
 
     def add_member(self, node_id: str, peer_address: str, *, timeout_ms: int = 60_000) -> tuple[Member, ...]:
         """Add a node as a learner, wait until it has caught up and is a voter, and return the members.
@@ -2048,14 +2151,19 @@ class Client(Surface):
         Raises MembershipRefused, or OutcomeUnknown if the node has not caught up within `timeout_ms`. It then
         continues to catch up, and you can repeat the call to keep waiting.
         """
-        return self._thread.run(self._client.add_member(node_id, peer_address, timeout_ms=timeout_ms))
+        return self._thread.run(
+            self._client.add_member(node_id, peer_address, timeout_ms=timeout_ms),
+            _write(self._client, timeout_ms),
+        )
 
     def remove_member(self, node_id: str, *, timeout_ms: int = 30_000) -> tuple[Member, ...]:
         """Remove a node and return the remaining members. A leader transfers its leadership first.
 
         Raises UnknownNode, MembershipRefused, TransferFailed or OutcomeUnknown.
         """
-        return self._thread.run(self._client.remove_member(node_id, timeout_ms=timeout_ms))
+        return self._thread.run(
+            self._client.remove_member(node_id, timeout_ms=timeout_ms), _write(self._client, timeout_ms)
+        )
 
     def set_member_address(
         self, node_id: str, peer_address: str, *, timeout_ms: int = 30_000
@@ -2064,7 +2172,10 @@ class Client(Surface):
 
         Start the node at the new address first. Raises UnknownNode, MembershipRefused or OutcomeUnknown.
         """
-        return self._thread.run(self._client.set_member_address(node_id, peer_address, timeout_ms=timeout_ms))
+        return self._thread.run(
+            self._client.set_member_address(node_id, peer_address, timeout_ms=timeout_ms),
+            _write(self._client, timeout_ms),
+        )
 
     def transfer_leadership(self, target: str = "", *, timeout_ms: int = 0) -> str:
         """Transfer leadership to `target` or the most up-to-date follower; return the new leader's id.
@@ -2072,11 +2183,13 @@ class Client(Surface):
         Writes are blocked meanwhile, so keep `timeout_ms` short; 0 means 2 s. Raises UnknownNode or
         TransferFailed.
         """
-        return self._thread.run(self._client.transfer_leadership(target, timeout_ms=timeout_ms))
+        return self._thread.run(
+            self._client.transfer_leadership(target, timeout_ms=timeout_ms), _write(self._client, timeout_ms)
+        )
 
     def check_stop(self, node_id: str) -> StopCheck:
         """Return whether the cluster would stay available without this node. Raises UnknownNode."""
-        return self._thread.run(self._client.check_stop(node_id))
+        return self._thread.run(self._client.check_stop(node_id), _read(self._client))
 
     def set_quota(
         self,
@@ -2105,17 +2218,18 @@ class Client(Surface):
                 requests_per_s=requests_per_s,
                 max_groups=max_groups,
                 max_members=max_members,
-            )
+            ),
+            _write(self._client),
         )
 
     def list_quotas(self, *, consistency: Consistency = "session") -> list[Quota]:
         """Return all quotas, sorted by their client patterns."""
-        return self._thread.run(self._client.list_quotas(consistency=consistency))
+        return self._thread.run(self._client.list_quotas(consistency=consistency), _read(self._client))
 
     def list_producers(self, *, consistency: Consistency = "session") -> list[NamedProducer]:
         """Return the named producers, each with its last committed position in its external data source."""
-        return self._thread.run(self._client.list_producers(consistency=consistency))
+        return self._thread.run(self._client.list_producers(consistency=consistency), _read(self._client))
 
     def forget_producer(self, name: str) -> None:
         """Delete a named producer (an outbox) and its saved progress. Raises UnknownProducer."""
-        self._thread.run(self._client.forget_producer(name))
+        self._thread.run(self._client.forget_producer(name), _write(self._client))

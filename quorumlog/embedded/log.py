@@ -176,6 +176,9 @@ class EmbeddedLog(Client):
         self._client._serializer_scope = serializer_scope(is_concurrent=False)
         log_relay.install()
 
+    def _connect_limit(self) -> None:
+        """Recovery has no deadline."""
+
     def __enter__(self) -> Self:
         return self
 

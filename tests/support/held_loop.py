@@ -20,7 +20,7 @@ def loop_held(after: Callable[[], Awaitable[object]] | None = None) -> Iterator[
         if after is not None:
             await after()
         holding.set()
-        ended.append(released.wait(5 * UNIT_S))
+        ended.append(released.wait(20 * UNIT_S))
 
     LoopThread.shared().begin(hold())
     assert holding.wait(5 * UNIT_S)

@@ -37,6 +37,15 @@ CHANGES = {
     r"\bawait ": "",
     r"\bAsync(Client|Producer|Consumer|Transaction|Outbox|Processor|Queue|Job|Table|Iterator)\b": r"\1",
 }
+# The helper of the template that gives a generated method its WaitLimit. The first pattern that matches wins.
+LIMITS = {
+    r"Client\.(sum_segments|compare_replicas)|Consumer\.(start|subscribe|assign)|Table\.count": "_reads",
+    r"Client\.redrive_group|Outbox\..*|Queue\.send": "_writes",
+    r"Client\.((list|describe|check|measure|peek)_.*|status|diagnose|settings|members)": "_read",
+    r"Client\.((beginning|end)_offsets|offsets_for_time|group_offsets_at)": "_read",
+    r"Consumer\.(?!commit$).*|Transaction\.outcome": "_read",
+    r".*": "_write",  # an unknown outcome is never wrong
+}
 
 Method = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -79,7 +88,7 @@ def files() -> Files:
     parts.append("from __future__ import annotations")
     parts += [source.imports() for source in chain([template], *twins.values())]
     for node in template.tree.body[1:]:
-        if isinstance(node, ast.ClassDef):
+        if isinstance(node, ast.ClassDef) and node.name in twins:
             parts.append(_class(template, node, twins[node.name]))
         elif not isinstance(node, ast.Import | ast.ImportFrom):
             parts.append(_with_comments(template, node))
@@ -117,8 +126,15 @@ def _method(name: str, method: Method, twin: Source, written: Method | None, tem
         body = f"        {inner}({_arguments(method)})"
     else:
         returns = "" if ast.unparse(method.returns or ast.Constant(None)) == "None" else "return "
-        body = f"        {returns}self._thread.run({inner}({_arguments(method)}))"
+        body = f"        {returns}self._thread.run({inner}({_arguments(method)}), {_limit(name, method)})"
     return f"{head}\n{body}"
+
+
+def _limit(name: str, method: Method) -> str:
+    helper = next(each for pattern, each in LIMITS.items() if re.fullmatch(pattern, f"{name}.{method.name}"))
+    if any(each.arg == "timeout_ms" for each in (*method.args.args, *method.args.kwonlyargs)):
+        return f"{helper}(self._{name.lower()}, timeout_ms)"
+    return f"{helper}(self._{name.lower()})"
 
 
 def _blocking(text: str) -> str:

@@ -7,6 +7,7 @@ import concurrent.futures
 import os
 import sys
 import threading
+import time
 import weakref
 from _queue import Empty, SimpleQueue  # gevent replaces that of `queue`
 from collections import deque
@@ -24,6 +25,7 @@ from quorumlog.client.base.errors import ClientClosed, QuorumlogError, WrongEven
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.surface import shorten
 from quorumlog.client.base.threads import patched_by_gevent, start_thread
+from quorumlog.client.base.wait_limit import WaitLimit
 from quorumlog.proto.tasks import spawn
 
 _ONE: Final = (1).to_bytes(8, sys.byteorder)
@@ -88,6 +90,12 @@ def _wait(lock: threading.Lock) -> None:
         pass
 
 
+def _in_flight(error: ClientClosed, limit: WaitLimit | None) -> ClientClosed:
+    """Mark an error that ends a write in flight as an unknown outcome."""
+    error.outcome_unknown = limit is not None and limit.kind.outcome_unknown
+    return error
+
+
 class _Call(Generic[_Result]):
     """Runs a coroutine on the event loop while the calling thread blocks for its result.
 
@@ -107,14 +115,19 @@ class _Call(Generic[_Result]):
         self._ended = threading.Lock()
         self._ended.acquire()
         self.interrupted = False
+        self.is_left_to_run = False
 
-    def result(self, thread: LoopThread) -> _Result:
+    def result(self, thread: LoopThread, limit: WaitLimit | None) -> _Result:
         """Wait; return the result of the coroutine, or raise its error."""
-        thread.wait_for(self._ended)
+        try:
+            thread.wait_for(self._ended, limit)
+        except QuorumlogError:
+            self.is_left_to_run = limit is not None and limit.must_run
+            raise
         task = self._task
         assert task is not None
         if task.cancelled():
-            raise ClientClosed("the client was closed by another thread")
+            raise _in_flight(ClientClosed("the client was closed by another thread"), limit)
         return task.result()
 
     # On the loop.
@@ -232,12 +245,30 @@ class LoopThread:
             or sys.is_finalizing()
         )
 
-    def wait_for(self, ended: threading.Lock) -> None:
-        """Block until the loop signals completion by releasing `ended`. Raises ClientClosed if it stops."""
-        while not _acquired(ended):
-            self._check_usable()
+    def wait_for(self, ended: threading.Lock, limit: WaitLimit | None) -> None:
+        """Block until the loop signals completion by releasing `ended`. Raises ClientClosed if it stops.
 
-    def run(self, coroutine: Coroutine[Any, Any, _Result]) -> _Result:
+        Raises the error of `limit` once its time is over and the loop has ignored a probe for a second.
+        """
+        since_s = time.monotonic()
+        probes: list[None] = []  # that the loop has yet to answer
+        while not _acquired(ended):
+            try:
+                self._check_usable()
+            except ClientClosed as error:
+                raise _in_flight(error, limit) from None
+            if limit is None:
+                continue
+            if not probes:
+                probes.append(None)
+                with suppress(RuntimeError):  # the loop has just closed
+                    self.call_soon(probes.clear)
+                if limit.has_steps:
+                    since_s = time.monotonic()
+            elif time.monotonic() - since_s >= limit.timeout_ms / 1000:
+                raise limit.error()
+
+    def run(self, coroutine: Coroutine[Any, Any, _Result], limit: WaitLimit | None = None) -> _Result:
         """Run a coroutine on the loop and return its result. Ctrl-C cancels it and is re-raised here.
 
         Ctrl-C may arrive after the coroutine has finished, and its result is then lost. So a coroutine that
@@ -248,7 +279,7 @@ class LoopThread:
         except BaseException:
             coroutine.close()
             raise
-        return self._result_of(_Call(lambda: coroutine, coroutine.close))
+        return self._result_of(_Call(lambda: coroutine, coroutine.close), limit)
 
     def run_to_end(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Run a coroutine that calls application code. After Ctrl-C, cancel it and wait for its cleanup.
@@ -282,13 +313,13 @@ class LoopThread:
         if ending is not None:
             raise ending
 
-    def end(self, coroutine: Coroutine[Any, Any, None]) -> None:
+    def end(self, coroutine: Coroutine[Any, Any, None], limit: WaitLimit | None) -> None:
         """Run a coroutine that closes something. In a forked child, skip it: the parent owns the resource."""
         if self.is_inherited:
             coroutine.close()
             return
         try:
-            self.run(coroutine)
+            self.run(coroutine, limit)
         finally:
             log_relay.flush()
 
@@ -302,29 +333,37 @@ class LoopThread:
         if threading.get_ident() == self._ident:
             raise RuntimeError("the synchronous client was called from its own event loop: use AsyncClient")
 
-    def call(self, function: Callable[..., Coroutine[Any, Any, _Result]], *arguments: Any) -> _Result:
+    def call(
+        self,
+        function: Callable[..., Coroutine[Any, Any, _Result]],
+        *arguments: Any,
+        limit: WaitLimit | None = None,
+    ) -> _Result:
         """Run an async function on the event loop and return its result. Safe to interrupt with Ctrl-C."""
         try:
             self._check_usable()
-            return self._result_of(_Call(lambda: function(*arguments)))
+            return self._result_of(_Call(lambda: function(*arguments)), limit)
         except QuorumlogError as error:
             shorten(error)
             raise
 
-    def _result_of(self, call: _Call[_Result]) -> _Result:
+    def _result_of(self, call: _Call[_Result], limit: WaitLimit | None) -> _Result:
         try:
             self._loop.call_soon_threadsafe(call.start)
-            return call.result(self)
+            return call.result(self, limit)
         except BaseException:
-            call.interrupted = True  # or it has raised by itself, and nothing is left to cancel
+            call.interrupted = not call.is_left_to_run  # if it has raised by itself, nothing is cancelled
             self._interrupted.add(call)
             with suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(self._cancel, call)
             raise
 
     def _cancel(self, call: _Call[Any]) -> None:
-        call.cancel()
-        self._interrupted.discard(call)
+        if call.is_left_to_run:
+            self._loop.call_soon(self._interrupted.discard, call)  # no fast path overtakes its first step
+        else:
+            call.cancel()
+            self._interrupted.discard(call)
 
     def begin(self, coroutine: Coroutine[Any, Any, _Result]) -> concurrent.futures.Future[_Result]:
         """Start a coroutine on the loop without waiting for it."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections import Counter
 from collections.abc import Callable, Generator
 from contextlib import nullcontext
@@ -15,10 +16,11 @@ from typing import Any, NoReturn, Protocol, TypeAlias
 
 from quorumlog.client.base.callback_lock import lock_of
 from quorumlog.client.base.callback_thread import CallbackThread
-from quorumlog.client.base.errors import ClientClosed, QuorumlogError
+from quorumlog.client.base.errors import ClientClosed, DeliveryTimeout, QuorumlogError
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.base.metadata import BatchMetadata, RecordMetadata
 from quorumlog.client.base.surface import shorten
+from quorumlog.client.base.wait_limit import WaitLimit
 from quorumlog.client.producer.batch import Batch
 from quorumlog.proto.token import NO_TOKEN
 
@@ -30,6 +32,8 @@ OnDelivery: TypeAlias = Callable[[QuorumlogError | None, RecordMetadata], None]
 
 class Undrained(Protocol):
     """Records that threads have submitted to a synchronous producer, but that are not yet in a batch."""
+
+    limit: WaitLimit  # of a wait for one record
 
     @property
     def home(self) -> asyncio.AbstractEventLoop:
@@ -92,7 +96,7 @@ class Delivery:
     def result(self) -> RecordMetadata:
         """Block until the record is acknowledged. On an event loop, await the delivery instead."""
         if not self.done:
-            LoopThread.shared().call(self._ended)
+            LoopThread.shared().call(self._ended, limit=_limit_of(self._batch))
         place, at = self._batch, self._position
         if not isinstance(place, Batch):
             at, place = place.positions[at], place.batches[at]
@@ -173,9 +177,15 @@ def _raise_error(batch: Batch, records: int) -> NoReturn:
 def _wait(batch: Batch) -> None:
     """Block the calling thread until a batch is acknowledged or has failed, and its callbacks have run."""
     if not batch.done:
-        LoopThread.shared().call(ended, batch)
+        LoopThread.shared().call(ended, batch, limit=_limit_of(batch))
     if batch.callbacks is not None:
         batch.callbacks.wait()
+
+
+def _limit_of(place: Batch | Receipts) -> WaitLimit:
+    if isinstance(place, Receipts):
+        return place.inbox.limit
+    return WaitLimit((place.deadline_s - time.monotonic()) * 1000, DeliveryTimeout)
 
 
 def _check_home(home: object) -> asyncio.AbstractEventLoop:

@@ -13,13 +13,15 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from contextvars import Context, copy_context
 from typing import Any, Final, TypeAlias, cast, get_args
 
 from quorumlog.client.base.arguments import Headers
-from quorumlog.client.base.errors import ClientClosed
+from quorumlog.client.base.errors import ClientClosed, DeliveryTimeout, Timeout
 from quorumlog.client.base.loop_thread import LoopThread, NextThread
 from quorumlog.client.base.metadata import RecordMetadata
+from quorumlog.client.base.wait_limit import WaitLimit
 from quorumlog.client.connection.layout import PartitionCount
 from quorumlog.client.producer.batch import Batch
 from quorumlog.client.producer.deliveries import Delivery, OnDelivery, Receipts, record_outcome
@@ -82,6 +84,7 @@ class Inbox:
     def __init__(self, thread: LoopThread | None, producer: AsyncProducer[Any, Any]) -> None:
         self._thread = thread or NextThread.of(self)
         self._producer = producer
+        self.limit = WaitLimit(producer._options.delivery_timeout_ms, DeliveryTimeout)
         # The entries' fields, flattened. Tuples waiting here would add a quarter to submit()'s time in
         # garbage collection.
         self._entries: list[Any] = []
@@ -111,7 +114,7 @@ class Inbox:
         delivery = Delivery(receipts, ticket := next(self._tickets))
         entry = self._entry(receipts, ticket, topic, record, on_delivery)
         if entry is None:
-            return self._thread.call(self.submit_on_loop, topic, record, on_delivery)
+            return self._thread.call(self.submit_on_loop, topic, record, on_delivery, limit=self.limit)
         try:
             self._entries.extend(entry)
             if not self._is_polled:
@@ -130,14 +133,14 @@ class Inbox:
         blocked = _Blocked()
         entry = self._entry(blocked, 0, topic, record, None)
         if entry is None:
-            return self._thread.call(self._send_on_loop, topic, record)
+            return self._thread.call(self._send_on_loop, topic, record, limit=self.limit)
         try:
             self._entries.extend(entry)
             self._thread.waker.schedule(self.drain)
         except BaseException:  # as in submit()
             self._thread.call_soon(self.drain)
             raise
-        self._thread.wait_for(blocked.ended)
+        self._thread.wait_for(blocked.ended, self.limit)
         outcome = blocked.outcome
         assert outcome is not None
         return record_outcome(outcome, blocked.position) if isinstance(outcome, Batch) else outcome
@@ -145,7 +148,8 @@ class Inbox:
     def settle(self) -> None:
         """Wait until the event loop has batched all submitted records, unless this thread may not block."""
         if self._entries and self._thread.may_block:
-            self._thread.call(self._drain_on_loop)
+            with suppress(Timeout):  # they count as pending here, too
+                self._thread.call(self._drain_on_loop, limit=WaitLimit(0, Timeout))
 
     def _entry(
         self,

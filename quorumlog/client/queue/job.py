@@ -15,6 +15,8 @@ from quorumlog.client.queue.outcomes import Failed, JobPlace
 if TYPE_CHECKING:
     import datetime as dt
 
+    from quorumlog.client.connection.connection import Connection
+
 MAX_DELAY_MS: Final = 365 * 86_400_000
 
 CallSoon: TypeAlias = Callable[[Callable[[], None]], None]  # has the event loop call a function
@@ -22,6 +24,8 @@ CallSoon: TypeAlias = Callable[[Callable[[], None]], None]  # has the event loop
 
 class Jobs(Protocol):
     """The operations that a job needs from the consumer that holds it."""
+
+    connection: Connection
 
     @property
     def group_id(self) -> int:
@@ -157,6 +161,10 @@ class AsyncJob(Surface, Generic[K, V]):
         self._check()
         self._is_settled = True
         return await self._jobs.settle(self, failed)
+
+    @property
+    def _connection(self) -> Connection:
+        return self._jobs.connection
 
     @property
     def _group_id(self) -> int:

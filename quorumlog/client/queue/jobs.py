@@ -70,6 +70,7 @@ class QueueJobs:
         stream: MemberStream,
     ) -> None:
         """Prepare to prefetch at least `least` jobs. `wake` is called when a job may be ready to process."""
+        self.connection = connection
         self.outcomes = Outcomes(stream.send, connection.options.request_timeout_ms / 1000)
         self._reader = JobReader(connection)
         self._tracing = connection.tracing

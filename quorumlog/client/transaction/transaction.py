@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from types import TracebackType
 from typing import Any, Generic
@@ -64,6 +65,7 @@ class AsyncTransaction(Surface, Generic[K, V]):
         self._content = Content()
         self._result: TransactionResult | None = None
         self._is_over = False
+        self._sending = asyncio.Lock()
         self._unresolved: tuple[Transactor, Attempt] | None = None
         self._is_applied: bool | None = None
         self._forgotten: OutcomeExpired | None = None
@@ -91,7 +93,8 @@ class AsyncTransaction(Surface, Generic[K, V]):
     ) -> None:
         self._is_over = True
         if error is None:
-            await self._send_all()
+            async with self._sending:
+                await self._send_all()
         elif self._consumed is not None:
             self._consumed.failed(None)
 
@@ -187,6 +190,8 @@ class AsyncTransaction(Surface, Generic[K, V]):
         False is final: the transaction cannot commit later. Raises Unavailable while no leader responds, and
         OutcomeUnknown if the cluster, which remembers only the last 10,000 producers, no longer knows.
         """
+        async with self._sending:  # a blocking caller may have given up on a commit that is still in flight
+            pass
         if self._forgotten is not None:
             raise self._forgotten
         if self._unresolved is not None:

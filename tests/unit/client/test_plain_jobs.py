@@ -31,7 +31,7 @@ def log(tmp_path):
 def crossings(monkeypatch):
     """The calls that wait for the event loop."""
     calls, wait = [], LoopThread._result_of
-    monkeypatch.setattr(LoopThread, "_result_of", lambda self, call: calls.append(1) or wait(self, call))
+    monkeypatch.setattr(LoopThread, "_result_of", lambda *given: calls.append(1) or wait(*given))
     monkeypatch.setattr(jobs, "_STALE_S", 60.0)  # on a slow machine, too
     return calls
 
