@@ -626,7 +626,7 @@ class ForkedClient(ClientClosed):
 
 
 class WrongEventLoop(ClientClosed):
-    """An AsyncClient was used from a second event loop, or a feature cannot run under gevent."""
+    """An AsyncClient was used from a second event loop, or a feature cannot run under gevent or eventlet."""
 
     code = "WRONG_EVENT_LOOP"
     default_hint = "create one AsyncClient per event loop, or use Client, which runs its own loop"

@@ -24,7 +24,7 @@ from quorumlog.client.base.callback_thread import this_thread
 from quorumlog.client.base.errors import ClientClosed, QuorumlogError, WrongEventLoop
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.surface import shorten
-from quorumlog.client.base.threads import patched_by_gevent, start_thread
+from quorumlog.client.base.threads import patched_by_gevent, refuse_green_threads, start_thread
 from quorumlog.client.base.wait_limit import WaitLimit
 from quorumlog.proto.tasks import spawn
 
@@ -39,7 +39,8 @@ _PARKED_S: Final = 10.0  # and the loop for a fork
 
 
 def refuse_gevent(what: str, alternative: str = "use a Client") -> None:
-    """Raise WrongEventLoop if gevent has replaced modules that `what` needs."""
+    """Raise WrongEventLoop if gevent has replaced modules that `what` needs, or if threads are green."""
+    refuse_green_threads()
     if replaced := patched_by_gevent():
         raise WrongEventLoop(
             f"gevent has monkey-patched {', '.join(replaced)}, which {what} needs unpatched",
@@ -165,6 +166,7 @@ class LoopThread:
     _forks: ClassVar[dict[int, SimpleQueue[None]]] = {}  # for which the loop is parked, by forking thread
 
     def __init__(self, *, is_for_handlers: bool = False) -> None:
+        refuse_green_threads()
         self._generation = forking.generation()
         # Not Thread.is_alive(): if a signal interrupts that call, a live thread appears to have ended.
         self._has_ended = False
@@ -330,6 +332,7 @@ class LoopThread:
             raise ClientClosed("the client's event loop has stopped; create a new client")
         if sys.is_finalizing():
             raise ClientClosed("the interpreter is shutting down; close clients before the program exits")
+        refuse_green_threads()  # the program may have patched them since
         if threading.get_ident() == self._ident:
             raise RuntimeError("the synchronous client was called from its own event loop: use AsyncClient")
 

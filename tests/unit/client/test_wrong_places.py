@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import _thread
 import asyncio
 import gc
 import subprocess
 import sys
 import threading
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -95,6 +97,35 @@ for refused in (
 """
     command = [sys.executable, "-c", program, addresses(distant)[0], tmp_path / "log"]
     subprocess.run(command, check=True, timeout=30 * UNIT_S)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "before", ["", "quorumlog.Client(servers).list_topics()"], ids=["first", "after a call"]
+)
+def test_eventlet_is_refused(distant: FakeCluster, tmp_path, before: str) -> None:
+    program = f"""
+import sys, quorumlog
+servers, path = sys.argv[1:]
+{before}
+import eventlet; eventlet.monkey_patch()
+import asyncio, pytest
+for refused in (
+    lambda: quorumlog.Client(servers).list_topics(),
+    lambda: asyncio.run(quorumlog.AsyncClient(servers).connect()),
+    lambda: quorumlog.open(path),
+):
+    pytest.raises(quorumlog.WrongEventLoop, refused)
+"""
+    command = [sys.executable, "-c", program, addresses(distant)[0], tmp_path / "log"]
+    subprocess.run(command, check=True, timeout=30 * UNIT_S)
+
+
+def test_real_threads_that_a_debugger_has_wrapped_are_accepted(distant: FakeCluster, monkeypatch) -> None:
+    start = _thread.start_new_thread
+    monkeypatch.setattr(_thread, "start_new_thread", partial(start))
+    with Client(addresses(distant)) as client:
+        assert client.list_topics()
 
 
 def test_after_the_interpreter_began_to_end_it_says_so(distant: FakeCluster) -> None:
