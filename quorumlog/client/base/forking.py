@@ -17,6 +17,7 @@ before any public method, so it looks for a fork, too.
 
 from __future__ import annotations
 
+import atexit
 import ctypes
 import gc
 import mmap
@@ -144,6 +145,37 @@ def wait_for_discovery() -> None:
     for reference in _owners.copy():
         while (owner := reference()) is not None and owner.is_finding_nodes and time.monotonic() < until_s:
             time.sleep(_POLL_S)
+
+
+def around_forks(before: Callable[[], None], after: Callable[[], None]) -> None:
+    """Have the parent call two functions around each fork. A fork may call each of them twice.
+
+    The master of uWSGI forks without Python's hooks. If another thread holds the GIL at that moment, the
+    worker hangs before it runs any Python. So that process also gets hooks in glibc. No other process does:
+    such hooks can deadlock if several threads fork at once.
+    """
+    if not hasattr(os, "register_at_fork"):
+        return
+    os.register_at_fork(before=before, after_in_parent=after)
+    worker_id = getattr(sys.modules.get("uwsgi"), "worker_id", None)
+    if worker_id is None or worker_id() != 0:
+        return
+    libc = ctypes.CDLL(None)
+    if not hasattr(libc, "__register_atfork"):  # not pthread_atfork(), whose hooks cannot be removed
+        return
+    master = os.getpid()
+
+    def in_master(hook: Callable[[], None]) -> None:
+        if os.getpid() == master:  # a child must not remove the hooks while glibc runs them
+            hook()
+
+    hooks = [ctypes.CFUNCTYPE(None)(partial(in_master, each)) for each in (before, after)]
+    leak(hooks)
+    handle = ctypes.c_void_p(id(hooks))
+    libc.__register_atfork(*hooks, None, handle)
+    remove = partial(libc.__cxa_finalize, handle)
+    reset_in_children(remove)
+    atexit.register(remove)  # uWSGI may fork after the interpreter has ended
 
 
 def _compare_process() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import operator
 import os
 import sys
 import threading
@@ -381,16 +382,16 @@ class LoopThread:
         """Hold the loop during a fork. The child would inherit its locks, such as that of a lazy import."""
         forking.notice_fork()
         thread = cls._shared.get(len(cls._shared) - 1)
-        if thread is None or not thread.may_block:
+        if thread is None or not thread.may_block or threading.get_ident() in cls._forks:
             return
         forking.wait_for_discovery()
         parked, forked = SimpleQueue[None](), SimpleQueue[None]()
         cls._forks[threading.get_ident()] = forked
 
         def park() -> None:
-            parked.put(None)
+            steps = partial(parked.put, None), partial(forked.get, timeout=_PARKED_S)
             with suppress(Empty):
-                forked.get(timeout=_PARKED_S)
+                list(map(operator.call, steps))  # in C, so that it cannot need the GIL again between them
 
         thread.call_soon(park)
         with suppress(Empty):
@@ -457,5 +458,4 @@ class NextThread:
 
 
 forking.reset_in_children(LoopThread._forget_parent)
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=LoopThread._park, after_in_parent=LoopThread._unpark)
+forking.around_forks(LoopThread._park, LoopThread._unpark)

@@ -7,6 +7,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from http.client import HTTPConnection
+from pathlib import Path
 
 import pytest
 
@@ -24,6 +25,12 @@ client = Client(servers, tls=tls)
 producer = client.producer(value_serializer=lambda text: text.encode(), on_delivery=lambda *_: None)
 queue, async_producer = client.queue(topic, group="g"), AsyncClient(servers, tls=tls).producer()
 client.describe_topic(topic)
+if kind == "uwsgi":
+    os.register_at_fork(after_in_child=os.abort)  # it is here because it skips the hooks
+    def keep_busy():  # a worker that is forked while the loop holds the GIL would hang
+        sum(range(100_000))
+        client._thread.call_soon(keep_busy)
+    keep_busy()
 
 def wsgi(environ, respond):
     assert asyncio._get_running_loop() is None, "Django would refuse to use its database"
@@ -55,6 +62,7 @@ if __name__ == "__main__":
             [pool.apply(write, [line.strip()]) for line in sys.stdin]
 """
 GUNICORN = "gunicorn --bind 127.0.0.1:{port} --workers 2 --timeout 120 --max-requests 8 --no-control-socket"
+UWSGI = "uwsgi --master --processes 2 --enable-threads --http-socket 127.0.0.1:{port}"
 SERVERS = {
     "sync": f"{GUNICORN} --preload app:wsgi",
     "gthread": f"{GUNICORN} --preload --threads 4 app:wsgi",
@@ -62,6 +70,7 @@ SERVERS = {
     "gevent without preload": f"{GUNICORN} --worker-class gevent app:wsgi",
     "uvicorn under gunicorn": f"{GUNICORN} --preload --worker-class uvicorn.workers.UvicornWorker app:asgi",
     "uvicorn": "uvicorn --port {port} --workers 2 --timeout-worker-healthcheck 120 --lifespan off app:asgi",
+    "uwsgi": f"{UWSGI} --max-requests 8 --min-worker-lifetime 0 --module app:wsgi",
     "celery": "celery --app app worker --concurrency 2",
     "multiprocessing": "",
 }
@@ -87,6 +96,8 @@ def run_through_failover(cluster, directory, kind, **variables):
 
     def start(command):
         arguments = [sys.executable, "-m", *command.format(port=port).split()]
+        if kind == "uwsgi":  # an extension module, which -m cannot run
+            arguments[:3] = [Path(sys.executable).with_name("uwsgi")]
         options = {"env": os.environ | variables, "stdin": subprocess.PIPE, "start_new_session": True}
         running.append(subprocess.Popen(arguments, cwd=directory, bufsize=0, **options))
 
@@ -118,9 +129,15 @@ def run_through_failover(cluster, directory, kind, **variables):
 
 
 @pytest.mark.sample(3)
-@pytest.mark.parametrize("kind", SERVERS)
+@pytest.mark.parametrize("kind", [kind for kind in SERVERS if kind != "uwsgi"])
 def test_workers_write_through_a_failover(quorumlog_cluster, tmp_path, kind, capfd):
     run_through_failover(quorumlog_cluster, tmp_path, kind)
+    assert "Traceback" not in capfd.readouterr().err
+
+
+@pytest.mark.slow
+def test_workers_that_were_forked_in_c_write_through_a_failover(quorumlog_cluster, tmp_path, capfd):
+    run_through_failover(quorumlog_cluster, tmp_path, "uwsgi")
     assert "Traceback" not in capfd.readouterr().err
 
 
