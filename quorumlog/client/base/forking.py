@@ -24,7 +24,6 @@ import mmap
 import os
 import sys
 import threading
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache, partial
@@ -33,17 +32,7 @@ from weakref import WeakSet, ref
 
 from quorumlog.client.base.errors import ForkedClient
 
-_DISCOVERY_S: Final = 1.0
-_POLL_S: Final = 0.002
 _MADV_WIPEONFORK: Final = 18  # since Linux 4.14; the mmap module lacks the name
-
-
-class Owner(Protocol):
-    """A connection, which holds gRPC channels and calls. It is in a cycle, so only the collector frees it."""
-
-    @property
-    def is_finding_nodes(self) -> bool:
-        """Whether another thread is about to learn the cluster's nodes."""
 
 
 class Renewable(Protocol):
@@ -73,7 +62,7 @@ _resets: list[Callable[[], object]] = []
 _generation = 0  # forks between the first process and this one
 _is_grpc_used = False  # this process has opened a channel
 _is_grpc_inherited = False  # an ancestor process has opened one
-_owners: set[ref[Owner]] = set()  # not a WeakSet, whose iteration is not thread-safe
+_owners: set[ref[object]] = set()  # not a WeakSet, whose iteration is not thread-safe
 _renewables: WeakSet[Renewable] = WeakSet()
 
 
@@ -101,8 +90,8 @@ def check_made_here(made_in: int, what: str) -> None:
         raise ForkedClient(f"the {what} was created before this process was forked", hint=hint)
 
 
-def keep_in_children(owner: Owner) -> None:
-    """Prevent forked children from destroying a connection."""
+def keep_in_children(owner: object) -> None:
+    """Keep forked children from destroying a connection. It must be in a reference cycle."""
     _owners.add(ref(owner, _owners.discard))
 
 
@@ -137,14 +126,6 @@ def use_grpc() -> None:
     if not _is_grpc_used:
         gc.callbacks.append(partial(getattr, _CollectorPhases()))
     _is_grpc_used = True
-
-
-def wait_for_discovery() -> None:
-    """Let the child inherit all nodes, since its bootstrap servers may be gone when it first needs one."""
-    until_s = time.monotonic() + _DISCOVERY_S
-    for reference in _owners.copy():
-        while (owner := reference()) is not None and owner.is_finding_nodes and time.monotonic() < until_s:
-            time.sleep(_POLL_S)
 
 
 def around_forks(before: Callable[[], None], after: Callable[[], None]) -> None:

@@ -384,7 +384,6 @@ class LoopThread:
         thread = cls._shared.get(len(cls._shared) - 1)
         if thread is None or not thread.may_block or threading.get_ident() in cls._forks:
             return
-        forking.wait_for_discovery()
         parked, forked = SimpleQueue[None](), SimpleQueue[None]()
         cls._forks[threading.get_ident()] = forked
 
