@@ -91,7 +91,7 @@ class ProxyAwareTransport(GrpcTransport):
         finally:
             flushing.cancel()
         # Writes and group members have timeouts of their own, but a reader would wait forever.
-        if node_id and stream.stake is Stake.READ and (owner := self._owner()) is not None:
+        if node_id and stream.stake in (Stake.READ, Stake.PINNED) and (owner := self._owner()) is not None:
             self._upstreams.setdefault(node_id, _Upstream(owner, node_id)).add(stream)
 
     async def _flush(self) -> None:
