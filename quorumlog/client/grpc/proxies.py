@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
@@ -86,13 +87,14 @@ class ProxyAwareTransport(GrpcTransport):
 
     async def _await_headers(self, stream: GrpcStream) -> None:
         flushing = self._tasks.start(self._flush())
+        rpc = stream.rpc
         try:
-            node_id = (await stream.rpc.initial_metadata()).get(NODE)
+            node_id = (await rpc.initial_metadata()).get(NODE)
         finally:
             flushing.cancel()
         # Writes and group members have timeouts of their own, but a reader would wait forever.
         if node_id and stream.stake in (Stake.READ, Stake.PINNED) and (owner := self._owner()) is not None:
-            self._upstreams.setdefault(node_id, _Upstream(owner, node_id)).add(stream)
+            self._upstreams.setdefault(node_id, _Upstream(owner, node_id)).add(rpc)
 
     async def _flush(self) -> None:
         """With TLS, nginx holds a stream's headers back until it has something else to send."""
@@ -105,10 +107,10 @@ class ProxyAwareTransport(GrpcTransport):
 class _Upstream(Watched):
     """The readers of one node behind the proxy. Only its peers can ping it, so that is done rarely."""
 
-    def add(self, stream: GrpcStream) -> None:
-        reading = GrpcRequest(stream.rpc, Stake.IDLE)
+    def add(self, rpc: Any) -> None:
+        reading = GrpcRequest(weakref.proxy(rpc), Stake.IDLE)
         self.watch(reading)
-        stream.rpc.add_done_callback(lambda _: self.unwatch(reading))
+        rpc.add_done_callback(lambda _: self.unwatch(reading))
 
     def ping(self) -> None:
         self._tasks.start(self._ask_peers())

@@ -1,4 +1,8 @@
-"""One gRPC connection to a node, and its calls and streams."""
+"""One gRPC connection to a node, and its calls and streams.
+
+A closed channel keeps its socket, and even keeps dialling, as long as one of its call objects exists. Errors
+live in reference cycles until the next garbage collection, so no traceback may lead to such an object.
+"""
 
 from __future__ import annotations
 
@@ -67,11 +71,7 @@ class GrpcTransport(Transport):
 
     async def call_unwatched(self, request: Message, timeout_s: float) -> Response:
         """Make a handshake or a ping. Raises QuorumlogError."""
-        call = self._begin(Target(self.address), request, timeout_s)
-        response = await self._response(call)
-        # An HTTP proxy adds one of these headers, and no node does.
-        self.is_proxied = any(name in ("server", "date") for name, _ in await call.rpc.initial_metadata())
-        return response
+        return await self._response(self._begin(Target(self.address), request, timeout_s))
 
     def open_call(self, target: Target, method: Method, request: bytes | None) -> GrpcStream:
         """Open a stream that is one gRPC call. Raises Unavailable."""
@@ -100,7 +100,7 @@ class GrpcTransport(Transport):
 
     def failure(self, error: grpc.aio.AioRpcError) -> QuorumlogError:
         """Convert the status of a call or stream."""
-        failure = from_rpc(error, self.address)
+        failure = from_rpc(error.with_traceback(None), self.address)
         self.heard += failure.answered
         return failure
 
@@ -128,14 +128,21 @@ class GrpcTransport(Transport):
     async def _response(self, call: GrpcRequest) -> Response:
         try:
             message = await call.rpc
+            if not self.heard:  # an HTTP proxy adds one of these headers, and no node does
+                self.is_proxied = any(
+                    key in ("server", "date") for key, _ in await call.rpc.initial_metadata()
+                )
+            self.heard += 1
+            return Response(message, leader_of(await call.rpc.trailing_metadata()))
         except grpc.aio.AioRpcError as error:
             raise self.failure(error) from error
-        except asyncio.CancelledError:
+        except asyncio.CancelledError as cancelled:
+            cancelled.__traceback__ = None
             if being_cancelled():
                 raise
             raise call.why or lost(self.address, "the call was cancelled") from None
-        self.heard += 1
-        return Response(message, leader_of(await call.rpc.trailing_metadata()))
+        finally:
+            call.rpc = _Released()
 
     def _metadata(self, target: Target) -> tuple[tuple[str, str | bytes], ...]:
         return (_NO_FORWARD, *self._channels.metadata) if target.no_forward else self._channels.metadata
@@ -147,6 +154,18 @@ class GrpcTransport(Transport):
     def _disconnect(self) -> None:
         self._closing = spawn(self._channel.close())
         self._closing.add_done_callback(lambda _: self.disconnected.set_result(None))
+
+
+class _Released:
+    """Replaces a call object that is no longer needed, and behaves like a cancelled one."""
+
+    def cancel(self) -> None:
+        pass
+
+    async def read(self) -> None:
+        raise asyncio.CancelledError
+
+    code = initial_metadata = read
 
 
 class GrpcRequest:
@@ -199,7 +218,8 @@ class GrpcStream(TransportStream):
             if _cancellations() > cancellations:  # gRPC swallows one that comes while a stream fails to open
                 raise asyncio.CancelledError from None
             raise self._transport.refused(self._transport.failure(error)) from error
-        except asyncio.CancelledError:
+        except asyncio.CancelledError as cancelled:
+            cancelled.__traceback__ = None
             if being_cancelled():
                 raise
             raise self._why or lost(self._transport.address, "the stream was cancelled") from None
@@ -223,6 +243,8 @@ class GrpcStream(TransportStream):
         return self._is_open
 
     async def _write(self, request: bytes) -> bool:
+        if self._why is not None:
+            return False
         self._note_request()
         writing = self.rpc.write(request)
         if not self._has_written:  # gRPC never ends a write whose stream is cancelled while it connects
@@ -242,6 +264,7 @@ class GrpcStream(TransportStream):
     def abort(self, why: QuorumlogError) -> None:
         self._why = self._why or why
         self.rpc.cancel()
+        self.rpc = _Released()
 
 
 def _cancellations() -> int:

@@ -61,7 +61,7 @@ class NetworkLink(Link):
             with suppress(errors.Unauthenticated):  # a new connection may have a renewed certificate
                 return await self._call(transport, target, request, deadline)
         earlier = pool.dial
-        heard = earlier.heard if earlier is not None and not earlier.ended_s else 0
+        heard = earlier.heard if earlier is not None and not earlier.has_ended else 0
         try:
             async with asyncio.timeout(deadline.left_s):
                 transport = await self._connect(pool, target, is_bulk=is_bulk)

@@ -18,6 +18,7 @@ from typing import Final
 
 from quorumlog.client.base import causes, errors
 from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.retries import Backoff
 from quorumlog.client.connection.dialling import DIAL_S
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Response, lost
@@ -37,7 +38,7 @@ OWN_STATUS: Final = service_pb2.StatusRequest(local=True)
 
 _HANDSHAKE_S: Final = 30.0  # outlasts a slow name server. Requests stop waiting for a silent node sooner
 _PEERS_MS: Final = 300  # a third node that is down must not make a ping late
-_REDIAL_S: Final = 0.1  # until then, requests get the error of the last dial
+_REDIAL: Final = Backoff(first_s=0.1, most_s=1.0, factor=1.5)  # meanwhile requests get the last dial's error
 _WIRE_AGAIN_S = 5.0  # between attempts to replace gRPC
 _FIRST_WIRE_S = 0.2  # how long requests wait for a fast wire, which a firewall may block
 _PROVEN_WIRE_S: Final = 1.0  # the same once one has worked
@@ -51,7 +52,7 @@ class Dial(Watched):
     candidate: GrpcTransport | None = None
     status: Response | None = None  # from the handshake
     error: QuorumlogError | None = None
-    ended_s = 0.0
+    has_ended = False
 
     async def wait(self, stake: Stake) -> None:
         """Return when there is a new connection. Raises QuorumlogError."""
@@ -68,7 +69,7 @@ class Dial(Watched):
     def end(self, error: QuorumlogError | None) -> None:
         """Wake the requests."""
         self.error = error
-        self.ended_s = time.monotonic()
+        self.has_ended = True
         if error is not None:
             self.close(error)
         for pending in self._requests:
@@ -93,6 +94,8 @@ class Pool:
         self.tasks = dialler.tasks
         self.dial: Dial | None = None  # the last one
         self._dialler = dialler
+        self._failures = 0  # dials in a row that reached no node
+        self._redial_s = 0.0
         self._wire: ClientConnection | None = None
         self._channels: list[GrpcTransport] = []
         self._upgrade: asyncio.Task[None] | None = None  # dials the fast wire
@@ -151,11 +154,8 @@ class Pool:
 
     def _current_dial(self) -> Dial:
         self._dialler.check_open()
-        last = self.dial
-        if last is not None and not last.ended_s:
-            return last
-        if last is not None and last.error is not None and time.monotonic() < last.ended_s + _REDIAL_S:
-            return last
+        if self.dial is not None and (not self.dial.has_ended or time.monotonic() < self._redial_s):
+            return self.dial
         dial = self.dial = Dial(self, self._dialler.book.member_at(self.target.address))
         dial.task = self.tasks.start(self._dial(dial))
         began_s = time.monotonic()
@@ -171,9 +171,12 @@ class Pool:
         elif dial.candidate is not None:
             self._channels.append(dial.candidate)
         if failure is None or self.has_wire:
+            self._failures = 0
             dial.end(None)
         elif isinstance(failure, QuorumlogError):
             failure.silent = time.monotonic() - began_s > SILENCE_S
+            self._failures = self._failures + 1 if dial.status is None else 1
+            self._redial_s = began_s + _REDIAL.pause_s(self._failures, self._dialler.book.random)
             dial.end(failure)
         else:
             dial.end(errors.background_failure("the connection attempt", failure))
