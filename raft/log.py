@@ -132,18 +132,23 @@ class RaftLog:
         self.commit_index = self.applied_index = base - 1
         self._callbacks = {index: each for index, each in self._callbacks.items() if index >= base}
 
-    def find_members(self, base: int, state: bytes) -> None:
-        """Load the snapshot's membership, then all membership entries from `base` on, committed or not."""
+    def read_memberships(self, base: int) -> dict[int, bytes]:
+        """Return all membership entries from `base` on, committed or not, by index. Raises Corrupt."""
+        indexes = self.log.indexes_of_kind(base, layout.KIND_MEMBERSHIP)
+        return {index: bytes(self.log.read(index).payload()) for index in indexes}
+
+    def load_members(self, base: int, state: bytes, memberships: dict[int, bytes]) -> None:
+        """Load the snapshot's membership, then the membership entries after it."""
         self.members.restore(base, state)
-        for index in self.log.indexes_of_kind(base, layout.KIND_MEMBERSHIP):
-            self.members.appended(index, bytes(self.log.read(index).payload()))
+        for index, payload in memberships.items():
+            self.members.appended(index, payload)
 
     def reset(self, base: int, membership: bytes) -> None:
         """Reset the indexes, the cache and the membership to a snapshot of the entries before `base`."""
         self._recent.clear()
         self._follow_log()
         self.start_at(base)
-        self.find_members(base, membership)
+        self.load_members(base, membership, self.read_memberships(base))
 
     @property
     def first_index(self) -> int:

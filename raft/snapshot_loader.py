@@ -7,6 +7,8 @@ has lost all its snapshots still starts, and until it has one again:
 - It follows the leader's term, but appends no entries. If no peer has those files any more, the leader sends
   a newer snapshot.
 - It neither votes nor campaigns, because it does not know the current membership.
+
+A snapshot also counts as lost while corruption in a later sealed segment may hide a change of the membership.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from quorumlog.raft.base.machine import Machine
 from quorumlog.raft.log import RaftLog
 from quorumlog.storage.errors import Corrupt, SnapshotLost
 from quorumlog.storage.format import KIND_MEMBERSHIP
+from quorumlog.storage.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 
@@ -38,13 +41,14 @@ class SnapshotLoader:
         self._log = raft_log.log
         self._members = raft_log.members
         self._machine = machine
-        self._lost: SnapshotLost | None = None  # set if the last search found none
+        self._lost: Corrupt | None = None  # set if the last search found none
+        self._memberships: dict[int, bytes] = {}  # after the snapshot that it found
         self.is_lost = False
 
     def restore(self) -> None:
         """Restore the state machine from the newest snapshot.
 
-        If all snapshots are lost, the node starts and waits for a peer's. A lone node raises SnapshotLost.
+        If all snapshots are lost, the node starts and waits for a peer's. A lone node raises Corrupt.
         """
         found = self.find()
         if found is None:
@@ -52,15 +56,19 @@ class SnapshotLoader:
             return
         self.base, state = found
         self._machine.restore(self.base, state)
-        self._raft_log.find_members(self.base, self._machine.membership)
+        self._raft_log.load_members(self.base, self._machine.membership, self._memberships)
 
     def find(self) -> tuple[int, bytes | None] | None:
         """Return the index after the newest snapshot, and that snapshot; None if all snapshots are lost."""
         try:
-            return self._log.load_snapshot()
-        except SnapshotLost as lost:
+            base, state = self._log.load_snapshot()
+            self._memberships = self._raft_log.read_memberships(base)
+        except Corrupt as lost:
+            if not isinstance(lost, SnapshotLost) and SealedFile.named(lost.file) not in self._log.quarantined:
+                raise  # no peer repairs this
             self._lost, self.is_lost = lost, True
             return None
+        return base, state
 
     def begin_at(self, base: int) -> None:
         """Record that the state machine now starts from a snapshot of the entries before `base`."""
@@ -73,6 +81,8 @@ class SnapshotLoader:
         assert self._lost is not None
         self._find_members()
         peers = sorted(set(self._members.addresses) - {self._node_id})
+        if not peers and not isinstance(self._lost, SnapshotLost):
+            raise self._lost
         if not peers:
             lost = self._lost
             reason = (

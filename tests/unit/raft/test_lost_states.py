@@ -13,6 +13,7 @@ from quorumlog.raft.base.status import Role
 from quorumlog.raft.maintenance.segment_server import ServedFile
 from quorumlog.raft.replica import Replica
 from quorumlog.storage.errors import SnapshotLost
+from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.log import LogOptions
 from quorumlog.storage.quarantine import SealedFile
 from tests.explore.simulation.node import GROUP
@@ -332,3 +333,41 @@ def test_a_membership_in_the_log_names_the_peers_that_have_the_snapshot():
     assert up(node).lacks_snapshot
     assert up(node).members.current.voters == {node.name, leader.name}
     cluster.run_until(lambda: takes_part(node))
+
+
+def corrupt_before_replay(node, position):
+    """Corrupt the last sealed segment, and lose the snapshot after it, as after an earlier kill."""
+    *_, sealed, active = up(node).log.bases
+    node.kill()
+    node.disk.lose([path for path in files(node, ".state") if int(path.stem) == active])
+    node.disk.flip(next(path for path in files(node, ".log") if int(path.stem) == sealed), position, 0)
+    node.is_damaged = True
+
+
+def with_sealed_segments(count):
+    cluster = Cluster(count, seed=1, options=OPTIONS)
+    cluster.start()
+    write(cluster, lambda: all(len(up(node).log.bases) > 1 for node in cluster.nodes.values()))
+    cluster.run_until(cluster.converged)
+    return cluster
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("new_cluster", [shortened, with_sealed_segments])
+@pytest.mark.parametrize("position", [75, SEGMENT_HEADER_BYTES + 1], ids=["segment header", "entry header"])
+def test_a_node_that_cannot_search_a_segment_for_memberships_waits_for_its_repair(new_cluster, position):
+    cluster = new_cluster(3)
+    node = follower(cluster)
+    last = up(node).log.last_index
+    corrupt_before_replay(node, position)
+    cluster.intercept = lambda sender, receiver, message: message.HasField("segment_chunk")
+    assert node.start()
+    cluster.run(30)
+    assert up(node).handshake.why_not_voting()
+    assert up(node).log.last_index == last
+    cluster.intercept = lambda sender, receiver, message: False
+    cluster.run_until(lambda: takes_part(node), 120)
+    outcomes = cluster.propose(cluster.await_leader())
+    cluster.run_until(lambda: bool(outcomes) and cluster.converged())
+    assert up(node).handshake.why_not_voting() is None
+    cluster.check()
