@@ -509,7 +509,12 @@ def _http(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
 
 
 def _encryption(evidence: Evidence) -> Iterator[Check]:
-    if evidence.speaks_tls:
+    # A node without a clock is too old to report its certificate.
+    is_plain = any(node.clock_ms and not node.certificate_expires_ms for node in evidence.nodes)
+    if evidence.speaks_tls and is_plain:
+        found = "TLS ends at a proxy: the nodes use plaintext, and authenticate nobody"
+        yield Check("encryption", "", "warning", found, "restrict who can reach the proxy and the nodes")
+    elif evidence.speaks_tls:
         yield Check("encryption", "", "ok", "mutual TLS")
     elif all(_is_local(evidence, node) for node in evidence.nodes):
         yield Check("encryption", "", "ok", "no TLS, but all nodes are on this machine")

@@ -242,6 +242,7 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
         ),
         (with_n2(clock_ms=0), "disk", "n2", "unknown", "version is too old", ""),
         (with_n2(open_files=1000), "descriptors", "n2", "warning", "1,000 of 1,024", "limit"),
+        (with_n2(certificate_expires_ms=0), "encryption", "", "warning", "proxy", "restrict"),
         (with_n2(version="0.9"), "versions", "", "warning", "n2 0.9", "one by one"),
         (replace(WELL, version="2.0"), "versions", "", "warning", "CLI 2.0", "one by one"),
         (
