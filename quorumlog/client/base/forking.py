@@ -32,6 +32,7 @@ from weakref import WeakSet, ref
 
 from quorumlog.client.base.errors import ForkedClient
 
+USE_FAST_WIRE: Final = "use the fast wire (`wire.listen` on the nodes, a route to it, and fast_wire=True)"
 _MADV_WIPEONFORK: Final = 18  # since Linux 4.14; the mmap module lacks the name
 
 
@@ -121,7 +122,7 @@ def use_grpc() -> None:
     if _is_grpc_inherited:
         raise ForkedClient(
             "this process was forked from one that had used a client, and gRPC cannot restart after a fork",
-            hint="use the fast wire (`wire.listen` on the nodes), or use no client before the fork",
+            hint=f"{USE_FAST_WIRE}, or use no client before the fork",
         )
     if not _is_grpc_used:
         gc.callbacks.append(partial(getattr, _CollectorPhases()))

@@ -143,11 +143,15 @@ class Discovery:
         The candidates are, in order: its own addresses, its bootstrap address, and a node that forwards.
         """
         book = self._book
-        if not book.answers(advertised):
+        if not book.answers(advertised) and not book.proxies():
             await self.probe(book.externals(), timeout_s)
         own = book.resolve(advertised)
-        if own in book.addresses or book.answers(own) or (await self.probe([own], timeout_s))[0].nodes:
+        if own in book.addresses or book.answers(own):
             return NodeRoute(own)
+        if not book.proxies():
+            if (await self.probe([own], timeout_s))[0].nodes:
+                return NodeRoute(own)
+            await self.probe([each for each in book.avoided() if each != own], timeout_s)  # is it a proxy?
         given = list(zip(book.addresses, await self.probe(book.addresses, timeout_s), strict=True))
         for address, status in given:
             if [node.node_id for node in status.nodes] == [node_id]:

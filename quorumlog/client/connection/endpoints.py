@@ -30,6 +30,17 @@ def parse_servers(servers: str | Iterable[str]) -> list[str]:
     return list(dict.fromkeys(addresses))
 
 
+def pin(shared: str, node_id: str) -> str:
+    """Return the address of one node behind a shared address. A link dials until it reaches that node."""
+    return f"{shared}#{node_id}"
+
+
+def unpin(address: str) -> tuple[str, str]:
+    """Return the address to dial, and the id of the node that must respond, or ""."""
+    dialled, _, node_id = address.partition("#")
+    return dialled, node_id
+
+
 def _with_port(address: str) -> str:
     host, colon, port = address.rpartition(":")
     if address.endswith("]") or not colon:  # "[::1]" or "name"

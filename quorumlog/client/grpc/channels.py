@@ -49,7 +49,7 @@ def can_use_grpc() -> bool:
 
 def use_grpc() -> None:
     """Record that this process uses grpcio. Raises ForkedClient or WrongEventLoop if it cannot."""
-    refuse_gevent("gRPC", "use the fast wire (`wire.listen` on the nodes)")
+    refuse_gevent("gRPC", forking.USE_FAST_WIRE)
     forking.use_grpc()
 
 

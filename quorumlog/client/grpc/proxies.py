@@ -22,10 +22,12 @@ from google.protobuf.message import Message
 from grpc_health.v1.health_pb2 import HealthCheckRequest
 
 from quorumlog.client.base.errors import Attempt, QuorumlogError, RecordTooLarge, TransactionTooLarge
+from quorumlog.client.connection.address_book import SLOTS
 from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.connection.lazy_stream import LazyStream
 from quorumlog.client.connection.link import ProduceStream, Response, transfer_s
 from quorumlog.client.connection.silence import DEAD_S, Stake
-from quorumlog.client.connection.targets import SILENCE_S
+from quorumlog.client.connection.targets import first_answer
 from quorumlog.client.connection.transport import Owner, Watched
 from quorumlog.client.grpc.channels import Channels
 from quorumlog.client.grpc.transport import GrpcRequest, GrpcStream, GrpcTransport
@@ -66,7 +68,11 @@ class ProxyAwareTransport(GrpcTransport):
             self._tasks.start(self._await_headers(stream))
             return stream
 
-        return RenewingStream(self, open_call) if method is Method.PRODUCE_STREAM else open_call()
+        async def open_writable() -> ProduceStream:
+            first = await _first_accepted(open_call)
+            return RenewingStream(self, first, open_call) if method is Method.PRODUCE_STREAM else first
+
+        return LazyStream(self.address, open_writable()) if request is None else open_call()
 
     async def check_size(self, size: int, kind: type[QuorumlogError], timeout_s: float) -> None:
         """Raise `kind` if the proxy refuses requests of `size` bytes."""
@@ -100,8 +106,12 @@ class ProxyAwareTransport(GrpcTransport):
         """With TLS, nginx holds a stream's headers back until it has something else to send."""
         for pause_s in _FLUSH_PAUSES_S:
             await asyncio.sleep(pause_s)
-            with suppress(QuorumlogError):
-                await self.call_unwatched(HealthCheckRequest(), SILENCE_S)
+            self._tasks.start(self._nudge())
+
+    async def _nudge(self) -> None:
+        """Send a health check, and let it run: only its own timeouts make nginx take a node out."""
+        with suppress(QuorumlogError):
+            await self.call_unwatched(HealthCheckRequest(), _PROBE_S)
 
 
 class _Upstream(Watched):
@@ -122,6 +132,24 @@ class _Upstream(Watched):
                 self.heard += 1
 
 
+async def _first_accepted(open_call: Callable[[], GrpcStream]) -> GrpcStream:
+    """Hedge the opening of a stream, because the proxy may choose a frozen node. It may be a refused one."""
+    losers: list[GrpcStream] = []
+
+    async def attempt() -> GrpcStream:
+        losers.append(stream := open_call())
+        await stream.accepted()
+        return stream
+
+    try:
+        winner = await first_answer(lambda: attempt() if len(losers) < SLOTS else None, lambda _: True)
+        losers.remove(winner)
+    finally:
+        for each in losers:
+            each.cancel()
+    return winner
+
+
 def _padded(size: int) -> HealthCheckRequest:
     """Return a health check of `size` bytes. They are in field 2, which it lacks and a node skips."""
     framing = AnyMessage(value=bytes(size)).ByteSize() - size
@@ -135,10 +163,12 @@ class RenewingStream(ProduceStream):
     - Nothing is written after a failure. So if no response is outstanding then, the error is `unsent`.
     """
 
-    def __init__(self, transport: ProxyAwareTransport, open_call: Callable[[], GrpcStream]) -> None:
+    def __init__(
+        self, transport: ProxyAwareTransport, first: GrpcStream, open_call: Callable[[], GrpcStream]
+    ) -> None:
         self._transport = transport
         self._open_call = open_call
-        self._call = open_call()
+        self._call = first
         self._written_bytes = 0  # on this call
         self._written_s = time.monotonic()
         self._outstanding = 0
@@ -226,7 +256,7 @@ class RenewingStream(ProduceStream):
         old = self._call
         try:
             await self._transport.check_size(size, RecordTooLarge, _PROBE_S + transfer_s(size))
-            self._call = self._open_call()
+            self._call = await _first_accepted(self._open_call)
         except QuorumlogError as error:
             self._refusal = error
             return False

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
 from quorumlog.client.base import errors, forking
 from quorumlog.client.connection.address_book import AddressBook
 from quorumlog.client.connection.dialling import DIAL_S, dial, ssl_context
-from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.connection.link import LinkUser, Response
+from quorumlog.client.connection.endpoints import Target, unpin
+from quorumlog.client.connection.link import LinkUser, Response, lost
 from quorumlog.client.connection.tls import Tls, authorization_of
 from quorumlog.client.connection.transport import Owner, Transport
 from quorumlog.client.grpc.channels import Channels, can_use_grpc
@@ -20,8 +20,11 @@ from quorumlog.client.grpc.proxies import ProxyAwareTransport
 from quorumlog.client.grpc.transport import GrpcTransport
 from quorumlog.client.wire.connection import ClientConnection
 from quorumlog.proto import service_pb2
+from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.tasks import Background
 from quorumlog.proto.wire.frames import VERSION
+
+OWN_STATUS: Final = service_pb2.StatusRequest(local=True)
 
 _Transport = TypeVar("_Transport", bound=Transport)
 
@@ -56,12 +59,15 @@ class Dialler:
             each.send_hello()
 
     def identify(self, target: Target, status: Response) -> str:
-        """Learn from a node's own status, and return its id. Raises WrongCluster."""
+        """Learn from a node's own status, and return its id. Raises WrongCluster, ConnectionFailed."""
         if self.user is None:
             self.book.learn_status(status.message)
         else:
             self.user.learn_status(target, status)
-        return next((each.node_id for each in status.message.nodes), "")
+        node_id = next((each.node_id for each in status.message.nodes), "")
+        if unpin(target.address)[1] not in ("", node_id):
+            raise lost(target.address, f"the connection leads to {node_id}", errors.ConnectionFailed)
+        return node_id
 
     async def ask_witness(self, silent: Target, node_id: str, waits: bool) -> str:
         """See LinkUser."""
@@ -98,8 +104,11 @@ class Dialler:
             address = self._port_of(owner.target)
             return await plain_call(address, self._tls, self._channels.metadata, request, timeout_s, shuffles)
         transport = self.open_channel(owner, shuffles=shuffles)
+        deadline = Deadline.after(timeout_s)
         try:
-            return await transport.call(owner.target, request, timeout_s)
+            if unpin(owner.target.address)[1]:
+                self.identify(owner.target, await transport.call(owner.target, OWN_STATUS, timeout_s))
+            return await transport.call(owner.target, request, max(deadline.left_s, 0.001))
         finally:
             transport.retire()
 
@@ -119,7 +128,8 @@ class Dialler:
         await self._channels.flush()
 
     def _port_of(self, target: Target) -> str:
-        return self.book.login_at(target.address) if self._hello.authorization else target.address
+        address, _ = unpin(target.address)
+        return self.book.login_at(address) if self._hello.authorization else address
 
     def _keep(self, transport: _Transport) -> _Transport:
         self._open[transport.disconnected] = transport

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from google.protobuf.message import Message
 from grpc_health.v1 import health_pb2
@@ -13,16 +12,16 @@ from grpc_health.v1 import health_pb2
 from quorumlog.client.base import causes, errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.connection.lazy_stream import LazyStream
 from quorumlog.client.connection.link import Link, LinkUser, ProduceStream, Response, is_large, lost
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.connection.transport import Transport
 from quorumlog.client.grpc.methods import STREAMS
-from quorumlog.client.network.dialler import Dialler
-from quorumlog.client.network.pool import OWN_STATUS, Pool
+from quorumlog.client.network.dialler import OWN_STATUS, Dialler
+from quorumlog.client.network.pool import Pool
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import BY_PATH, Method
-from quorumlog.proto.tasks import spawn
 
 # The least age of a connection that is replaced because its node cannot serve. A new one to a member's own
 # address helps only if the name has moved.
@@ -66,7 +65,8 @@ class NetworkLink(Link):
             async with asyncio.timeout(deadline.left_s):
                 transport = await self._connect(pool, target, is_bulk=is_bulk)
         except TimeoutError:
-            error = lost(target.address, causes.TIMED_OUT, errors.Timeout)
+            obstacle = "" if pool.dial is None else pool.dial.obstacle
+            error = lost(target.address, obstacle or causes.TIMED_OUT, errors.Timeout)
             error.unsent = True
             error.busy = pool.dial is not None and pool.dial.heard > heard
             raise error from None
@@ -149,65 +149,3 @@ class NetworkLink(Link):
             if deadline.is_over or not status.message.leader_id:
                 raise lost(target.address, "the node knows no leader, or has not caught up", errors.NoLeader)
             await asyncio.sleep(_IDENTIFY_POLL_S)
-
-
-class LazyStream(ProduceStream):
-    """A stream that waits for its connection."""
-
-    def __init__(self, address: str, choosing: Coroutine[None, None, ProduceStream]) -> None:
-        self._address = address
-        self._stream: ProduceStream | None = None  # once it is chosen
-        self._choosing: asyncio.Task[ProduceStream] = spawn(choosing)
-
-    async def accepted(self) -> bool:
-        with suppress(QuorumlogError):  # read() raises it
-            return await (await self._chosen()).accepted()
-        return False
-
-    async def read(self) -> Any | None:
-        return await (await self._chosen()).read()
-
-    def offer_to(self, take: Callable[[Any], bool]) -> None:
-        if (chosen := self._ready()) is not None:
-            chosen.offer_to(take)
-
-    def is_superseded(self) -> bool:
-        chosen = self._ready()
-        return chosen is not None and chosen.is_superseded()
-
-    async def write(self, request: bytes) -> bool:
-        with suppress(QuorumlogError):  # read() raises it
-            return await (await self._chosen()).write(request)
-        return False
-
-    @property
-    def is_free(self) -> bool:
-        chosen = self._ready()
-        return chosen is not None and chosen.is_free
-
-    def put(self, request: bytes) -> None:
-        self._choosing.result().put(request)
-
-    async def feed(self, take: Callable[[Any], None]) -> None:
-        await (await self._chosen()).feed(take)
-
-    def cancel(self) -> None:
-        if (
-            not self._choosing.cancel()
-            and not self._choosing.cancelled()
-            and self._choosing.exception() is None
-        ):
-            self._choosing.result().cancel()
-
-    def _ready(self) -> ProduceStream | None:
-        choosing = self._choosing
-        if self._stream is None and choosing.done() and not choosing.cancelled() and not choosing.exception():
-            self._stream = choosing.result()
-        return self._stream
-
-    async def _chosen(self) -> ProduceStream:
-        if not self._choosing.done():
-            await asyncio.wait([self._choosing])
-        if self._choosing.cancelled():
-            raise lost(self._address, "the stream was cancelled")
-        return self._choosing.result()

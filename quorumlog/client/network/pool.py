@@ -27,14 +27,12 @@ from quorumlog.client.connection.targets import SILENCE_S
 from quorumlog.client.connection.transport import Pending, Transport, Watched, copy_of
 from quorumlog.client.grpc.channels import can_use_grpc, use_grpc
 from quorumlog.client.grpc.transport import GrpcTransport
-from quorumlog.client.network.dialler import Dialler
+from quorumlog.client.network.dialler import OWN_STATUS, Dialler
 from quorumlog.client.wire.connection import ClientConnection
 from quorumlog.proto import service_pb2
 from quorumlog.proto.protocol import STREAMS_PER_CONNECTION
 
 log = logging.getLogger("quorumlog.client")
-
-OWN_STATUS: Final = service_pb2.StatusRequest(local=True)
 
 _HANDSHAKE_S: Final = 30.0  # outlasts a slow name server. Requests stop waiting for a silent node sooner
 _PEERS_MS: Final = 300  # a third node that is down must not make a ping late
@@ -52,6 +50,7 @@ class Dial(Watched):
     candidate: GrpcTransport | None = None
     status: Response | None = None  # from the handshake
     error: QuorumlogError | None = None
+    obstacle = ""  # why it takes long, if that is known
     has_ended = False
 
     async def wait(self, stake: Stake) -> None:
@@ -81,7 +80,7 @@ class Dial(Watched):
             self._tasks.start(self.candidate.probe(self))
 
     def _silence(self, cause: str) -> QuorumlogError:
-        error = lost(self.address, causes.SLOW_CONNECT, errors.ConnectionFailed)
+        error = lost(self.address, self.obstacle or causes.SLOW_CONNECT, errors.ConnectionFailed)
         error.silent = True
         return error
 
@@ -201,6 +200,7 @@ class Pool:
             await asyncio.sleep(delay_s)
             dial.status = await self._dialler.call_once(self, OWN_STATUS, DIAL_S, shuffles=self._shuffles)
             dial.node_id = self._dialler.identify(self.target, dial.status)
+            dial.obstacle = causes.NO_FAST_WIRE
             if (upgrade := self._start_upgrade(dial.node_id)) is not None:
                 await asyncio.wait([upgrade])
             if self.has_wire:

@@ -30,8 +30,8 @@ CONFIGS = {
     "haproxy": PRINTED["haproxy.cfg"],
     "nginx": PRINTED["quorumlog.conf"],
     "defaults": DEFAULTS,
-    "small": DEFAULTS.replace("location", "client_max_body_size 1k; location"),
-    "impatient": DEFAULTS.replace("location", "grpc_read_timeout 1s; location"),
+    "small": DEFAULTS.replace("location", "client_max_body_size 1k; location", 1),
+    "impatient": DEFAULTS.replace("location", "grpc_read_timeout 1s; location", 1),
 }
 TIMEOUT_MS = int(20_000 * UNIT_S)
 NUMBERS = itertools.count()
@@ -248,6 +248,20 @@ def test_a_plain_stub_writes_and_reads(proxies, name):
         assert record.value == b"value"
 
 
+def test_a_named_node_is_reached_through_a_tcp_balancer(proxies, cluster):
+    with proxies["haproxy"].client() as client, client.producer() as producer:
+        producer.send(topic := new_topic(client), b"value")
+    for name in (node.node_id for node in cluster):
+        with proxies["haproxy"].client() as client:
+            (status,) = client.status(node=name, local=True).nodes
+            assert status.node_id == name
+            assert client.check_health("leader", node=name, timeout_ms=TIMEOUT_MS) == (
+                status.role == "leader"
+            )
+            for from_node in (name, "leader"):
+                assert client.consumer(topic, from_node=from_node).getone().value == b"value"
+
+
 def test_the_cli_needs_only_the_ca(proxies, tmp_path, monkeypatch):
     address, tls, _ = proxies["nginx"]
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
@@ -280,6 +294,17 @@ def test_readers_leave_a_frozen_node(proxies, cluster, name, monkeypatch):
         producer.send(topic, b"after")
         for consumer in consumers:
             assert [each.value for each in consumer.getmany(TIMEOUT_MS)] == [b"after"]
+
+
+def test_new_producers_pass_a_frozen_node_without_a_timeout(proxies, cluster):
+    with proxies["defaults"].client(attempt_timeout_ms=10 * TIMEOUT_MS) as client, ExitStack() as stack:
+        topic = new_topic(client)
+        frozen = cluster[cluster.followers()[0]]
+        frozen.pause()
+        stack.callback(frozen.resume)
+        for offset in range(6):
+            with client.producer(delivery_timeout_ms=TIMEOUT_MS) as producer:
+                assert producer.send(topic, b"value").offset == offset
 
 
 def test_a_node_with_tls_refuses_a_client_with_only_the_ca(tmp_path):

@@ -1,8 +1,10 @@
 """A client's connections: handshakes, the cluster's id, names with several nodes, and busy nodes."""
 
 import asyncio
+import gc
 import socket
 
+import grpc.aio
 import pytest
 
 from quorumlog.client import AsyncClient, errors
@@ -129,3 +131,24 @@ async def test_a_replaced_connection_closes_after_its_last_stream(start_node, fa
         await asyncio.wait_for(until(old.disconnected.done), TIMEOUT_S)
     finally:
         await link.close()
+
+
+@pytest.mark.slow
+async def test_errors_keep_no_grpc_call_and_so_no_connection(start_node):
+    def calls():
+        return sum(grpc.aio.Call in type(each).__mro__ for each in gc.get_objects())
+
+    node = await start_node()
+    link, target = NetworkLink("test"), Target(node.address)
+    gc.collect()
+    before = calls()
+    stream = link.open_produce(target)
+    assert await stream.accepted()
+    await node.stop()
+    failures = await asyncio.gather(
+        stream.read(), link.call(target, service_pb2.ListTopicsRequest(), TIMEOUT_S), return_exceptions=True
+    )
+    stream.cancel()
+    await link.close()
+    assert all(isinstance(each, errors.Unavailable) for each in failures)
+    assert calls() <= before
