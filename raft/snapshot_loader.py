@@ -64,7 +64,10 @@ class SnapshotLoader:
             base, state = self._log.load_snapshot()
             self._memberships = self._raft_log.read_memberships(base)
         except Corrupt as lost:
-            if not isinstance(lost, SnapshotLost) and SealedFile.named(lost.file) not in self._log.quarantined:
+            if (
+                not isinstance(lost, SnapshotLost)
+                and SealedFile.named(lost.file) not in self._log.quarantined
+            ):
                 raise  # no peer repairs this
             self._lost, self.is_lost = lost, True
             return None
