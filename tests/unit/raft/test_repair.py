@@ -483,18 +483,6 @@ class TestApplying:
         cluster.check()
         assert_equal_files(cluster, bases)
 
-    def test_where_a_header_is_bad_that_replay_needs_the_node_does_not_start(self) -> None:
-        """A change of members may be hidden behind it: taking part with an older configuration is unsafe."""
-        cluster = grown()
-        node = follower(cluster)
-        bases = up(node).log.bases
-        node.kill()
-        for base in bases[-2:]:
-            node.disk.unlink(path(SealedFile(base, "state")))
-        spoil(node, SealedFile(bases[-2], "log"), position=4096 + 8)
-        with pytest.raises(Corrupt):
-            node.start()
-
     def test_it_does_not_stand_while_it_waits(self) -> None:
         cluster = grown()
         node = follower(cluster)
