@@ -21,6 +21,7 @@ from quorumlog.node.service.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import NODE
+from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
 
 LEADER: Final = "x-leader"
@@ -173,6 +174,15 @@ class GrpcCall:
     async def _flush(self) -> None:
         if self._writing is not None:
             await self._writing
+
+    async def read_request(self) -> bytes:
+        """Return the request of a method that takes exactly one. Raises Refusal, CallerGone."""
+        request = await self._read()
+        if request is None:
+            raise Refusal(Reason.BAD_REQUEST, "expected a request")
+        if self._access is not None:
+            self._access.check_method()  # the caller may have lost its permissions before it sent the request
+        return request
 
     async def read(self) -> bytes | None:
         message = await self._read()

@@ -10,7 +10,7 @@ import socket
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
 import grpc
@@ -19,15 +19,14 @@ from quorumlog.node.config.node_config import Config, Endpoint
 from quorumlog.node.config.parse import Address
 from quorumlog.node.grpc.auth import AuthInterceptor
 from quorumlog.node.grpc.call import Context, GrpcCall
+from quorumlog.node.grpc.handlers import Handlers
 from quorumlog.node.grpc.health import Health
 from quorumlog.node.observe.host import open_descriptors
 from quorumlog.node.peers.channels import MESSAGE_BYTES_MAX
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.external import ExternalView
-from quorumlog.node.service.refusal_table import drop_frames
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.runner import CallRunner
-from quorumlog.proto.methods import Method, Streaming
 from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.supervisor import Kept
 
@@ -219,7 +218,11 @@ class GrpcListener:
 
     def add_to(self, port: ClientPort, view: ExternalView | None = None) -> None:
         """Register the node's RPC handlers with the gRPC server of this port."""
-        port.server.add_generic_rpc_handlers([_Handlers(self._runner, self.budget, view)])
+
+        def new_call(context: Context) -> GrpcCall:
+            return GrpcCall(context, self.budget, self._runner, view)
+
+        port.server.add_generic_rpc_handlers([Handlers(self._runner, view, new_call)])
         self.health.add_to(port.server)
 
     async def start(self) -> None:
@@ -240,37 +243,3 @@ class GrpcListener:
         await asyncio.gather(*(server.stop(grace_s) for server in self._servers))
         if self._sweeping is not None:
             self._sweeping.cancel()
-
-
-class _Handlers(grpc.GenericRpcHandler):
-    """Maps method paths to handlers, which take and return bytes.
-
-    The services parse requests, not gRPC. That way a malformed request gets INVALID_ARGUMENT with a reason
-    instead of INTERNAL, and a follower forwards a request without parsing it.
-    """
-
-    def __init__(self, runner: CallRunner, budget: ResponseBudget, view: ExternalView | None) -> None:
-        self._handlers = {method.value: _handler(method, runner, budget, view) for method in Method}
-
-    def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
-        return self._handlers.get(handler_call_details.method)
-
-
-def _handler(method: Method, runner: CallRunner, budget: ResponseBudget, view: ExternalView | None) -> Any:
-    reads_requests = method.streaming is Streaming.BOTH
-
-    async def handle(request: bytes, context: Context) -> bytes | None:
-        call = GrpcCall(context, budget, runner, view)
-        try:
-            return await runner.run(method, b"" if reads_requests else request, call, view)
-        except grpc.aio.AbortError as abort:
-            # gRPC keeps this exception in the context, so its frames are in a cycle with the request.
-            drop_frames(abort)
-            del request
-            raise
-
-    if reads_requests:
-        return grpc.stream_stream_rpc_method_handler(handle)
-    if method.is_stream:
-        return grpc.unary_stream_rpc_method_handler(handle)
-    return grpc.unary_unary_rpc_method_handler(handle)

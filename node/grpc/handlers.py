@@ -1,0 +1,61 @@
+"""The gRPC handlers of the node's methods."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeAlias
+
+import grpc
+
+from quorumlog.node.grpc.call import Context, GrpcCall
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.service.external import ExternalView
+from quorumlog.node.service.refusal_table import drop_frames
+from quorumlog.node.service.runner import CallRunner
+from quorumlog.proto.methods import Method, Streaming
+
+NewCall: TypeAlias = Callable[[Context], GrpcCall]
+
+
+class Handlers(grpc.GenericRpcHandler):
+    """Maps method paths to handlers, which take and return bytes.
+
+    The services parse requests, not gRPC. That way a malformed request gets INVALID_ARGUMENT with a reason
+    instead of INTERNAL, and a follower forwards a request without parsing it.
+
+    Every method is registered with a stream of requests. gRPC would otherwise receive the whole request
+    before the handler starts, even if the node has no memory for it.
+    """
+
+    def __init__(self, runner: CallRunner, view: ExternalView | None, new_call: NewCall) -> None:
+        self._handlers = {method.value: _handler(method, runner, view, new_call) for method in Method}
+
+    def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
+        return self._handlers.get(handler_call_details.method)
+
+
+def _handler(method: Method, runner: CallRunner, view: ExternalView | None, new_call: NewCall) -> Any:
+    reads_requests = method.streaming is Streaming.BOTH
+
+    async def run(call: GrpcCall) -> bytes | None:
+        try:
+            request = b"" if reads_requests else await call.read_request()
+        except Refusal as refusal:
+            await call.refuse(refusal.refused)
+            return None
+        return await runner.run(method, request, call, view)
+
+    async def handle(_requests: object, context: Context) -> bytes | None:
+        call = new_call(context)
+        try:
+            return await run(call)
+        except grpc.aio.AbortError as abort:
+            # gRPC keeps this exception in the context, so its frames are in a cycle with the request.
+            drop_frames(abort)
+            raise
+        finally:
+            call.close()
+
+    if method.is_stream:
+        return grpc.stream_stream_rpc_method_handler(handle)
+    return grpc.stream_unary_rpc_method_handler(handle)
