@@ -17,6 +17,7 @@ from quorumlog.node.wire.connection import NodeConnection
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import BY_PATH, Method
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.wire.frames import Kind
 from quorumlog.raft.network.acceptor import Acceptor
 
 if TYPE_CHECKING:
@@ -63,6 +64,14 @@ class WireContext:
         raise Refusal(reason, refused.message, **refused.metadata)
 
 
+class SleepyConnection(NodeConnection):
+    """A node that is asleep answers no pings either."""
+
+    def received(self, frame):
+        if frame[0] != Kind.PING or not self.listener._node.asleep:
+            super().received(frame)
+
+
 class FakeWire:
     """A fast wire listener for a fake node."""
 
@@ -81,7 +90,7 @@ class FakeWire:
     async def start(self) -> None:
         """Serve, at the same port as before if there was one."""
         port = int(self.address.rpartition(":")[2]) if self.address else free_ports(1)[0]
-        self._acceptor = Acceptor(lambda: NodeConnection(self), None)
+        self._acceptor = Acceptor(lambda: SleepyConnection(self), None)
         self.address = await self._acceptor.start("127.0.0.1", port)
 
     async def stop(self) -> None:

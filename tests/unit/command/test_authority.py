@@ -117,8 +117,8 @@ def test_a_node_needs_a_name_and_hosts(tmp_path: Path, what: tuple[str, list[str
         authority.Authority(tmp_path).make_node(*what)
 
 
-def test_tls_options_are_all_or_none(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["topic", "ls", "--ca", "ca.pem"]) == 2
+def test_tls_options_are_checked(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["topic", "ls", "--ca", "ca.pem", "--cert-key", "key.pem"]) == 2
     assert "--cert (or QUORUMLOG_CERT) is missing" in capsys.readouterr().err
     missing = str(tmp_path / "missing.pem")
     assert main(["topic", "ls", "--ca", missing, "--cert", missing, "--cert-key", missing]) == 2

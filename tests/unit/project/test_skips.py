@@ -44,6 +44,7 @@ def run(directory: Path, *options: str) -> tuple[int, set[str]]:
     """Run the sample tests; return the exit code and the names of those that failed."""
     (directory / "test_tests.py").write_text(TESTS)
     (directory / "test_module.py").write_text(MODULE)
+    (directory / "pytest.ini").touch()  # else a project file in a parent folder would rename the tests
     command = [
         sys.executable,
         "-m",
