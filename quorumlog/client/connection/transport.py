@@ -131,10 +131,11 @@ class Watched(ABC):
     async def _inquire(self) -> None:
         if (owner := self._owner()) is None:
             return
-        heard = self._heard_at_look
-        leader_id = await owner.ask_witness(self.node_id, waits=self._timer_stake is Stake.DIRECT_WRITE)
-        if not leader_id or self.heard != heard:
+        leader_id = await owner.ask_witness(self.node_id, waits=self._timer_stake >= Stake.DIRECT_WRITE)
+        if not leader_id:
             return
+        if self.heard != self._heard_at_look:
+            self._detector.look(Stake.IDLE, 0.0, has_heard=True)
         for request in list(self._requests):
             if self._detector.may_leave(request.stake, is_leader=leader_id == self.node_id):
                 self.retire()
@@ -203,6 +204,8 @@ class TransportStream(ProduceStream):
         self.stake = _FIRST_STAKES.get(method, Stake.PINNED)
         self._transport = transport
         self._write_stake = target.stake if method is Method.PRODUCE_STREAM else None
+        if self._write_stake is Stake.DIRECT_WRITE:
+            self._write_stake = Stake.DIRECT_RECORDS
         self._unanswered = 0
         transport.watch(self)
 
@@ -225,6 +228,7 @@ class TransportStream(ProduceStream):
     def _note_response(self) -> None:
         if self._unanswered:
             self._unanswered -= 1
+            self._transport._detector.acknowledged()
             if not self._unanswered:
                 self.stake = Stake.IDLE
 

@@ -180,6 +180,25 @@ async def test_a_leader_that_sleeps_is_left_when_the_others_follow_another(clust
     assert stored(cluster) == [b"1", b"2"]
 
 
+@pytest.mark.sample(2)
+async def test_a_slow_leader_that_answers_pings_is_left_only_when_it_is_deposed(cluster):
+    def asked():
+        return cluster.nodes["n2"].statuses + cluster.nodes["n3"].statuses
+
+    client = AsyncClient(addresses(cluster), attempt_timeout_ms=60_000)
+    async with client, client.producer(delivery_timeout_ms=20_000) as producer:
+        await producer.send("one", b"1")
+        stream, before = producer._sender._stream, asked()
+        cluster.nodes["n1"].stalled = True
+        waiting = asyncio.create_task(producer.send("one", b"2"))
+        while asked() < before + 4 and not waiting.done():  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        assert producer._sender._stream is stream
+        cluster.leader = "n2"
+        await waiting
+    assert stored(cluster) == [b"1", b"2"]
+
+
 async def test_flush_raises_for_undelivered_records_that_no_task_awaited(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         producer = client.producer()
