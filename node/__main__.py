@@ -95,6 +95,8 @@ def run(config: Config) -> int:
     if sys.stderr is not None:
         faulthandler.enable()  # prints the stack after a crash or a watchdog timeout
     config = fit_descriptor_limit(config)
+    for shortage in config.limits.resources.shortages:
+        logger.warning("%s: under load, this node may be killed or lose its leadership", shortage)
     exporting = export_spans(config.node_id, os.environ)
     try:
         with asyncio.Runner(loop_factory=EventLoop) as runner:

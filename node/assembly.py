@@ -89,7 +89,7 @@ async def _assemble(
     consensus = await make(config, machine, log, directory, address)
     executor = ThreadPoolExecutor(_READ_THREADS, thread_name_prefix="read")
     leader_wait_s = _ELECTIONS * config.raft.election_timeout_s_max
-    raft_group = RaftGroup(consensus, machine, log, executor, leader_wait_s)
+    raft_group = RaftGroup(consensus, machine, log, executor, leader_wait_s, config.limits.resources)
     raft_group.encryption.keyring = keyring
     raft_group.may_tier = isinstance(provider, Network)
     raft_group.tracer = tracer_of(config.node_id)

@@ -17,7 +17,9 @@ from pathlib import Path
 from typing import TypeVar, cast, get_args
 
 from quorumlog.node.config.key_source import KeyCommand, KeyFile, KeySource
+from quorumlog.node.config.memory_sizes import MemorySizes
 from quorumlog.node.config.parse import Address, BadValue, PeerNames
+from quorumlog.node.config.resources import AMPLE, Resources, detect_resources
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.config.settings import ENVIRONMENT_PREFIX, SETTINGS, Setting, suggestion
 from quorumlog.node.logs.output import Format
@@ -127,6 +129,12 @@ class Limits:
     write_timeout_s: float
     produce_timeout_s: float
     shutdown_grace_s: float
+    resources: Resources = AMPLE
+
+    @property
+    def sizes(self) -> MemorySizes:
+        """The sizes of the node's budgets and caches."""
+        return MemorySizes.of(self.resources.memory_bytes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -542,7 +550,16 @@ class _Builder:
         if timeout <= 0:
             raise self._wrong("limits.produce_timeout", "more than zero")
         grace = self._required("limits.shutdown_grace", float)
-        return Limits(record, batch, calls, connections, write_timeout, timeout, grace)
+        return Limits(record, batch, calls, connections, write_timeout, timeout, grace, self._resources())
+
+    def _resources(self) -> Resources:
+        detected = detect_resources()
+        memory_bytes = self._optional("limits.memory", int)
+        if memory_bytes is None:
+            return detected
+        if memory_bytes < 1:
+            raise self._wrong("limits.memory", "more than zero")
+        return Resources(memory_bytes, detected.cpus)
 
     def _keys(self) -> KeySource | None:
         file, line = self._optional(KeyFile.setting, str), self._optional(KeyCommand.setting, str)

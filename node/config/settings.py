@@ -185,6 +185,12 @@ _TABLE = (
     ),
     Setting("encryption.key_file", parse_text, None, "file with the keys that encrypt records on disk"),
     Setting("encryption.key_command", parse_text, None, "shell command that prints the encryption keys"),
+    Setting(
+        "limits.memory",
+        parse_size,
+        None,
+        "memory from which buffers and caches are sized; by default, the cgroup's limit or the machine's",
+    ),
     Setting("limits.record_bytes", parse_size, "1MiB", "maximum size of a record"),
     Setting("limits.batch_bytes", parse_size, "8MiB", "maximum size of a batch body"),
     Setting(

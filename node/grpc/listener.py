@@ -27,6 +27,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.runner import CallRunner
+from quorumlog.proto.methods import Method
 from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.supervisor import Kept
 
@@ -219,7 +220,7 @@ class GrpcListener:
     def add_to(self, port: ClientPort, view: ExternalView | None = None) -> None:
         """Register the node's RPC handlers with the gRPC server of this port."""
 
-        def new_call(context: Context) -> GrpcCall:
+        def new_call(context: Context, method: Method = Method.STATUS) -> GrpcCall:
             return GrpcCall(context, self.budget, self._runner, view)
 
         port.server.add_generic_rpc_handlers([Handlers(self._runner, view, new_call)])

@@ -1,0 +1,49 @@
+"""Derives the size of every budget and cache from the node's memory limit.
+
+They add up to less than half of it. The interpreter takes a part of the rest, and a request or response
+exists in two or three copies while it is parsed or built.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from quorumlog.proto.protocol import MIB
+
+_SMALLEST_BYTES: Final = 128 * MIB  # smaller budgets would not make a node fit into less
+_FULL_BYTES: Final = 1024 * MIB  # larger budgets would make it no faster
+_QUEUE_BYTES_MIN: Final = 32 * MIB  # the largest request must fit beside the cluster's own commands
+_FREE_WINDOWS_BYTES: Final = 4096 * MIB  # holds hundreds of the windows of 4 MiB that gRPC would choose
+_WINDOWS: Final = 4096  # gives the smallest supported node about the default window of HTTP/2
+_WINDOW_BYTES_MIN: Final = 64 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class MemorySizes:
+    """Sizes in bytes."""
+
+    requests: int
+    responses: int
+    raft_queue: int  # mostly the same bytes as `requests`, but a write stays queued if its caller leaves
+    raft_in_flight: int
+    raft_recent: int
+    segment_indexes: int
+    stream_window: int | None  # what a client may send on an unread gRPC stream; None: gRPC tunes it
+    socket_buffer: int | None  # the same for a socket, which cgroup v2 counts; None: the kernel tunes it
+
+    @classmethod
+    def of(cls, memory_bytes: int) -> MemorySizes:
+        """Return the sizes for a node with this much memory."""
+        usable = min(max(memory_bytes, _SMALLEST_BYTES), _FULL_BYTES)
+        window = max(memory_bytes // _WINDOWS, _WINDOW_BYTES_MIN)
+        return cls(
+            requests=usable // 8,
+            responses=usable // 16,
+            raft_queue=max(usable // 16, _QUEUE_BYTES_MIN),
+            raft_in_flight=usable // 64,
+            raft_recent=usable // 32,
+            segment_indexes=usable // 32,
+            stream_window=window if memory_bytes < _FREE_WINDOWS_BYTES else None,
+            socket_buffer=window if memory_bytes < _FULL_BYTES else None,
+        )
