@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.grpc.auth import AuthInterceptor
+from quorumlog.node.grpc.call import GrpcCall
+from quorumlog.node.grpc.forwarding import ForwardingListener
 from quorumlog.node.grpc.listener import GrpcListener, open_external_port, open_port
 from quorumlog.node.grpc.login import LoginListener
 from quorumlog.node.grpc.reflection import reflect
 from quorumlog.node.node import Listener
+from quorumlog.node.peers.pipeline_server import PipelineServer
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.security.grants import Grants
@@ -67,6 +71,9 @@ class Network:
         budget = ResponseBudget(config.limits.write_timeout_s, self._disconnect)
         grpc_listener = GrpcListener(self._port, runner, raft_group, budget)
         listeners: list[Listener] = [grpc_listener]
+        pipelines = PipelineServer(runner, raft_group.requests, config.limits.concurrent_calls)
+        new_call = partial(GrpcCall, budget=budget, runner=runner)
+        listeners.append(ForwardingListener(self._port.server, pipelines, new_call, self._is_member))
         view = ExternalView(raft_group.consensus)
         if self._external is not None:
             grpc_listener.add_external(self._external, view)

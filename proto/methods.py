@@ -52,23 +52,26 @@ _THROTTLED: Final = "throttled"  # counts against the quota `requests_per_s`
 _AUDITED: Final = "audited"  # every call is written to the audit log
 _NODES: Final = "nodes"  # see Permission.nodes
 _PER_NODE: Final = "per-node"  # is forwarded to the member that the request's `node_id` names
+# A frequent write with a small response, which followers forward on their shared stream (forwarding.proto).
+# An older leader would refuse a method that gets this flag later.
+_PIPELINED: Final = "pipelined"
 
 
 class Method(StrEnum):
     """An RPC method; as a string, its gRPC path."""
 
     # Name, number on the fast wire, streaming, scope, roles, flags.
-    RECORDS_PRODUCE = "Records/Produce", 48, _UNARY, _TOPIC, _PRODUCE, _THROTTLED
+    RECORDS_PRODUCE = "Records/Produce", 48, _UNARY, _TOPIC, _PRODUCE, _THROTTLED, _PIPELINED
     RECORDS_PRODUCE_STREAM = "Records/ProduceStream", 49, _BIDI, _TOPIC, _PRODUCE
     RECORDS_CONSUME = "Records/Consume", 50, _UNARY, _TOPIC, _CONSUME, _READ_ONLY, _THROTTLED
     RECORDS_CONSUME_STREAM = "Records/ConsumeStream", 51, _STREAM, _TOPIC, _CONSUME, _READ_ONLY
 
-    PRODUCE = "Log/Produce", 0, _UNARY, _TOPIC, _PRODUCE, _THROTTLED
+    PRODUCE = "Log/Produce", 0, _UNARY, _TOPIC, _PRODUCE, _THROTTLED, _PIPELINED
     PRODUCE_STREAM = "Log/ProduceStream", 1, _BIDI, _TOPIC, _PRODUCE
     FETCH = "Log/Fetch", 2, _UNARY, _TOPIC, _CONSUME, _READ_ONLY, _THROTTLED
     CONSUME = "Log/Consume", 3, _STREAM, _TOPIC, _CONSUME, _READ_ONLY
     LIST_OFFSETS = "Log/ListOffsets", 4, _UNARY, _TOPIC, _CONSUME | _DESCRIBE, _READ_ONLY, _THROTTLED
-    TRANSACT = "Log/Transact", 5, _UNARY, _TOPIC, _PRODUCE, _THROTTLED
+    TRANSACT = "Log/Transact", 5, _UNARY, _TOPIC, _PRODUCE, _THROTTLED, _PIPELINED
     OPEN_PRODUCER = "Log/OpenProducer", 6, _UNARY, _ROLE, _PRODUCE, _THROTTLED
 
     CREATE_TOPIC = "Topics/CreateTopic", 7, _UNARY, _TOPIC, _ADMIN, _THROTTLED, _AUDITED
@@ -82,7 +85,7 @@ class Method(StrEnum):
     MEASURE_TOPIC = "Topics/MeasureTopic", 11, _UNARY, _TOPIC, _ANY, _READ_ONLY, _THROTTLED
 
     JOIN_GROUP = "Groups/Join", 12, _BIDI, _TOPIC, _CONSUME
-    COMMIT_OFFSETS = "Groups/CommitOffsets", 13, _UNARY, _TOPIC, _CONSUME, _THROTTLED
+    COMMIT_OFFSETS = "Groups/CommitOffsets", 13, _UNARY, _TOPIC, _CONSUME, _THROTTLED, _PIPELINED
     SEEK_GROUP = "Groups/SeekGroup", 14, _UNARY, _TOPIC, _CONSUME | _ADMIN, _THROTTLED, _AUDITED
     CONFIGURE_GROUP = "Groups/ConfigureGroup", 15, _UNARY, _ROLE, _ADMIN, _THROTTLED, _AUDITED
     DELETE_GROUP = "Groups/DeleteGroup", 16, _UNARY, _ROLE, _ADMIN, _THROTTLED, _AUDITED
@@ -135,6 +138,7 @@ class Method(StrEnum):
         self.is_hedged = self.is_read_only  # a client may send it to several nodes at once
         self.is_throttled = _THROTTLED in flags
         self.is_per_node = _PER_NODE in flags
+        self.is_pipelined = _PIPELINED in flags
 
 
 BY_PATH: Final[dict[str, Method]] = {method.value: method for method in Method}

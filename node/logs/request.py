@@ -76,19 +76,30 @@ def begin_request(metadata: Iterable[Any] | None = None) -> None:
     _current.set(Request(metadata or ()))
 
 
+def begin_forwarded_request(request_id: str, traceparent: str) -> None:
+    """Start tracking the current task's request, with the ids that another node got from `current_ids`."""
+    begin_request(((REQUEST_ID, request_id), (_TRACEPARENT, traceparent)))
+
+
 def note_message(message: bytes) -> None:
     """Record the trace context of a message that the caller sent in the current task's request."""
     if (request := _current.get()) is not None:
         request.received(message)
 
 
-def current_metadata() -> tuple[tuple[str, str], ...]:
-    """Return the metadata that gives a forwarded call the ids of this task's request."""
+def current_ids() -> tuple[str, str]:
+    """Return the request id and the traceparent of this task's request. Either may be empty."""
     request = _current.get()
     if request is None:
-        return ()
-    named, parent = (REQUEST_ID, request.request_id), request.parent
-    return (named,) if parent is None else (named, (_TRACEPARENT, parent[0]))
+        return "", ""
+    parent = request.parent
+    return request.request_id, "" if parent is None else parent[0]
+
+
+def current_metadata() -> tuple[tuple[str, str], ...]:
+    """Return the metadata that gives a forwarded call the ids of this task's request."""
+    ids = zip((REQUEST_ID, _TRACEPARENT), current_ids(), strict=True)
+    return tuple((key, value) for key, value in ids if value)
 
 
 def record_with_ids(*arguments: Any, **named: Any) -> logging.LogRecord:

@@ -23,6 +23,7 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.grants import Grants
 from quorumlog.proto.identity import ADMIN, CONSUME, Identity
 from quorumlog.proto.methods import Method, Permission, Scope
+from quorumlog.proto.pipeline import PIPELINE
 from quorumlog.proto.reason import Reason
 
 # Kafka requests that both members and operators send. Their handlers audit those of operators.
@@ -34,6 +35,7 @@ PERMISSIONS: Final[dict[str, Permission]] = {
     **{method.value: method.permission for method in Method},
     KAFKA_OFFSET_COMMIT: Permission(Scope.ROLE, frozenset({CONSUME, ADMIN})),
     KAFKA_LEAVE_GROUP: Permission(Scope.ROLE, frozenset({CONSUME, ADMIN})),
+    PIPELINE: Permission(Scope.OPEN, nodes=True),  # its handler admits only members
     # For container health probes, with any certificate.
     "/grpc.health.v1.Health/Check": Permission(Scope.OPEN, nodes=True),
     "/grpc.health.v1.Health/Watch": Permission(Scope.OPEN, nodes=True),
@@ -153,6 +155,10 @@ class Access:
         return Access(
             method, self._principal, self._peer, self._grants, None if self._via is None else self.identity
         )
+
+    def on_behalf_of(self, client: Identity, method: str) -> Access:
+        """Return the permissions of a client whose call this caller, a member, has forwarded."""
+        return Access(method, self._principal, self._peer, self._grants, client)
 
     def check_fresh(self) -> None:
         """Raise Refusal if the connection's certificate has expired, or the password has changed."""

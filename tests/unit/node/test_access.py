@@ -24,6 +24,7 @@ from quorumlog.node.security.access import KAFKA_LEAVE_GROUP, KAFKA_OFFSET_COMMI
 from quorumlog.node.security.grants import Grants
 from quorumlog.proto import records_pb2, service_pb2, service_pb2_grpc
 from quorumlog.proto.methods import Scope
+from quorumlog.proto.pipeline import PIPELINE
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, until
 from tests.unit.node.conftest import StartNode
@@ -230,6 +231,7 @@ def test_every_method_has_a_permission_and_a_line_in_the_matrix() -> None:
     newer = {"/grpc.health.v1.Health/List"}  # some versions of the library have it
     paths = {name for name in PERMISSIONS if name.startswith("GET ")}  # see test_http_access.py
     paths |= {KAFKA_LEAVE_GROUP, KAFKA_OFFSET_COMMIT}  # see tests/cluster/kafka/test_permissions.py
+    paths.add(PIPELINE)  # see test_pipeline.py
     assert set(METHODS) | newer == set(PERMISSIONS) - paths == set(MATRIX)
 
 

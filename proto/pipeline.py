@@ -1,0 +1,18 @@
+"""The constants of the stream in forwarding.proto, on which nodes of all versions must agree."""
+
+from __future__ import annotations
+
+from typing import Final
+
+PIPELINE: Final = "/quorumlog.v1.Forwarding/Pipeline"
+
+# A follower's messages that the leader has not acknowledged. A busy leader reads few messages a second, so
+# calls must wait at the follower, where they share the next one. With two, a lone call's outcome can carry
+# the acknowledgement.
+WINDOW: Final = 2
+# Calls per message, and also cancellations. The leader starts them in one turn of its event loop.
+CALLS_MAX: Final = 256
+# A message takes no further call or outcome once it has this size.
+FULL_BYTES: Final = 128 * 1024
+# A follower's message: the last call may exceed FULL_BYTES with its request and its metadata.
+MESSAGE_BYTES_MAX: Final = 2 * FULL_BYTES
