@@ -73,8 +73,13 @@ def no_response_refusal(error: grpc.aio.AioRpcError, leader_id: str | None) -> R
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
         problem = f"the leader {leader_id} runs another version, which does not support this request"
         return Refusal(Reason.UNSUPPORTED, f"{problem}: {UPGRADE_STEP}")
-    said = error.code().name  # gRPC's details have an address that the caller may be unable to reach
+    # gRPC's details have an address that the caller may be unable to reach.
+    return outcome_unknown(leader_id, error.code())
+
+
+def outcome_unknown(leader_id: str | None, code: grpc.StatusCode) -> Refusal:
+    """Return the error of a request that was sent to the leader and got no response."""
     return Refusal(
         Reason.OUTCOME_UNKNOWN,
-        f"the leader {leader_id} did not respond ({said}); the request may have been applied",
+        f"the leader {leader_id} did not respond ({code.name}); the request may have been applied",
     )

@@ -1,7 +1,8 @@
 """Routes a write to this node's log or to the leader.
 
-- The leader executes the write. Any other node forwards the request's bytes over a persistent channel, marked
-  x-no-forward, so that a request is forwarded only once and never in a loop.
+- The leader executes the write. Any other node forwards the request's bytes to it. The receiver never
+  forwards them again, so there are no loops.
+- Small writes share one stream (pipeline.py) while it is open. Any other request is a unary call.
 - A write that was certainly not applied (the leader just changed, or there was no connection) is retried
   until the deadline, on a leader change or after a short pause. One that may have been applied never is.
 - Without a leader, a write waits for the duration of an election, then gets NO_LEADER.
@@ -18,6 +19,7 @@ import grpc
 
 from quorumlog.node.peers.channels import ChannelLease, Channels
 from quorumlog.node.peers.forwarding import forwarded, leader_refusal, no_response_refusal
+from quorumlog.node.peers.pipeline import Pipeline
 from quorumlog.node.peers.relay import Relays
 from quorumlog.node.raft_group.leadership import Leadership, depends_on_state, not_leader
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -31,6 +33,8 @@ from quorumlog.raft.base.status import Role
 
 # The total size of forwarded requests that await a response. The leader bounds only its own queue.
 _FORWARDING_BYTES = 64 * 1024 * 1024
+# A larger request gets a call of its own, so that small ones do not wait behind it.
+_PIPELINED_BYTES_MAX = 32 * 1024
 # The pause between attempts if no leader change is seen here: the other node may learn of it first.
 _PAUSE_S = 0.02
 # After this timeout the router looks up the leader again, in case it died. Connecting continues.
@@ -59,11 +63,15 @@ class Router:
         self._changed = Signal()
         self._tracer = raft_group.tracer
         self._relays = Relays(raft_group.consensus, raft_group.tracer)
+        self._pipeline: Pipeline | None = None
+        self._is_stopping = False
         raft_group.consensus.on_role.append(self._on_role)
         raft_group.consensus.on_leader_ready.append(self._changed.fire)
 
     def stop(self) -> None:
-        """End the streams that are proxied to the leader, once it has answered their pending requests."""
+        """End the streams to the leader, once it has answered their pending requests."""
+        self._is_stopping = True
+        self._drain_pipeline()
         self._relays.stop()
 
     async def submit(
@@ -161,13 +169,29 @@ class Router:
         channel = await self._channels.ready(self._leader_address(), min(left_s, _CONNECT_S))
         if channel is None:
             raise Refusal(Reason.NO_LEADER, f"cannot reach the leader {leader_id} at its client address")
-        send: UnaryCallable = channel.unary_unary(method)
         tracer = self._tracer
         try:
             with nullcontext(raw) if tracer is None else tracer.forwarding(method, raw) as sent:
+                if method.is_pipelined and len(sent) <= _PIPELINED_BYTES_MAX and not self._is_stopping:
+                    pipeline = self._pipeline_on(channel, leader_id)
+                    if pipeline.is_open:
+                        return await pipeline.call(method, sent, call, left_s)
+                send: UnaryCallable = channel.unary_unary(method)
                 return bytes(await send(sent, timeout=left_s, metadata=forwarded(call)))
         except grpc.aio.AioRpcError as error:
             raise leader_refusal(error) or no_response_refusal(error, leader_id) from error
+
+    def _pipeline_on(self, channel: grpc.aio.Channel, leader_id: str | None) -> Pipeline:
+        """Return the pipeline of this channel, which changes with the leader's address or our certificate."""
+        if self._pipeline is None or self._pipeline.channel != channel or self._pipeline.needs_replacing:
+            self._drain_pipeline()
+            self._pipeline = Pipeline(channel, leader_id)
+        return self._pipeline
+
+    def _drain_pipeline(self) -> None:
+        if self._pipeline is not None:
+            self._pipeline.drain()
+            self._pipeline = None
 
     def _route(self) -> _Route:
         consensus = self._consensus
@@ -184,4 +208,5 @@ class Router:
         return address
 
     def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
+        self._drain_pipeline()
         self._changed.fire()

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
 import grpc
 import pytest
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
+from tests.conftest import StartCluster
 from tests.support.nodes import NodeCluster
 from tests.support.tokens import raft_index_of
+from tests.support.waiting import eventually
 
 TOPIC = "events"
 
@@ -62,6 +67,32 @@ def test_the_leader_takes_what_shall_not_be_forwarded(cluster: NodeCluster) -> N
     cluster.replica(leader).create_topic(TOPIC)
     result = cluster.replica(leader).produce(TOPIC, [b"value"], forward=False)
     assert (result.base_offset, result.HasField("failure")) == (0, False)
+
+
+def test_no_forwarded_write_loses_its_outcome_when_the_leader_stops(start_cluster: StartCluster) -> None:
+    cluster = start_cluster(settings={"limits.shutdown_grace": "1h"})
+    leader = cluster.wait_for_leader()
+    cluster.replica(leader).create_topic(TOPIC)
+    offsets = []
+    stopped = threading.Event()
+
+    def write(replica) -> None:
+        while not stopped.is_set():
+            try:
+                offsets.append(replica.produce(TOPIC, [b"value"]).base_offset)
+            except grpc.RpcError as error:
+                if error_info(error)[0] != "NO_LEADER":  # an election can be slow on a busy machine
+                    raise
+
+    with ThreadPoolExecutor(8) as pool:
+        writers = [pool.submit(write, cluster.replica(name)) for name in cluster.followers() * 4]
+        try:
+            eventually(lambda: len(offsets) > 100, "writes are forwarded")
+            cluster.stop(leader)
+        finally:
+            stopped.set()
+    assert [writer.exception() for writer in writers] == [None] * 8
+    assert sorted(offsets) == list(range(len(offsets)))
 
 
 def error_info(error: grpc.RpcError) -> tuple[str, dict[str, str]]:

@@ -119,6 +119,20 @@ def test_rolling_upgrade_and_rollback_under_load(start_cluster: StartCluster, ol
         assert client.compare_replicas().equal
 
 
+def test_each_version_forwards_writes_to_the_other(start_cluster: StartCluster, old: Build) -> None:
+    cluster = start_cluster(serving=False)
+    cluster["n1"].environment.update(old.environment)
+    cluster.start(*cluster.nodes)
+    cluster.replica(cluster.wait_for_leader()).create_topic(TOPIC)
+    offsets = []
+    with Client(cluster.bootstrap_servers) as client:
+        for leader in ("n2", "n1", "n3"):
+            lead(client, leader)
+            for name in list(cluster.nodes) * 5:
+                offsets.append(cluster.replica(name).produce(TOPIC, [b"value"]).base_offset)
+    assert offsets == list(range(45))
+
+
 @pytest.mark.parametrize("segment_entries", [2, 1000], ids=["level in a state", "level in an entry"])
 def test_the_old_version_refuses_a_newer_log_and_leaves_it_usable(
     start_cluster: StartCluster, old: Build, new: Build, segment_entries: int

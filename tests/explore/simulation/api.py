@@ -132,7 +132,7 @@ class OpenCall:
         self._severed = False
         self._task: asyncio.Task[None] | None = None
         self._last_request = self._last_answer = 0.0
-        self._is_stream = METHODS[method].is_stream
+        self._is_stream = method == "Pipeline" or METHODS[method].is_stream
         self._to_node(self._begin, raw)
 
     @property
@@ -167,9 +167,12 @@ class OpenCall:
         if self not in self._calls.open_at(node):
             return  # the connection broke while the process was paused
         self._context.requests = asyncio.Queue()
-        self._task = node.loop.create_task(
-            self._serve(node.process.services.runner.handlers[METHODS[self._method]], raw)
-        )
+        self._task = node.loop.create_task(self._serve(self._handler(node.process), raw))
+
+    def _handler(self, process) -> Handler:
+        if self._method == "Pipeline":
+            return lambda _, stream: process.pipelines.serve(stream, None)
+        return process.services.runner.handlers[METHODS[self._method]]
 
     async def _serve(self, handler: Handler, raw: bytes) -> None:
         answer: bytes | QuorumlogError | None
@@ -280,6 +283,17 @@ class Relaying:
             raise rpc_error(self._call, answer)
         return answer
 
+    def __aiter__(self) -> Relaying:
+        return self
+
+    async def __anext__(self) -> object:
+        if (message := await self.read()) is None:
+            raise StopAsyncIteration
+        return message
+
+    def done(self) -> bool:
+        return self._call.ended
+
     def cancel(self) -> None:
         self._call.cancel()
 
@@ -313,7 +327,7 @@ class Channel:
         return call
 
     def stream_stream(self, method: str) -> Callable[..., Relaying]:
-        def call(timeout: float | None, metadata: object) -> Relaying:
+        def call(timeout: float | None = None, metadata: object = None) -> Relaying:
             return Relaying(self._begin(method, b"", timeout))
 
         return call
@@ -332,10 +346,11 @@ class Channels:
         self._calls = calls
         self._loop = loop
         self._lent: Counter[Any] = Counter()
+        self._by_address: dict[str, Channel] = {}
 
     def to(self, address: str) -> Channel:
         """See node.channels."""
-        return Channel(self._calls, self._loop, address)
+        return self._by_address.setdefault(address, Channel(self._calls, self._loop, address))
 
     def open(self, address):
         """See node.channels."""
@@ -349,7 +364,7 @@ class Channels:
         if not cluster.nodes[name].running or cluster.network.is_cut(self._loop.node.name, name):
             await asyncio.sleep(max(0.0, timeout_s))
             return None
-        return Channel(self._calls, self._loop, address)
+        return self.to(address)
 
     async def lend(self, address: str, timeout_s: float) -> ChannelLease | None:
         """See node.channels."""

@@ -21,6 +21,7 @@ from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL, FeatureLevel, UnknownEntry
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import CommandResult
+from quorumlog.node.peers.pipeline_server import PipelineServer
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -178,6 +179,7 @@ class Process:
         )
         statuses = StatusCollector(raft_group, channels, config, f"{self.consensus.node_id}:{CLIENT_PORT}")
         self.services = Services(config, raft_group, self.router, statuses)
+        self.pipelines = PipelineServer(self.services.runner, raft_group.requests, LIMITS.concurrent_calls)
         if cluster.make_listener is not None:
             self.kafka = cluster.make_listener(config, raft_group, self.services, statuses)
 
@@ -343,6 +345,7 @@ class Node:
         self.loop.spawn(self._stop(self.process))
 
     async def _stop(self, process: Process) -> None:
+        process.pipelines.drain()
         process.readiness.stop()
         process.services.stop()
         process.router.stop()

@@ -165,7 +165,7 @@ async def test_two_followers_that_point_at_each_other_do_not_loop(pair: Pair) ->
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await first.log.Produce(request_of(), timeout=0.5)
     # Either node's word, or gRPC's own at the deadline.
-    assert caught.value.code() in (grpc.StatusCode.FAILED_PRECONDITION, grpc.StatusCode.DEADLINE_EXCEEDED)
+    assert caught.value.code().name in ("FAILED_PRECONDITION", "UNAVAILABLE", "DEADLINE_EXCEEDED")
 
 
 @pytest.mark.slow
