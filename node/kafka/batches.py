@@ -4,17 +4,24 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
+from functools import partial
+from operator import attrgetter
 from typing import Final, NamedTuple
 
+from quorumlog.node.raft_group.conversion_budget import Permit
+from quorumlog.node.raft_group.decoding import (
+    HEADER_US,
+    RECORD_US,
+    parse_batch,
+    total_us,
+)
 from quorumlog.node.raft_group.reader import Batches, Selection
-from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import (
     ENCODING_KAFKA,
     ENCODING_MERGED,
     BadBatch,
     BatchError,
     ParsedBatch,
-    decode_checked_batch,
 )
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.kafka import records
@@ -23,8 +30,7 @@ from quorumlog.storage.archive.merging import split
 from quorumlog.storage.offset_index import BatchRow
 
 _TRANSLATED_BYTES: Final = MIB  # per partition in a response
-_QUICK_BYTES: Final = 4 * 1024  # columnar batches up to this size are translated on the event loop
-_STEP_RECORDS: Final = 1_024
+_STEP_RECORDS: Final = 128
 # kafka-go, which sends Fetch 10, delivers control records unless they precede the fetch offset. librdkafka
 # advances its position only to a record's own offset. An empty batch makes kafka-go and KafkaJS loop.
 _HIDDEN_MARKER_VERSION_MAX: Final = 10
@@ -51,20 +57,21 @@ def hides_markers(version: int) -> bool:
     return version <= _HIDDEN_MARKER_VERSION_MAX
 
 
-def can_run_inline(batches: Batches) -> bool:
-    """Return whether these batches are cheap enough to encode on the event loop."""
-    slow = [row for row, _ in batches if row.encoding != ENCODING_KAFKA or row.count < row.span]
-    is_plain = all(row.encoding != ENCODING_KAFKA and row.codec == batch_pb2.CODEC_NONE for row in slow)
-    return is_plain and sum(row.body_size for row in slow) <= _QUICK_BYTES
+def framing_us(batches: Batches) -> int:
+    """Return the estimate for the permit of `framed`. A Kafka batch without gaps needs no conversion."""
+    return total_us(
+        (row, body) for row, body in batches if row.encoding != ENCODING_KAFKA or row.count < row.span
+    )
 
 
-def framed(
+async def framed(
     batches: Batches,
     offset: int,
     next_offset: int,
     is_end: bool,
     max_bytes: int,
     framing: Framing,
+    permit: Permit,
 ) -> list[bytes]:
     """Encode a partition's records for a Fetch response: at least one record, regardless of `max_bytes`.
 
@@ -79,7 +86,7 @@ def framed(
         epoch = framing.epoch_of(row.raft_index)
         if row.encoding == ENCODING_KAFKA:
             if row.count < row.span and is_end and row is batches[-1][0]:
-                row, body = _ending_at_last_record(row, body)
+                row, body = await _ending_at_last_record(row, body, permit)
             max_bytes -= records.PREFIX.size + len(body)
             if pieces and max_bytes < 0:
                 return pieces
@@ -88,8 +95,8 @@ def framed(
                 position = row.next_offset
             continue
         try:
-            base, end, body, is_whole = _translated(
-                row, body, position, min(bytes_left, max_bytes), framing.uses_append_time
+            base, end, body, is_whole = await _translated(
+                row, body, position, min(bytes_left, max_bytes), framing.uses_append_time, permit
             )
         except BatchError:
             if pieces:
@@ -121,48 +128,37 @@ def _unmerged(batches: Batches, offset: int) -> Iterator[tuple[BatchRow, bytes]]
         yield from split(row, body, offset) if row.encoding == ENCODING_MERGED else [(row, body)]
 
 
-def _ending_at_last_record(row: BatchRow, body: bytes) -> tuple[BatchRow, bytes]:
+async def _ending_at_last_record(row: BatchRow, body: bytes, permit: Permit) -> tuple[BatchRow, bytes]:
     """Shrink the offset range of a batch whose final records were deleted, to end at its last record.
 
     librdkafka's position() does not advance over deleted offsets at the end of a batch.
     """
-    last = decode_checked_batch(row.header(), body).offset_deltas[-1]
+    parsed = await parse_batch(row.header(), body, permit)
+    last = parsed.offset_deltas[-1]
     body = (
         records.HEAD.pack(*records.head_of(body)._replace(last_offset_delta=last)) + body[records.HEAD.size :]
     )
     return row._replace(span=last + 1, body_crc=crc32c(body)), body
 
 
-def _translated(
-    row: BatchRow, body: bytes, offset: int, bytes_left: int, uses_append_time: bool
+async def _translated(
+    row: BatchRow, body: bytes, offset: int, bytes_left: int, uses_append_time: bool, permit: Permit
 ) -> tuple[int, int, bytes, bool]:
     """Translate a native (columnar) batch to Kafka's format, from `offset` on.
 
     Output is limited to `bytes_left`, but has at least one record if any remains. Return the first offset,
     the end offset, the Kafka batch body (empty without records), and whether all remaining records fitted.
     """
-    parsed = ParsedBatch(row.header(), body)
+    parsed = await parse_batch(row.header(), body, permit)
     deltas = parsed.offset_deltas
     first = bisect_left(deltas, offset - row.base_offset)
-    encoded: list[bytes] = []
-    timestamps: list[int] = []
-    bytes_left -= records.EMPTY_BYTES
+    encoder = _Encoder(parsed, first, bytes_left - records.EMPTY_BYTES)
     for start in range(first, row.count, _STEP_RECORDS):
-        columns = parsed.between(deltas[start], deltas[min(start + _STEP_RECORDS, row.count) - 1] + 1)
-        for each, delta in zip(columns.records(), columns.offset_deltas, strict=True):
-            since_ms = each.timestamp_ms - timestamps[0] if timestamps else 0
-            record = records.encode_record(
-                since_ms, delta - deltas[first], each.key, each.value, each.headers
-            )
-            bytes_left -= len(record)
-            if encoded and (bytes_left < 0 or not -(2**63) <= since_ms < 2**63):
-                break
-            if not -(2**63) <= each.timestamp_ms < 2**63:
-                raise BadBatch("a timestamp exceeds 64 bits")
-            encoded.append(record)
-            timestamps.append(each.timestamp_ms)
-        if first + len(encoded) < start + len(columns):
+        step = range(start, min(start + _STEP_RECORDS, row.count))
+        if not await permit.run(partial(encoder.add, step), encoder.work_us(step)):
             break
+    encoded = encoder.encoded
+    timestamps = encoder.timestamps_ms
     if not encoded:
         return offset, offset, b"", True
     base, last = deltas[first], deltas[first + len(encoded) - 1]
@@ -170,3 +166,44 @@ def _translated(
     if uses_append_time and min(timestamps) == max(timestamps):
         made = records.with_append_time(made, timestamps[0])
     return row.base_offset + base, row.base_offset + last + 1, made, first + len(encoded) == row.count
+
+
+class _Encoder:
+    """Encodes the records of a native batch in Kafka's format, from the position `first` on."""
+
+    def __init__(self, batch: ParsedBatch, first: int, bytes_left: int) -> None:
+        self.encoded: list[bytes] = []
+        self.timestamps_ms: list[int] = []
+        self._batch = batch
+        self._first = first
+        self._bytes_left = bytes_left
+
+    def work_us(self, positions: range) -> int:
+        headers = self._batch.body.headers
+        low = bisect_left(headers, positions.start, key=attrgetter("position"))
+        high = bisect_left(headers, positions.stop, key=attrgetter("position"))
+        headers_us = sum(RECORD_US + len(each.names) * HEADER_US for each in headers[low:high])
+        return len(positions) * RECORD_US + headers_us
+
+    def add(self, positions: range) -> bool:
+        """Encode the next records, and return whether all of them fit. Raises BadBatch."""
+        deltas = self._batch.offset_deltas
+        base = deltas[self._first]
+        columns = self._batch.between(deltas[positions[0]], deltas[positions[-1]] + 1)
+        keys = columns.keys or [None] * len(positions)
+        time_deltas = columns.timestamp_deltas or [0] * len(positions)
+        for number, delta in enumerate(columns.offset_deltas):
+            timestamp_ms = columns.first_timestamp_ms + time_deltas[number]
+            since_ms = timestamp_ms - self.timestamps_ms[0] if self.encoded else 0
+            headers = columns.headers.get(number, ())
+            record = records.encode_record(
+                since_ms, delta - base, keys[number], columns.values[number], headers
+            )
+            self._bytes_left -= len(record)
+            if self.encoded and (self._bytes_left < 0 or not -(2**63) <= since_ms < 2**63):
+                return False
+            if not -(2**63) <= timestamp_ms < 2**63:
+                raise BadBatch("a timestamp exceeds 64 bits")
+            self.encoded.append(record)
+            self.timestamps_ms.append(timestamp_ms)
+        return True

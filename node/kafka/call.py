@@ -40,7 +40,6 @@ NOT_REQUESTED: Final = -(2**31)  # the value of authorized operations that were 
 
 RESPONSE_BYTES_MAX: Final = 20 * MIB
 _LARGE_RESPONSE_BYTES: Final = 16 * 1024
-_VALIDATING_US: Final = 16_000
 HEARTBEATS_US: Final = 8_000
 _ENTRY_BYTES: Final = 64  # an allowance for the fixed fields of a response's entry
 
@@ -61,8 +60,6 @@ class ListenerContext:
     altering: asyncio.Lock = field(default_factory=asyncio.Lock)  # serializes changes of topic configs
     # A response takes far more than its size until it is encoded, so large ones are built one at a time.
     building: asyncio.Lock = field(default_factory=asyncio.Lock)
-    # Validating records in a thread keeps heartbeats on time, but stops a connection's pipelining.
-    validating: TurnAllowance = field(default_factory=lambda: TurnAllowance(_VALIDATING_US))
     # The members of a large group send their heartbeats at about the same time.
     heartbeats: TurnAllowance = field(default_factory=lambda: TurnAllowance(HEARTBEATS_US))
 

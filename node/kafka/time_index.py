@@ -9,7 +9,6 @@ these, the append time serves as the upper bound instead, which fails only for a
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from functools import partial
@@ -17,6 +16,10 @@ from heapq import heappop, heappush
 from typing import Final, NamedTuple
 
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
+from quorumlog.node.raft_group.decoding import (
+    longest_us,
+    usual_us,
+)
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
@@ -149,8 +152,9 @@ class TimeIndex:
         for stored, body in await self._reader.batches(
             await self._reader.select(place, first, 0, Isolation.UNCOMMITTED)
         ):
-            loop, executor = asyncio.get_running_loop(), self._raft_group.executor
-            found += await loop.run_in_executor(executor, _timestamps, stored, body, first)
+            async with self._raft_group.conversions.reads.permit(longest_us(stored, body)) as permit:
+                decode = partial(_timestamps, stored, body, first)
+                found += await permit.run_in_thread(decode, usual_us(stored.count, len(body)))
         return found
 
 

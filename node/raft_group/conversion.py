@@ -11,6 +11,10 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from typing import Final, TypeAlias
 
+from quorumlog.node.raft_group.decoding import (
+    total_us,
+)
+from quorumlog.node.raft_group.yield_budget import TurnAllowance
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import (
     ENCODING_COLUMNS,
@@ -32,17 +36,16 @@ from quorumlog.storage.offset_index import BatchRow
 _Batch: TypeAlias = tuple[BatchRow, bytes]
 
 _RESPONSE_BYTES: Final = MIB  # a response takes no further batch above this
-_QUICK_BYTES: Final = 8 * 1024  # at most 1,200 records: 3 ms
 _PIECE_BYTES: Final = BATCH_BYTES_MAX // 2
 _FIELD_BYTES: Final = 32  # the most that a record or header takes in a BatchBody beside its content
 # A placeholder with a valid checksum and an invalid body. The reader raises UnreadableBatch, and can skip it.
 _UNREADABLE: Final = b"\xff\xff"
 
 
-def can_run_inline(batches: Sequence[_Batch]) -> bool:
-    """Return whether converting these Kafka batches is quick enough to run on the event loop."""
-    bodies = [body for row, body in batches if row.encoding == ENCODING_KAFKA]
-    return sum(map(len, bodies)) <= _QUICK_BYTES and not any(map(is_compressed, bodies))
+def can_run_inline(batches: Sequence[_Batch], allowance: TurnAllowance) -> bool:
+    """Return whether this turn of the event loop has time to convert these Kafka batches, and take it."""
+    foreign = [(row, body) for row, body in batches if row.encoding == ENCODING_KAFKA]
+    return not any(is_compressed(body) for _, body in foreign) and allowance.take(total_us(foreign))
 
 
 def as_columnar(batches: Sequence[_Batch], offset: int) -> tuple[list[_Batch], int]:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Hashable, Sequence
-from concurrent.futures import Executor
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from quorumlog.node.raft_group.conversion import AppendTimes
+from quorumlog.node.raft_group.decoding import (
+    usual_us,
+)
 from quorumlog.node.raft_group.reader import Reader, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.tiering.remote_cache import RemoteBatchFile
@@ -34,10 +36,9 @@ class Lookups:
     It reads records only to find a time inside a batch that was merged from several for storage.
     """
 
-    def __init__(self, reader: Reader, offset_indexes: OffsetIndexSet, executor: Executor) -> None:
+    def __init__(self, reader: Reader, offset_indexes: OffsetIndexSet) -> None:
         self._reader = reader
         self._offset_indexes = offset_indexes
-        self._executor = executor
         self._append_times: OrderedDict[Hashable, AppendTimes] = OrderedDict()  # least recently used first
 
     async def offset_at_time(
@@ -117,9 +118,12 @@ class Lookups:
         holder, row = located
         assert not isinstance(holder, int), "only archive files may hold batches merged from several appends"
         key, kept = (holder.name, row), self._append_times
-        kept[key] = times = kept.pop(key, None) or await asyncio.get_running_loop().run_in_executor(
-            self._executor, load
-        )
+        times = kept.pop(key, None)
+        if times is None:
+            work_us = usual_us(row.count, row.body_size)
+            async with self._reader.conversions.reads.permit(work_us) as permit:
+                times = await permit.run_in_thread(load, work_us)
+        kept[key] = times
         if len(kept) > _APPEND_TIMES_KEPT:
             kept.popitem(last=False)
         return times

@@ -14,9 +14,9 @@ from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.conversion_budget import Permit
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
-from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.batch_contents import BatchContents, EncodedBatch
 from quorumlog.node.service.call import Caller
 from quorumlog.proto import entry_pb2, service_pb2
@@ -68,17 +68,14 @@ def require_queue_topics(caller: Caller, machine: LogMachine, group: Group | Non
                 caller.require(topic.name)
 
 
-async def require_job_topics(
-    caller: Caller, batches: Iterable[EncodedBatch], budget: YieldBudget | None = None
-) -> None:
+async def require_job_topics(caller: Caller, batches: Iterable[EncodedBatch], permit: Permit) -> None:
     """Raise Refusal unless the caller may access the destination topic of each delayed job in `batches`.
 
     The destination is read from the job's record header. Checking the queue's topics instead would not be
     enough, because a queue has none until its first worker joins. Raises BatchError for an invalid batch.
     """
-    budget = budget or YieldBudget()
     for batch in batches:
-        contents = await BatchContents.of(batch.header, batch.body, budget)
+        contents = await BatchContents.of(batch.header, batch.body, permit)
         async for _, name, value in contents.headers():
             if name == TOPIC_HEADER:
                 topic = value.decode(errors="replace")

@@ -6,15 +6,17 @@ from collections.abc import AsyncIterator
 from operator import add
 from typing import Final, Protocol
 
-from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.raft_group.conversion_budget import Permit
+from quorumlog.node.raft_group.decoding import (
+    HEADER_US,
+    parse_batch,
+)
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import BadBatch, BatchTooLarge, ParsedBatch
 
 _TRACE: Final = ("traceparent", "tracestate")  # these headers do not count towards a record's size
 _RECORDS_PER_STEP: Final = 4_096
 _RECORDS_PER_US: Final = 8
-_BYTES_PER_US: Final = 1_000
-_HEADER_US: Final = 2
 
 
 class EncodedBatch(Protocol):
@@ -32,16 +34,14 @@ class EncodedBatch(Protocol):
 class BatchContents:
     """One parsed batch. All methods raise BatchError."""
 
-    def __init__(self, batch: ParsedBatch, budget: YieldBudget) -> None:
+    def __init__(self, batch: ParsedBatch, permit: Permit) -> None:
         self.batch = batch
-        self._budget = budget
+        self._permit = permit
 
     @classmethod
-    async def of(cls, header: batch_pb2.BatchHeader, body: bytes, budget: YieldBudget) -> BatchContents:
+    async def of(cls, header: batch_pb2.BatchHeader, body: bytes, permit: Permit) -> BatchContents:
         """Parse a batch whose header and checksum were checked."""
-        batch = ParsedBatch(header, body)
-        await budget.spend(batch.memory_bytes // _BYTES_PER_US)
-        return cls(batch, budget)
+        return cls(await parse_batch(header, body, permit), permit)
 
     async def headers(self) -> AsyncIterator[tuple[int, str, bytes]]:
         """Yield the record's position, the name and the value of every header."""
@@ -53,15 +53,15 @@ class BatchContents:
                     f"headers of record {position} must be listed in record order, with one value per name"
                 )
             previous = position
-            await self._budget.spend(_HEADER_US)
+            await self._permit.spend(HEADER_US)
             for name, value in zip(names, values, strict=True):
                 yield position, name, value
-                await self._budget.spend(_HEADER_US)
+                await self._permit.spend(HEADER_US)
 
     async def check_readable(self) -> None:
         """Raise BadBatch unless every reader can decode this produced batch."""
         for work_us in self.batch.check_in_steps():
-            await self._budget.spend(work_us)
+            await self._permit.spend(work_us)
 
     async def check_record_sizes(self, limit: int) -> None:
         """Raise BatchTooLarge if a record is above the topic's limit."""
@@ -70,7 +70,7 @@ class BatchContents:
             step = slice(first, first + _RECORDS_PER_STEP)
             sizes = list(map(len, values[step]))
             _check_size(max(map(add, sizes, map(len, keys[step])) if keys else sizes), limit)
-            await self._budget.spend(len(sizes) // _RECORDS_PER_US)
+            await self._permit.spend(len(sizes) // _RECORDS_PER_US)
         current, size = -1, 0
         async for position, name, value in self.headers():
             if position != current:

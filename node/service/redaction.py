@@ -7,12 +7,16 @@ Records of open and aborted Kafka transactions count too, but an aborted record 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from quorumlog.node.machine.transaction_index import TransactionIndex
-from quorumlog.node.raft_group.reader import Batches, Isolation, Reader, TopicPartition
+from quorumlog.node.raft_group.decoding import (
+    total_us,
+    usual_us,
+)
+from quorumlog.node.raft_group.reader import Batches, Isolation, Reader, Selection, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.features import Feature
@@ -51,7 +55,7 @@ async def offsets_to_redact(
     if not any(row.base_offset <= offset and (is_by_key or row.span > 1) for _, row in selected.located):
         return [offset]
     # Read it unconverted: a valid Kafka batch may have no native form.
-    keys, malformed = await asyncio.to_thread(_keys, place, await reader.batches(selected))
+    keys, malformed = await _read_keys(reader, selected)
     if malformed and malformed[0].base_offset <= offset:
         return _whole_batch(place, malformed[0], level, warn)
     if is_by_key and (key := keys.get(offset)) is not None:
@@ -82,7 +86,7 @@ async def _earlier_records(
     position = place.partition.start_offset
     while position < offset:
         selected = await reader.select(place, position, _READ_BYTES, Isolation.UNCOMMITTED)
-        keys, malformed = await asyncio.to_thread(_keys, place, await reader.batches(selected))
+        keys, malformed = await _read_keys(reader, selected)
         position, start = max(selected.next_offset, position + 1), place.partition.start_offset
         found += [each for each, other in keys.items() if other == key and start <= each < offset]
         if malformed:
@@ -98,6 +102,13 @@ async def _earlier_records(
             f"to erase the first, run `quorumlog redact {place.topic.name} {place.number} {unsearched}`"
         )
     return found
+
+
+async def _read_keys(reader: Reader, selected: Selection) -> tuple[dict[int, bytes | None], list[BatchRow]]:
+    batches = await reader.batches(selected)
+    async with reader.conversions.writes.permit(total_us(batches)) as permit:  # a redaction is a write
+        decode = partial(_keys, selected.place, batches)
+        return await permit.run_in_thread(decode, usual_us(selected.records, selected.body_bytes))
 
 
 def _keys(place: TopicPartition, batches: Batches) -> tuple[dict[int, bytes | None], list[BatchRow]]:

@@ -14,9 +14,13 @@ import asyncio
 import heapq
 import json
 from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
 from typing import Final
 
 from quorumlog.node.http.records.record_json import Json, record_preview
+from quorumlog.node.raft_group.decoding import (
+    usual_us,
+)
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Isolation, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
@@ -43,7 +47,6 @@ class LiveTails:
     def __init__(self, raft_group: RaftGroup) -> None:
         self._reader = raft_group.reader
         self._tails = raft_group.tails
-        self._executor = raft_group.executor
         self._count = 0
         self._stopping = False
 
@@ -137,10 +140,10 @@ class LiveTails:
         if oldest[1].body_size > _BATCH_BYTES:
             return [_unread(place, oldest)], oldest[1].next_offset
         message = await self._reader.message(selected)
-        loop = asyncio.get_running_loop()
-        records, next_offset = await loop.run_in_executor(
-            self._executor, _decoded, place.number, message, first, count
-        )
+        work_us = usual_us(selected.records, selected.body_bytes)
+        async with self._reader.conversions.reads.permit(work_us) as permit:
+            decode = partial(_decoded, place.number, message, first, count)
+            records, next_offset = await permit.run_in_thread(decode, work_us)
         return records, next_offset if len(records) >= count else selected.next_offset  # past redacted ones
 
 

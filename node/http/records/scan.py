@@ -9,17 +9,20 @@ the GIL in 5 ms slices. Only large batches are decompressed in a thread.
 
 from __future__ import annotations
 
-import asyncio
 import heapq
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from concurrent.futures import Executor
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from quorumlog.node.http.records.record_filter import RecordFilter
 from quorumlog.node.http.records.record_json import origin_of
+from quorumlog.node.raft_group.conversion_budget import ConversionQueue
+from quorumlog.node.raft_group.decoding import (
+    usual_us,
+)
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Isolation, Selection, TopicPartition
 from quorumlog.node.raft_group.yield_budget import TimedYieldBudget
@@ -29,7 +32,6 @@ from quorumlog.storage.offset_index import BatchRow
 
 SCAN_S: Final = 0.25
 _INLINE_BYTES: Final = 64 * 1024
-_INLINE_RECORDS: Final = 1_000
 
 Show = Callable[[int, int, Record], dict[str, Any]]  # takes partition, offset and record
 
@@ -140,11 +142,11 @@ def end_of(batch: service_pb2.FetchedBatch) -> int:
 class Scan:
     """Searches records for one HTTP request. `unreadable` counts the records that cannot be decoded."""
 
-    def __init__(self, executor: Executor, wanted: RecordFilter, limit: int, show: Show) -> None:
+    def __init__(self, reads: ConversionQueue, wanted: RecordFilter, limit: int, show: Show) -> None:
         self.records: list[dict[str, Any]] = []
         self.scanned = 0
         self.unreadable = 0
-        self._executor = executor
+        self._reads = reads
         self._wanted = wanted
         self._limit = limit
         self._show = show
@@ -199,7 +201,10 @@ class Scan:
 
     async def _decode(self, batch: service_pb2.FetchedBatch) -> BatchColumns:
         header, body = batch.header, batch.body
-        if len(body) <= _INLINE_BYTES and header.count <= _INLINE_RECORDS:
-            with suppress(BatchError):  # it may exceed the limit once decompressed
-                return decode_batch(header, body, max_batch_bytes=_INLINE_BYTES)
-        return await asyncio.get_running_loop().run_in_executor(self._executor, decode_batch, header, body)
+        decode = partial(decode_batch, header, body)
+        work_us = usual_us(header.count, len(body))
+        async with self._reads.permit(work_us) as permit:
+            if len(body) <= _INLINE_BYTES:
+                with suppress(BatchError):  # it may exceed the limit once decompressed
+                    return await permit.run(partial(decode, max_batch_bytes=_INLINE_BYTES), work_us)
+            return await permit.run_in_thread(decode, work_us)

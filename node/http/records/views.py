@@ -36,7 +36,7 @@ class RecordViews:
     def __init__(self, raft_group: RaftGroup, services: Services, live_tails: LiveTails) -> None:
         self._raft_group = raft_group
         self._reader = raft_group.reader
-        self._executor = raft_group.executor
+        self._reads = raft_group.conversions.reads
         self._topics = services.topics
         self._fetch = services.fetch
         self._throttle = services.throttle
@@ -65,7 +65,7 @@ class RecordViews:
             PartitionCursor(self._raft_group, place, position, backwards=backwards)
             for place, position in zip(places, positions, strict=True)
         ]
-        scan = Scan(self._executor, wanted, limit, record_preview)
+        scan = Scan(self._reads, wanted, limit, record_preview)
         await self._run(viewer, scan, cursors)
         left = sum(cursor.left for cursor in cursors)
         numbers = places[0].topic.topic_id, *(cursor.position for cursor in cursors)
@@ -84,7 +84,7 @@ class RecordViews:
         given = request.path_params
         partition, offset = (query.as_number(name, given[name]) for name in ("partition", "offset"))
         place = await self._topics.find_partition(given["topic"], partition, HttpCall(viewer))
-        scan = Scan(self._executor, RecordFilter({}), 1, record_detail)
+        scan = Scan(self._reads, RecordFilter({}), 1, record_detail)
         await self._run(viewer, scan, [PartitionCursor(self._raft_group, place, offset, backwards=False)])
         if not scan.records or scan.records[0]["offset"] != offset:
             problem = f"{place.topic.name}/{partition} has no readable record at offset {offset}"

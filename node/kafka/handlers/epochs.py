@@ -11,6 +11,10 @@ from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, outcome
+from quorumlog.node.raft_group.decoding import (
+    longest_us,
+    usual_us,
+)
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Isolation, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
@@ -81,7 +85,10 @@ async def _first_offset_since(raft_group: RaftGroup, place: TopicPartition, raft
         return found
     selected = await reader.select(place, found, 0, Isolation.UNCOMMITTED)
     for row, body in await reader.batches(selected):
-        for base, _, _, part_index, _, _ in parts_of(row, decode_checked_batch(row.header(), body), found):
+        async with raft_group.conversions.reads.permit(longest_us(row, body)) as permit:
+            decode = partial(decode_checked_batch, row.header(), body)
+            columns = await permit.run(decode, usual_us(row.count, len(body)))
+        for base, _, _, part_index, _, _ in parts_of(row, columns, found):
             if part_index >= raft_index:
                 return max(found, base)
     return selected.next_offset

@@ -306,12 +306,8 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
             found = await raft_group.reader.batches(selected, merges=framing.allows_merging(selected))
             most = min(each.max_bytes, bytes_left - size)
             given = found, each.offset, selected.next_offset, selected.next_offset == each.limit, most
-            encode = partial(batches.framed, *given, framing)
-            if batches.can_run_inline(found):
-                records = encode()
-            else:
-                loop = asyncio.get_running_loop()
-                records = await loop.run_in_executor(raft_group.executor, encode)
+            async with raft_group.conversions.reads.permit(batches.framing_us(found)) as permit:
+                records = await batches.framed(*given, framing, permit)
         except BatchError as error:
             first = max(each.offset, selected.located[0][1].base_offset)
             where = f"{selected.place.topic.name} {each.number} {first}"

@@ -94,7 +94,7 @@ class ProduceHandler:
                 append = self._checked(name, partition, batch)
             except Exception:  # noqa: BLE001 - `begin` reports it
                 return False
-            append.scan_now(call.context.validating)
+            append.scan_now(self._raft_group)
             if append.needs_contents(call.caller):
                 return False
             call.context.services.throttle.owe(call.owner, WRITING, len(batch))
@@ -143,10 +143,9 @@ class ProduceHandler:
             if not await self._confirm():
                 raise NotConfirmed("no leader is known") from None
             append = self._checked(name, partition, batch)
-        append.scan_now(self._call.context.validating)
         if append.needs_contents(caller):
             self._guarded_records += append.header.count if append.topic.settings.key_guards else 0
-            await append.check_contents(caller, self._raft_group, self._budget, self._guarded_records)
+            await append.check_contents(caller, self._raft_group, self._guarded_records)
         return append
 
     async def _confirm(self) -> bool:

@@ -11,21 +11,25 @@ A batch is validated in three steps:
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import accumulate
 from typing import Final
 
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.producer.producers import RESTORE_IDS
 from quorumlog.node.machine.topics import Topic, unknown_partition
+from quorumlog.node.raft_group.conversion_budget import Permit
+from quorumlog.node.raft_group.decoding import (
+    longest_us,
+)
 from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.reserved_topics import queue_id_of
-from quorumlog.node.raft_group.yield_budget import SLICE_US, TurnAllowance, YieldBudget
+from quorumlog.node.raft_group.yield_budget import SLICE_US, YieldBudget
 from quorumlog.node.service.authorization import (
     is_restricted_in,
     require_changeable,
@@ -171,20 +175,32 @@ class AppendRequest:
         append.needs_scan = validates or header.last_timestamp_ms < header.first_timestamp_ms
         return append
 
-    def scan_now(self, allowance: TurnAllowance) -> None:
-        """Check a Kafka batch's records if the event loop has time. If not, `check_contents` will."""
-        header, unpacked_max = self.header, _USUAL_RATIO * len(self.body) if self.is_compressed else 0
-        if self.needs_scan and allowance.take(header.count + unpacked_max // _COPIED_BYTES_PER_US):
-            with suppress(BadBatch):  # or it exceeds these limits; the full scan decides
-                header.last_timestamp_ms = validation.check_records(
-                    self.body, unpacked_max, _USUAL_HEADERS * header.count
-                )
-                self.packed_header, self.needs_scan = header.SerializeToString(), False
-
-    def scan_small(self) -> None:
-        """Check a small native batch's records if that takes one slice. If not, `check_contents` will."""
+    def scan_now(self, raft_group: RaftGroup) -> None:
+        """Check the records if this turn of the event loop has time. If not, `check_contents` will."""
         if not self.needs_scan:
             return
+        allowance = raft_group.conversions.writes.allowance
+        if self.header.encoding == ENCODING_KAFKA:
+            unpacked_max = _USUAL_RATIO * len(self.body) if self.is_compressed else 0
+            if allowance.take(self.header.count + unpacked_max // _COPIED_BYTES_PER_US):
+                self._scan_usual_kafka(unpacked_max)
+            return
+        size = _SMALL_UNPACKED_BYTES if self.is_compressed else len(self.body)
+        if len(self.body) <= _SMALL_UNPACKED_BYTES and allowance.take(
+            BATCH_US + size // _COPIED_BYTES_PER_US
+        ):
+            self._scan_small_native()
+
+    def _scan_usual_kafka(self, unpacked_max: int) -> None:
+        header = self.header
+        with suppress(BadBatch):  # or it exceeds these limits; the full scan decides
+            header.last_timestamp_ms = validation.check_records(
+                self.body, unpacked_max, _USUAL_HEADERS * header.count
+            )
+            self.packed_header = header.SerializeToString()
+            self.needs_scan = False
+
+    def _scan_small_native(self) -> None:
         with suppress(BadBatch, MissingExtra):  # or it exceeds the limit; the full scan decides
             parsed = ParsedBatch(self.header, self.body, max_batch_bytes=_SMALL_UNPACKED_BYTES)
             if all(spent_us <= SLICE_US for spent_us in accumulate(parsed.check_in_steps())):
@@ -210,28 +226,36 @@ class AppendRequest:
     def _may_exceed(self, record_bytes: int) -> bool:
         return self.is_compressed or self.header.body_size > record_bytes
 
-    async def check_contents(
-        self, caller: Caller, raft_group: RaftGroup, budget: YieldBudget, request_records: int
-    ) -> None:
+    async def check_contents(self, caller: Caller, raft_group: RaftGroup, request_records: int) -> None:
         """Check a batch's records against the topic's rules. Raises Refusal, BatchError, KeyMissing.
 
         If the topic allows writes that are conditional on a key (`key_guards`), also hash the record keys,
         unless the whole request has more than KEY_HASHES_MAX records.
         """
+        if self.header.encoding == ENCODING_KAFKA:  # it would need a thread otherwise
+            self.scan_now(raft_group)
+        if self.needs_contents(caller):
+            async with raft_group.conversions.writes.permit(longest_us(self.header, self.body)) as permit:
+                await self.check_contents_with(permit, caller, raft_group, request_records)
+
+    async def check_contents_with(
+        self, permit: Permit, caller: Caller, raft_group: RaftGroup, request_records: int
+    ) -> None:
+        """Like `check_contents`, for a caller that has a permit."""
         header, settings = self.header, self.topic.settings
         if is_restricted_in(caller, self.topic):
-            await require_job_topics(caller, [self], budget)
+            await require_job_topics(caller, [self], permit)
         if self.needs_scan:
-            await self._scan(raft_group, budget)
+            await self._scan(permit)
         if settings.uses_append_time:
             self.append_time_ms = max(raft_group.consensus.cluster_time_ms, raft_group.machine.time_ms)
             self.body = with_timestamp(header, self.body, self.append_time_ms)
-            await budget.spend(len(self.body) // _COPIED_BYTES_PER_US)
+            await permit.spend(len(self.body) // _COPIED_BYTES_PER_US)
         self.packed_header = header.SerializeToString()
         needs_hashes = settings.key_guards and request_records <= KEY_HASHES_MAX
         if not (needs_hashes or self._must_decode()):
             return
-        contents = await self._decode(raft_group, budget)
+        contents = await BatchContents.of(header, self.body, permit)
         if settings.max_record_bytes > 0 and self._may_exceed(settings.max_record_bytes):
             await contents.check_record_sizes(settings.max_record_bytes)
         if self.requires_keys or needs_hashes:
@@ -239,29 +263,19 @@ class AppendRequest:
             if self.requires_keys and None in keys:
                 raise MissingKeys(self.topic.name, keys)
             if needs_hashes:
-                await budget.spend(header.count * _HASH_US)
+                await permit.spend(header.count * _HASH_US)
                 encryption = raft_group.encryption
                 self.key_id, self.key_hashes = encryption.key_id, encryption.hashes(keys)
 
-    async def _scan(self, raft_group: RaftGroup, budget: YieldBudget) -> None:
-        header, loop = self.header, asyncio.get_running_loop()
+    async def _scan(self, permit: Permit) -> None:
+        header = self.header
         if header.encoding == ENCODING_KAFKA:
-            header.last_timestamp_ms = await loop.run_in_executor(
-                raft_group.executor, validation.check_records, self.body
-            )
+            check = partial(validation.check_records, self.body)
+            header.last_timestamp_ms = await permit.run_in_thread(check, header.count)
             return
-        contents = await BatchContents.of(header, self.body, budget)
+        contents = await BatchContents.of(header, self.body, permit)
         await contents.check_readable()
         self._end_scan(contents.batch)
-
-    async def _decode(self, raft_group: RaftGroup, budget: YieldBudget) -> BatchContents:
-        header = self.header
-        if header.encoding != ENCODING_KAFKA:
-            return await BatchContents.of(header, self.body, budget)
-        # Kafka records are decoded one by one in Python, which is too slow for the event loop.
-        loop = asyncio.get_running_loop()
-        parsed = await loop.run_in_executor(raft_group.executor, ParsedBatch, header, self.body)
-        return BatchContents(parsed, budget)
 
     def _check_producer(self, raft_group: RaftGroup) -> None:
         producers = raft_group.machine.producers
@@ -334,10 +348,9 @@ async def check_all_contents(
     guarded = sum(each.header.count for each in unchecked.values() if each.topic.settings.key_guards)
     for position, append in unchecked.items():
         try:
-            await append.check_contents(caller, raft_group, budget, guarded)
+            await append.check_contents(caller, raft_group, guarded)
         except Exception as error:  # noqa: BLE001 - each batch has its own outcome
             appends[position] = error
             if isinstance(error, BatchError):  # its tracebacks hold the decompressed batch
                 drop_frames(error)
-                await budget.spend(SLICE_US)  # a parse that fails reports no work
         await budget.spend(BATCH_US)

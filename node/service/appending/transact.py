@@ -105,7 +105,7 @@ class TransactService:
             )
         append = AppendRequest.of_native(batch, call.caller, self._raft_group, self._limits)
         await budget.spend(BATCH_US)
-        await append.check_contents(call.caller, self._raft_group, budget, records)
+        await append.check_contents(call.caller, self._raft_group, records)
         return append
 
     def _guard(self, guard: service_pb2.TransactGuard, call: Call) -> entry_pb2.Guard:

@@ -7,5 +7,4 @@ It only converts. Grants, quotas, limits, routing, deduplication and consistency
     sequencing.py   safe retries, as transactions of an idempotent producer
     consume.py      Consume and ConsumeStream
     unpacking.py    batches to records
-    pacing.py       the share of the event loop that conversions get
 """

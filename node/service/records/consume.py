@@ -5,6 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from quorumlog.node.raft_group.decoding import (
+    total_us,
+)
 from quorumlog.node.raft_group.freshness import LINEARIZABLE_READ, WAIT_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import DEFAULT_BYTES, Selection, TopicPartition
@@ -45,7 +48,7 @@ class RecordConsumeService:
         self._reader = raft_group.reader
         self._fetches = fetches
         self._throttle = throttle
-        self._unpacker = Unpacker(raft_group.executor)
+        self._unpacker = Unpacker(raft_group.conversions.reads)
 
     @handles(Method.RECORDS_CONSUME)
     async def consume(self, raw: bytes, call: Call) -> bytes:
@@ -149,7 +152,8 @@ class RecordConsumeService:
             self._reader.stop_at_gap(selected)
         if is_restricted_in(call.caller, cursor.place.topic):
             jobs = [service_pb2.FetchedBatch(header=row.header(), body=body) for row, body in batches]
-            await require_job_topics(call.caller, jobs)
+            async with self._raft_group.conversions.reads.permit(total_us(batches)) as permit:
+                await require_job_topics(call.caller, jobs, permit)
         offsets = range(selected.offset, max(selected.offset, selected.next_offset))
         page = Page(cursor.place.number, offsets, cursor.max_records, max_bytes, response)
         cursor.fetch.offset = await self._unpacker.fill(page, batches)

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
-from concurrent.futures import Executor
+from functools import partial
 from typing import Final
 
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.conversion_budget import Permit
+from quorumlog.node.raft_group.decoding import (
+    COPIED_BYTES_PER_US,
+    HEADER_US,
+    RECORD_US,
+)
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.batch_contents import BatchContents
 from quorumlog.proto import batch_pb2
@@ -21,11 +25,7 @@ from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ProduceRecordsRequest, Record
 from quorumlog.storage.archive.merging import TIMESTAMP_MS_MAX
 
-_RECORD_US: Final = 2
-_HEADER_US: Final = 2
-_COPIED_BYTES_PER_US: Final = 500
 _HASHED_BYTES_PER_US: Final = 10
-_INLINE_KEY_BYTES: Final = 16 << 10  # hashing a longer key takes more than a slice
 
 
 class _Columns:
@@ -39,32 +39,29 @@ class _Columns:
 
 
 class Packer:
-    """Converts records to batches, in slices."""
+    """Converts the records of one request to batches, in slices."""
 
-    def __init__(self, limits: Limits, budget: YieldBudget, executor: Executor) -> None:
+    def __init__(self, limits: Limits, permit: Permit) -> None:
         self._limits = limits
-        self._budget = budget
-        self._executor = executor
+        self._permit = permit
 
     async def partitions(self, request: ProduceRecordsRequest, count: int, default_key: bytes) -> list[int]:
         """Return each record's partition, out of `count`. Records without a key follow `default_key`."""
         if count == 1 or request.HasField("partition"):
             return [request.partition] * len(request.records)
         default = partition_of_key(default_key, count)
-        loop = asyncio.get_running_loop()
         partitions: list[int] = []
         for record in request.records:
             if record.partition:
                 problem = "a record's `partition` is set only by reads; clear it, or set that of the request"
                 raise Refusal(Reason.BAD_REQUEST, f"records[{len(partitions)}]: {problem}")
             key = record.key
-            if not record.HasField("key"):
-                partitions.append(default)
-            elif len(key) <= _INLINE_KEY_BYTES:
-                partitions.append(partition_of_key(key, count))
+            work_us = RECORD_US + len(key) // _HASHED_BYTES_PER_US
+            if record.HasField("key"):
+                partitions.append(await self._permit.run(partial(partition_of_key, key, count), work_us))
             else:
-                partitions.append(await loop.run_in_executor(self._executor, partition_of_key, key, count))
-            await self._budget.spend(_RECORD_US + len(key) // _HASHED_BYTES_PER_US)
+                partitions.append(default)
+                await self._permit.spend(work_us)
         return partitions
 
     async def pack(
@@ -79,7 +76,7 @@ class Packer:
             columns.values.append(record.value if record.HasField("value") else None)
             columns.keys.append(record.key if record.HasField("key") else None)
             columns.timestamps_ms.append(record.timestamp_ms if record.HasField("timestamp_ms") else now_ms)
-            await self._budget.spend(_RECORD_US)
+            await self._permit.spend(RECORD_US)
         appends = []
         for partition, columns in batches.items():
             try:
@@ -93,7 +90,7 @@ class Packer:
         for header in record.headers:
             headers.names.append(header.name)
             headers.values.append(header.value)
-            await self._budget.spend(_HEADER_US)
+            await self._permit.spend(HEADER_US)
 
     async def _seal(self, topic: Topic, partition: int, columns: _Columns) -> AppendRequest:
         limits = self._limits
@@ -101,15 +98,17 @@ class Packer:
         _check_timestamp(min(times_ms))
         _check_timestamp(max(times_ms))
         whole = columns_body(columns.values, columns.keys, times_ms, {})
+        columns.values.clear()  # a large request would be held once more
         whole.MergeFrom(columns.headers)
         last_ms = last_timestamp(times_ms)
         header, body = seal(
             whole, len(times_ms), times_ms[0], last_ms, batch_pb2.CODEC_NONE, limits.batch_bytes
         )
-        await self._budget.spend(BATCH_US + len(body) // _COPIED_BYTES_PER_US)
+        del whole
+        await self._permit.spend(BATCH_US + len(body) // COPIED_BYTES_PER_US)
         append = AppendRequest.checked(topic, partition, header, body, limits, is_compressed=False)
         if len(body) > limits.record_bytes:
-            contents = await BatchContents.of(header, body, self._budget)
+            contents = await BatchContents.of(header, body, self._permit)
             await contents.check_record_sizes(limits.record_bytes)
         return append
 

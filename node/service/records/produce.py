@@ -7,12 +7,14 @@ import itertools
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.result import NO_OFFSET, Appended
 from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.conversion_budget import Permit
 from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -24,9 +26,9 @@ from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import check_command_size
 from quorumlog.node.service.authorization import require_topic
 from quorumlog.node.service.call import Call, StreamCall, WriteRouter, deadline_of, handles, parse
-from quorumlog.node.service.records.pacing import Pacer
 from quorumlog.node.service.records.packing import Packer
 from quorumlog.node.service.records.sequencing import SequencedRequest, producer_id_of, topic_deleted
+from quorumlog.node.service.refusal_table import drop_frames
 from quorumlog.node.service.runner import ListenerCall
 from quorumlog.node.service.throttle import WRITING, Throttle
 from quorumlog.proto import entry_pb2, service_pb2
@@ -35,12 +37,11 @@ from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ProduceRecordsRequest, ProduceRecordsResponse
-from quorumlog.proto.request_limits import UNCHECKED_BYTES
 from quorumlog.raft.base.errors import NotLeader, RaftError
 from quorumlog.raft.base.proposal import Proposal
 from quorumlog.storage.errors import StorageError
 
-_RECORD_US: Final = 20  # to convert a record that has a batch of its own
+_REQUEST_US: Final = 50
 _BYTES_PER_US: Final = 8  # to convert a request that consists of keys or headers
 _POSITION_US: Final = 1
 _BUSY_PAUSE_S: Final = 0.5  # each attempt sends the whole request again
@@ -48,6 +49,15 @@ _UNSAFE_RETRY: Final = (
     "an earlier attempt of this call failed, and may have been stored; "
     "set producer_id and sequence to make gRPC's retries safe"
 )
+
+
+@dataclass(slots=True)
+class _Attempt:
+    """What a request keeps while it is replicated. Its parsed records are held only under a permit."""
+
+    sequenced: SequencedRequest | None = None
+    partitions: Sequence[int] = ()  # of each record
+    batch_partitions: Sequence[int] = ()
 
 
 class RecordProduceService:
@@ -69,8 +79,8 @@ class RecordProduceService:
         self._timeout_s = limits.produce_timeout_s
         self._batches = batches
         self._producers = ProducerService(raft_group, router)
-        self._pacer = Pacer()
-        self._packer = Packer(limits, self._pacer.budget, raft_group.executor)
+        self._limits = limits
+        self._writes = raft_group.conversions.writes
         self._request_numbers = itertools.count()  # spread the records without a key
         self._idle_streams: set[asyncio.Timeout] = set()
         self._is_stopping = False
@@ -142,95 +152,95 @@ class RecordProduceService:
         finally:
             self._idle_streams.discard(idle)
 
-    async def _parse(self, raw: bytes) -> ProduceRecordsRequest:
-        if len(raw) <= UNCHECKED_BYTES:
-            return await parse(ProduceRecordsRequest, raw)
-        async with self._pacer.turn(len(raw) // _BYTES_PER_US):
-            return await parse(ProduceRecordsRequest, raw)
-
     async def _is_repeatable(self, raw: bytes) -> bool:
-        request = await self._parse(raw)
-        return bool(request.producer_id) or not request.records
+        async with self._writes.permit(_work_us(raw)):
+            request = await parse(ProduceRecordsRequest, raw)
+            return bool(request.producer_id) or not request.records
 
     async def _apply(self, raw: bytes, call: Call, left_s: float) -> bytes:
-        """Serve a request on the leader."""
+        """Serve a request on the leader. A retry gets its first result, whatever has changed since."""
         deadline = Deadline.after(left_s, asyncio.get_running_loop().time)
-        request = await self._parse(raw)
-        work_us = len(request.records) * _RECORD_US + len(raw) // _BYTES_PER_US
-        if request.open_producer:
-            response = await self._open_producer(request, call)
-        elif not request.records:
-            raise Refusal(Reason.BAD_REQUEST, "records: expected at least one record")
-        elif request.producer_id or request.sequence:
-            response = await self._append_once(request, work_us, call, deadline)
-        else:
-            response = await self._append(request, work_us, call, deadline, None)
+        leadership = Leadership(self._consensus)
+        attempt = _Attempt()
+        try:
+            response = await self._serve(raw, call, deadline, attempt)
+        except (Refusal, BatchError) as error:
+            if attempt.sequenced is None:
+                raise
+            drop_frames(error)  # they hold the parsed request
+            # A deposed leader may not know the producer's latest requests.
+            await leadership.confirm(deadline.within(self._raft_group.leader_wait_s))
+            first = attempt.sequenced.first_result()
+            if first is None:
+                raise
+            partitions = await self._partitions(raw, first.partition_count, attempt.sequenced.default_key)
+            response = await self._response(
+                partitions, first.base_offsets, first.raft_index, is_duplicate=True
+            )
         return response.SerializeToString()
 
-    async def _open_producer(self, request: ProduceRecordsRequest, call: Call) -> ProduceRecordsResponse:
-        if request.records or request.producer_id:
-            raise Refusal(Reason.BAD_REQUEST, "open_producer: send it without records and producer_id")
+    async def _serve(
+        self, raw: bytes, call: Call, deadline: Deadline, attempt: _Attempt
+    ) -> ProduceRecordsResponse:
+        async with self._writes.permit(_work_us(raw)) as permit:
+            proposal = await self._convert(raw, call, attempt, permit)
+        if proposal is None:
+            return await self._open_producer(call)
+        committed = await self._consensus.propose(proposal, deadline.left_s)
+        results = [each for each in results_of(committed.result) if isinstance(each, Appended)]
+        first = results[0]
+        if first.base_offset == NO_OFFSET:
+            raise topic_deleted()
+        offsets = {
+            number: each.base_offset for number, each in zip(attempt.batch_partitions, results, strict=True)
+        }
+        return await self._response(
+            attempt.partitions, offsets, first.raft_index, is_duplicate=first.duplicate
+        )
+
+    async def _open_producer(self, call: Call) -> ProduceRecordsResponse:
         if not self._machine.membership:  # it follows the first election at once, and the router retries
             raise Refusal(Reason.NO_LEADER, "the cluster does not have its id yet; retry")
         opened = service_pb2.OpenProducerResponse.FromString(await self._producers.open(b"", call))
         return ProduceRecordsResponse(producer_id=producer_id_of(opened.producer_id, self._machine.birth_id))
 
-    async def _append_once(
-        self, request: ProduceRecordsRequest, work_us: int, call: Call, deadline: Deadline
-    ) -> ProduceRecordsResponse:
-        """Append a request, or return the result of its earlier attempt, whatever has changed since."""
-        require_topic(call.caller, self._machine, request.topic)
-        sequenced = SequencedRequest(self._raft_group, request)
-        leadership = Leadership(self._consensus)
-        try:
-            return await self._append(request, work_us, call, deadline, sequenced)
-        except (Refusal, BatchError):
-            # A deposed leader may not know the producer's latest requests.
-            await leadership.confirm(deadline.within(self._raft_group.leader_wait_s))
-            first = sequenced.first_result()
-            if first is None:
-                raise
-        async with self._pacer.turn(work_us):
-            partitions = await self._packer.partitions(request, first.partition_count, sequenced.default_key)
-        return await self._response(partitions, first.base_offsets, first.raft_index, is_duplicate=True)
+    async def _partitions(self, raw: bytes, count: int, default_key: bytes) -> list[int]:
+        async with self._writes.permit(_work_us(raw)) as permit:
+            request = await parse(ProduceRecordsRequest, raw)
+            return await Packer(self._limits, permit).partitions(request, count, default_key)
 
-    async def _append(
-        self,
-        request: ProduceRecordsRequest,
-        work_us: int,
-        call: Call,
-        deadline: Deadline,
-        sequenced: SequencedRequest | None,
-    ) -> ProduceRecordsResponse:
+    async def _convert(self, raw: bytes, call: Call, attempt: _Attempt, permit: Permit) -> Proposal | None:
+        """Return the request's command, and fill in `attempt`. None: the request opens a producer."""
+        request = await parse(ProduceRecordsRequest, raw)
+        _check_purpose(request)
+        if request.open_producer:
+            return None
+        if request.producer_id or request.sequence:
+            require_topic(call.caller, self._machine, request.topic)
+            attempt.sequenced = SequencedRequest(self._raft_group, request)
+            default_key = attempt.sequenced.default_key
+        else:
+            default_key = b"%d" % next(self._request_numbers)
         topic = writable_topic(call.caller, self._raft_group, request.topic, request.partition)
         count = len(topic.partitions)
         operations = _guards(request, topic)
-        default_key = b"%d" % next(self._request_numbers) if sequenced is None else sequenced.default_key
-        async with self._pacer.turn(work_us):
-            partitions = await self._packer.partitions(request, count, default_key)
-            appends = await self._checked_batches(request, topic, partitions, call)
-        if sequenced is not None:
-            operations.append(sequenced.transaction(appends, count))
-        committed = await self._consensus.propose(self._proposal(operations, appends, call), deadline.left_s)
-        results = [each for each in results_of(committed.result) if isinstance(each, Appended)]
-        first = results[0]
-        if first.base_offset == NO_OFFSET:
-            raise topic_deleted()
-        offsets = {append.partition: each.base_offset for append, each in zip(appends, results, strict=True)}
-        return await self._response(partitions, offsets, first.raft_index, is_duplicate=first.duplicate)
-
-    async def _checked_batches(
-        self, request: ProduceRecordsRequest, topic: Topic, partitions: Sequence[int], call: Call
-    ) -> list[AppendRequest]:
+        packer = Packer(self._limits, permit)
+        attempt.partitions = await packer.partitions(request, count, default_key)
         now_ms = self._consensus.cluster_time_ms or int(time.time() * 1000)
-        appends = await self._packer.pack(topic, request.records, partitions, now_ms)
+        appends = await packer.pack(topic, request.records, attempt.partitions, now_ms)
+        attempt.batch_partitions = [append.partition for append in appends]
+        await self._check_batches(appends, len(request.records), call, permit)
+        if attempt.sequenced is not None:
+            operations.append(attempt.sequenced.transaction(appends, count))
+        return self._proposal(operations, appends, call)
+
+    async def _check_batches(
+        self, appends: Sequence[AppendRequest], records: int, call: Call, permit: Permit
+    ) -> None:
         check_command_size("records", len(appends), sum(len(append.body) for append in appends))
         for append in appends:
             if append.needs_contents(call.caller):
-                await append.check_contents(
-                    call.caller, self._raft_group, self._pacer.budget, len(partitions)
-                )
-        return appends
+                await append.check_contents_with(permit, call.caller, self._raft_group, records)
 
     def _proposal(
         self, conditions: Sequence[entry_pb2.Operation], appends: Sequence[AppendRequest], call: Call
@@ -252,12 +262,23 @@ class RecordProduceService:
         response = ProduceRecordsResponse(token=token_at(self._machine, raft_index), duplicate=is_duplicate)
         offsets = dict(base_offsets)
         add = response.positions.add
-        async with self._pacer.turn(len(partitions) * _POSITION_US):
+        async with self._writes.permit(len(partitions) * _POSITION_US) as permit:
             for partition in partitions:
                 add(partition=partition, offset=offsets[partition])
                 offsets[partition] += 1
-                await self._pacer.budget.spend(_POSITION_US)
+                await permit.spend(_POSITION_US)
         return response
+
+
+def _work_us(raw: bytes) -> int:
+    return _REQUEST_US + len(raw) // _BYTES_PER_US
+
+
+def _check_purpose(request: ProduceRecordsRequest) -> None:
+    if request.open_producer and (request.records or request.producer_id):
+        raise Refusal(Reason.BAD_REQUEST, "open_producer: send it without records and producer_id")
+    if not (request.open_producer or request.records):
+        raise Refusal(Reason.BAD_REQUEST, "records: expected at least one record")
 
 
 def _guards(request: ProduceRecordsRequest, topic: Topic) -> list[entry_pb2.Operation]:

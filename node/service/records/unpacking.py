@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 from bisect import bisect_left
-from concurrent.futures import Executor
 from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
 
-from quorumlog.node.raft_group.conversion import can_run_inline
+from quorumlog.node.raft_group.conversion_budget import ConversionQueue, Permit
+from quorumlog.node.raft_group.decoding import (
+    HEADER_US,
+    RECORD_US,
+    parse_batch,
+    total_us,
+)
 from quorumlog.node.raft_group.reader import Batches
 from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.yield_budget import SLICE_US
-from quorumlog.node.service.records.pacing import Pacer
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import ParsedBatch
 from quorumlog.proto.protocol import MIB
@@ -25,11 +27,6 @@ from quorumlog.storage.offset_index import BatchRow
 _RECORD_BYTES: Final = 48
 _HEADER_BYTES: Final = 16
 _STEP_RECORDS: Final = 256
-_BATCH_US: Final = 20
-_RECORD_US: Final = 3
-_HEADER_US: Final = 2
-_PARSED_BYTES_PER_US: Final = 1_000
-_HEADER_BYTES_PER_US: Final = 8
 _CACHED_BYTES_MAX: Final = 8 * MIB
 
 
@@ -47,10 +44,8 @@ class Page:
 class Unpacker:
     """Converts batches to records, in slices."""
 
-    def __init__(self, executor: Executor) -> None:
-        self._pacer = Pacer()
-        self._budget = self._pacer.budget
-        self._executor = executor
+    def __init__(self, reads: ConversionQueue) -> None:
+        self._reads = reads
         # The last batch that was parsed: a reader with small pages, and other readers, need it again.
         self._cached: tuple[BatchRow, bytes, ParsedBatch] | None = None
 
@@ -60,11 +55,11 @@ class Unpacker:
         An undecodable batch ends the page. Raises Refusal (DATA_DAMAGED) if no record precedes it.
         """
         records = page.response.records
-        async with self._pacer.turn(_work_us(batches)):
+        async with self._reads.permit(total_us(batches)) as permit:
             for row, body in batches:
                 count = len(records)
                 try:
-                    left_out = await self._add_batch(page, row, await self._parse(row, body))
+                    left_out = await self._add_batch(page, row, await self._parse(row, body, permit), permit)
                 except ValueError as error:  # BadBatch, or a timestamp beyond 64 bits
                     if not count:
                         raise _undecodable(row, error) from error
@@ -74,35 +69,32 @@ class Unpacker:
                     return left_out
         return page.offsets.stop
 
-    async def _parse(self, row: BatchRow, body: bytes) -> ParsedBatch:
+    async def _parse(self, row: BatchRow, body: bytes, permit: Permit) -> ParsedBatch:
         if self._cached is not None and self._cached[:2] == (row, body):
             return self._cached[2]
-        if can_run_inline([(row, body)]):
-            batch = ParsedBatch(row.header(), body)
-        else:
-            loop = asyncio.get_running_loop()
-            batch = await loop.run_in_executor(self._executor, ParsedBatch, row.header(), body)
+        batch = await parse_batch(row.header(), body, permit)
         if batch.count > 1 and batch.memory_bytes <= _CACHED_BYTES_MAX:
             self._cached = row, body, batch
-        await self._budget.spend(_BATCH_US + batch.memory_bytes // _PARSED_BYTES_PER_US)
         return batch
 
-    async def _add_batch(self, page: Page, row: BatchRow, batch: ParsedBatch) -> int | None:
+    async def _add_batch(self, page: Page, row: BatchRow, batch: ParsedBatch, permit: Permit) -> int | None:
         """Add a batch's records. Return the offset of the first that does not fit, if any."""
         deltas = batch.offset_deltas
         position = bisect_left(deltas, page.offsets.start - row.base_offset)
         end = bisect_left(deltas, page.offsets.stop - row.base_offset)
         while position < end and page.records_left > 0 and page.bytes_left > 0:
             count = min(end - position, page.records_left, _STEP_RECORDS)
-            added = await self._add_records(page, row, batch, position, position + count)
+            added = await self._add_records(page, row, batch, position, position + count, permit)
             position += added
             page.records_left -= added
-            await self._budget.spend(count * _RECORD_US)
+            await permit.spend(count * RECORD_US)
         if position < end:
             return row.base_offset + deltas[position]
         return None
 
-    async def _add_records(self, page: Page, row: BatchRow, batch: ParsedBatch, first: int, last: int) -> int:
+    async def _add_records(
+        self, page: Page, row: BatchRow, batch: ParsedBatch, first: int, last: int, permit: Permit
+    ) -> int:
         """Add the records at the positions [first, last), and return how many fit. A page's first does."""
         count = last - first
         values = batch.values(first, last)
@@ -122,19 +114,19 @@ class Unpacker:
             )
             page.bytes_left -= _RECORD_BYTES + len(value or b"") + len(key or b"")
             if number in headers:
-                page.bytes_left -= await self._add_headers(record, headers[number])
+                page.bytes_left -= await self._add_headers(record, headers[number], permit)
             if page.bytes_left < 0 and len(records) > 1:
                 del records[-1]
                 return number
         return count
 
-    async def _add_headers(self, record: Record, headers: batch_pb2.RecordHeaders) -> int:
+    async def _add_headers(self, record: Record, headers: batch_pb2.RecordHeaders, permit: Permit) -> int:
         """Give a record its headers, and return their size."""
         size = 0
         for name, value in zip(headers.names, headers.values, strict=True):
             record.headers.add(name=name, value=value)
             size += _HEADER_BYTES + len(name.encode()) + len(value)
-            await self._budget.spend(_HEADER_US)
+            await permit.spend(HEADER_US)
         return size
 
 
@@ -146,18 +138,6 @@ def _headers_between(batch: ParsedBatch, first: int, last: int) -> dict[int, bat
     low = bisect_left(headers, first, key=attrgetter("position"))
     high = bisect_left(headers, last, key=attrgetter("position"))
     return {each.position - first: each for each in headers[low:high]}
-
-
-def _work_us(batches: Batches) -> int:
-    """Return an upper estimate of the work. A compressed batch does not tell its size, so it queues."""
-    work_us = 0
-    for row, body in batches:
-        work_us += _BATCH_US + row.count * _RECORD_US + len(body) // _HEADER_BYTES_PER_US
-        if row.codec != batch_pb2.CODEC_NONE:
-            work_us += SLICE_US
-    if not can_run_inline(batches):
-        work_us += SLICE_US
-    return work_us
 
 
 def _undecodable(row: BatchRow, error: ValueError) -> Refusal:

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from kafka.record import MemoryRecords
 
-from quorumlog.node.kafka.batches import Framing, framed
+from quorumlog.node.kafka.batches import Framing, framed, framing_us
 from quorumlog.node.machine.producer.kafka_transactions import EXHAUSTED_EPOCH
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.reader import TopicPartition
@@ -87,7 +87,8 @@ async def fetch_as_kafka(log, topic, partition, isolation, max_bytes):
         batches, first = await raft_group.reader.batches(selected), offset
         is_end = selected.next_offset == isolation.end_of(place.partition)
         framing = Framing(12, False, lambda _: 0, 0)
-        pieces = framed(batches, offset, selected.next_offset, is_end, max_bytes, framing)
+        async with raft_group.conversions.reads.permit(framing_us(batches)) as permit:
+            pieces = await framed(batches, offset, selected.next_offset, is_end, max_bytes, framing, permit)
         for batch in MemoryRecords(b"".join(pieces)):
             found += [_record(each) for each in batch if each.offset >= first and not batch.is_control_batch]
             offset = batch.next_offset

@@ -8,6 +8,7 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.kafka.batches import _translated
+from quorumlog.node.raft_group.conversion_budget import Permit
 from quorumlog.node.raft_group.yield_budget import SLICE_US
 from quorumlog.proto import batch_pb2, codec
 from quorumlog.proto import service_pb2 as pb
@@ -178,7 +179,8 @@ async def test_every_reader_decodes_what_is_accepted(node):
         expected += [(each.key, each.value, each.timestamp_ms) for each in records]
         for at, record in enumerate(records):
             assert ParsedBatch(header, batch.body).between(at, at + 1).records() == [record]  # queues
-            assert _translated(BatchRow.of(header, 1, 0, 0, 0), batch.body, at, 1, False)[0] == at  # Kafka
+            row = BatchRow.of(header, 1, 0, 0, 0)
+            assert (await _translated(row, batch.body, at, 1, False, Permit(None, int)))[0] == at  # Kafka
         if records[1:]:  # the cleaner
             kept = with_records(header, batch.body, range(1, header.count))
             assert decode_batch(*kept).records() == records[1:]

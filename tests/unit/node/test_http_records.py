@@ -121,7 +121,7 @@ async def test_the_loop_runs_within_a_batch(node: LocalNode, monkeypatch: pytest
     await node.create("users")
     await node.produce(batch_of("users", [b"hay"] * 5))
     group = node.raft_group
-    under_way = scan.Scan(group.executor, RecordFilter({}), 100, lambda *_: {})
+    under_way = scan.Scan(group.conversions.reads, RecordFilter({}), 100, lambda *_: {})
     walks = [scan.PartitionCursor(group, group.reader.place("users", 0), 0, backwards=False)]
     task, seen = asyncio.ensure_future(under_way.run(walks)), set()
     while not task.done():

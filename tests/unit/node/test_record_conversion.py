@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from quorumlog.node.raft_group.conversion_budget import ConversionBudget
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.records.unpacking import Page, Unpacker
 from quorumlog.proto.batch import encode_values
@@ -42,7 +43,7 @@ async def test_an_undecodable_batch_ends_a_page_and_then_names_the_next_offset()
     header, body = encode_values([b"a", b"b"], 0)
     good, bad = (BatchRow.of(header, 1, 0, 0, 0), body), (BatchRow.of(header, 2, 2, 0, 0), body[:3])
     with ThreadPoolExecutor(1) as executor:
-        unpacker, response = Unpacker(executor), ConsumeRecordsResponse()
+        unpacker, response = Unpacker(ConversionBudget(executor, lambda: 0).reads), ConsumeRecordsResponse()
         assert await unpacker.fill(Page(0, range(4), 10, 1_000, response), [good, bad]) == 2
         assert [each.value for each in response.records] == [b"a", b"b"]
         with pytest.raises(Refusal) as raised:

@@ -11,9 +11,13 @@ from typing import Final
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.decoding import (
+    longest_us,
+    parse_batch,
+)
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, TopicPartition
+from quorumlog.node.raft_group.reader import Isolation, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.proto import entry_pb2, service_pb2
@@ -21,7 +25,6 @@ from quorumlog.proto.batch import (
     BatchError,
     BatchTooLarge,
     Header,
-    ParsedBatch,
     Record,
     check_batch,
     encode_batch,
@@ -78,7 +81,9 @@ class DeadLetters:
             message = await reader.message(await reader.select(place, offset, 1, Isolation.COMMITTED))
             for fetched in service_pb2.FetchResponse.FromString(message).batches:
                 check_batch(fetched.header, fetched.body)
-                batch = ParsedBatch(fetched.header, fetched.body, max_batch_bytes=MAX_BYTES)
+                work_us = longest_us(fetched.header, fetched.body)
+                async with self._raft_group.conversions.writes.permit(work_us) as permit:
+                    batch = await parse_batch(fetched.header, fetched.body, permit)
                 delta = offset - fetched.base_offset
                 for record in batch.between(delta, delta + 1).records():
                     return replace(record, headers=(*record.headers, *headers))

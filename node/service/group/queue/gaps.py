@@ -11,10 +11,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorumlog.node.machine.group.settled import Settled
+from quorumlog.node.raft_group.decoding import (
+    longest_us,
+    parse_batch,
+)
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Selection, TopicPartition
+from quorumlog.node.raft_group.reader import Isolation, Selection, TopicPartition
 from quorumlog.proto import service_pb2
-from quorumlog.proto.batch import decode_batch
+from quorumlog.proto.batch import check_batch
 from quorumlog.proto.delays import PREFIX
 
 _BATCHES_KEPT: Final = 32  # workers take a large batch in many small ranges: it is decoded once
@@ -26,6 +30,7 @@ class Gaps:
     def __init__(self, raft_group: RaftGroup) -> None:
         self._reader = raft_group.reader
         self._machine = raft_group.machine
+        self._writes = raft_group.conversions.writes  # the leader writes that a gap is done
         self._deltas: dict[tuple[int, ...], Sequence[int]] = {}  # by place, base offset and checksum
 
     def are_possible(self, place: TopicPartition, first: int, end: int) -> bool:
@@ -77,7 +82,9 @@ class Gaps:
             deltas: Sequence[int] = ()
             for each in service_pb2.FetchResponse.FromString(await self._reader.message(selected)).batches:
                 if each.base_offset == row.base_offset:
-                    deltas = decode_batch(each.header, each.body, max_batch_bytes=MAX_BYTES).offset_deltas
+                    check_batch(each.header, each.body)
+                    async with self._writes.permit(longest_us(each.header, each.body)) as permit:
+                        deltas = (await parse_batch(each.header, each.body, permit)).offset_deltas
             if len(self._deltas) >= _BATCHES_KEPT:
                 del self._deltas[next(iter(self._deltas))]
             self._deltas[key] = list(deltas)  # a copy: it must not keep the batch in memory
