@@ -21,6 +21,7 @@ PACKAGES: Final = (
 )
 TASKS: Final = "proto/tasks.py"
 FEATURES: Final = "proto/features.py"
+CONVERSIONS: Final = "node/raft_group/conversion_budget.py"
 FORKING: Final = "quorumlog/client/base/forking.py"
 # They check the limits of a request before they parse it.
 PARSERS: Final = ("node/service/call.py", "node/service/appending/produce.py")
@@ -30,6 +31,23 @@ _ERROR_TEXT: Final = re.compile(
 )
 # These names also hold codes, which may be compared but not searched.
 _TEXT_OR_CODE: Final = re.compile(r"\b(reason|cause|details|problem|why\w*)$")
+# These decode or encode the records of a batch. A node calls them only within its conversion budget.
+_CONVERTERS: Final = frozenset(
+    (
+        *("ParsedBatch", "decode_batch", "decode_checked_batch", "decode_unless_malformed", "records.decode"),
+        *("encode_batch", "encode_columns", "encode_values", "encode_record", "columns_body", "body_of"),
+        *("check_records", "with_timestamp", "with_records", "filter_batch", "filter_records", "decompress"),
+        *("as_columnar", "as_produced", "AppendTimes", "concatenate", "read_merged"),
+    )
+)
+_BUDGET: Final = re.compile(r"permit\.(spend|run)|permit: Permit|\.allowance\b")
+UNBUDGETED: Final = {
+    "node/raft_group/reader.py:_merged": "merging small batches costs less than sending each",
+    "node/raft_group/reader.py:_redact": "only a batch with a redacted record, until it is rewritten",
+    "node/raft_group/reader.py:_trim": "only the first batch of a partition's backup",
+    "node/security/audit_topic.py:_write_batch": "the node's own events, one small batch at a time",
+    "node/service/group/queue/dead_letters.py:_append": "one record",
+}
 
 
 def problems(name: str, source: str) -> Iterator[str]:
@@ -56,6 +74,44 @@ def problems(name: str, source: str) -> Iterator[str]:
         is_request = owner.endswith("Request") and name.startswith("node/")
         if called == "FromString" and is_request and name not in PARSERS:
             yield f"{name}:{node.lineno}: FromString skips the request limits: use parse() of {PARSERS[0]}"
+
+
+def unbudgeted_conversions(name: str, source: str) -> Iterator[str]:
+    """Yield a message for each function in a file of the node that converts records without a permit.
+
+    A private helper needs none, but then its callers do.
+    """
+    unbudgeted = [
+        each
+        for each in _definitions(ast.parse(source))
+        if f"{name}:{each.name}" not in UNBUDGETED and not _BUDGET.search(ast.unparse(each))
+    ]
+    converters = set(_CONVERTERS)
+    while found := [each for each in unbudgeted if converters & _used_names(each)]:
+        for each in found:
+            unbudgeted.remove(each)
+            if each.name.startswith("_") and not each.name.endswith("__"):
+                converters.add(each.name)
+            elif each.name not in _CONVERTERS:
+                yield f"{name}:{each.lineno}: {each.name} converts records: take a permit of {CONVERSIONS}"
+
+
+def _definitions(
+    parent: ast.Module | ast.ClassDef,
+) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef]:
+    """Yield the functions and methods. A class that is private, or a converter, counts as one function."""
+    for node in parent.body:
+        if isinstance(node, ast.ClassDef) and not (node.name.startswith("_") or node.name in _CONVERTERS):
+            yield from _definitions(node)
+        elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+            yield node
+
+
+def _used_names(definition: ast.AST) -> set[str]:
+    """Return the names that are called or passed on, with and without their qualifiers."""
+    calls = [node for node in ast.walk(definition) if isinstance(node, ast.Call)]
+    names = {ast.unparse(each) for call in calls for each in (call.func, *call.args)}
+    return names | {each.rpartition(".")[2] for each in names}
 
 
 def text_matches(name: str, source: str) -> Iterator[str]:
@@ -91,6 +147,8 @@ def main() -> int:
     found = [each for path in paths for each in problems(path.relative_to(ROOT).as_posix(), path.read_text())]
     for path in sorted({*paths, *(ROOT / "quorumlog").rglob("*.py")}):
         found += text_matches(path.relative_to(ROOT).as_posix(), path.read_text())
+    for path in sorted((ROOT / "node").rglob("*.py")):
+        found += unbudgeted_conversions(path.relative_to(ROOT).as_posix(), path.read_text())
     for problem in found:
         print(problem)
     return 1 if found else 0
