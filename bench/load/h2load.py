@@ -1,0 +1,63 @@
+"""Unary gRPC calls from h2load, so that no Python client limits the rate."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import struct
+import subprocess
+import tempfile
+from dataclasses import dataclass
+from typing import Any, Final
+
+import grpc.aio
+
+from bench.peers.processes import found
+
+MESSAGE_PREFIX: Final = struct.Struct(">BI")  # of gRPC: whether the message is compressed, and its size
+_TIMEOUT_S: Final = 30.0
+_HEADERS: Final = "--header=content-type: application/grpc", "--header=te: trailers"
+
+
+@dataclass(frozen=True, slots=True)
+class Rpc:
+    """A request, and where to send it."""
+
+    address: str
+    path: str
+    request: bytes
+
+    @property
+    def framed(self) -> bytes:
+        """The request as a gRPC message."""
+        return MESSAGE_PREFIX.pack(0, len(self.request)) + self.request
+
+    async def call(self) -> bytes:
+        """Return one response, and retry while the server refuses because of an earlier load."""
+        options = [("grpc.enable_http_proxy", 0)]
+        async with asyncio.timeout(_TIMEOUT_S), grpc.aio.insecure_channel(self.address, options) as channel:
+            method: Any = channel.unary_unary(self.path)
+            while True:
+                try:
+                    return bytes(await method(self.request))
+                except grpc.aio.AioRpcError as error:
+                    if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED):
+                        raise
+                await asyncio.sleep(0.1)
+
+
+async def successes_per_s(rpc: Rpc, seconds: float, connections: int, *options: str) -> float:
+    """Repeat a call on each connection, and return the rate of successful calls. Raises Missing.
+
+    h2load ignores gRPC's status, but a failed call has no response message. So this divides the bytes
+    received by the size of a later response, whose numbers take at least as many bytes.
+    """
+    program = found("h2load", "nghttp2-client")
+    with tempfile.NamedTemporaryFile(buffering=0) as body:
+        body.write(rpc.framed)
+        load = f"--clients={connections}", f"--duration={round(seconds * 1000)}ms", f"--data={body.name}"
+        command = [program, *load, *_HEADERS, *options, f"http://{rpc.address}{rpc.path}"]
+        output = await asyncio.to_thread(subprocess.check_output, command, timeout=seconds + _TIMEOUT_S)
+    (received_bytes,) = re.findall(rb"\((\d+)\) data", output)
+    response_bytes = MESSAGE_PREFIX.size + len(await rpc.call())
+    return int(received_bytes) / response_bytes / seconds
