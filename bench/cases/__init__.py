@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from bench.cases import (
     aged_backup,
@@ -29,8 +30,10 @@ from bench.cases import (
     kafka_transactions,
     memory,
     opening,
+    overload,
     pipelined,
     plain,
+    plain_grpc,
     processes,
     production,
     queues,
@@ -86,6 +89,10 @@ CASES = (
     Case(("plain-submit", "plain-send", "plain-jobs"), plain.cluster, timeout_s=240),
     Case(("embedded-submit", "embedded-awaited", "embedded-replay"), plain.embedded, timeout_s=240),
     Case(records.NAMES, records.beside_batches, timeout_s=400, repeat_factor=4),
+    *(Case((name,), partial(plain_grpc.measured, name)) for name in plain_grpc.LOADS),
+    Case(("grpc-crowd-write", "grpc-crowd-new-client"), overload.crowd),
+    Case(("grpc-overload-2",), partial(overload.goodput, 2)),
+    Case(("grpc-overload-4",), partial(overload.goodput, 4)),
     Case(("kafka-awaited",), kafka.awaited),
     Case(
         tuple(
@@ -114,6 +121,7 @@ CASES = (
     Case(("queue-jobs",), queues.jobs, timeout_s=300),
     Case(("bystander-tiny-records",), bystanders.tiny_records),
     Case(("bystander-many-partitions",), bystanders.many_partitions, timeout_s=240),
+    Case(("bystander-kafka-scan",), overload.kafka_scan),
     Case(("idle-queues",), idle_objects.queues),
     Case(("idle-groups",), idle_objects.groups),
     Case(("random-reads-1e5", "random-reads-1e7"), random_reads.random_reads, timeout_s=180),

@@ -16,6 +16,12 @@ from bench.peers.processes import found
 
 MESSAGE_PREFIX: Final = struct.Struct(">BI")  # of gRPC: whether the message is compressed, and its size
 _TIMEOUT_S: Final = 30.0
+# grpcio itself cancels calls if too many wait to be accepted.
+_OVERLOADED: Final = (
+    grpc.StatusCode.UNAVAILABLE,
+    grpc.StatusCode.RESOURCE_EXHAUSTED,
+    grpc.StatusCode.CANCELLED,
+)
 _HEADERS: Final = "--header=content-type: application/grpc", "--header=te: trailers"
 
 
@@ -41,7 +47,7 @@ class Rpc:
                 try:
                     return bytes(await method(self.request))
                 except grpc.aio.AioRpcError as error:
-                    if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED):
+                    if error.code() not in _OVERLOADED:
                         raise
                 await asyncio.sleep(0.1)
 

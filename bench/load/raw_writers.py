@@ -80,7 +80,7 @@ class StreamWriter(RawWriter):
         transport.write(_PREFACE)
         self._send(_SETTINGS, 0, 0, struct.pack(">HI", _INITIAL_WINDOW_SIZE, _WINDOW_BYTES))
         self._send(_WINDOW_UPDATE, 0, 0, _WINDOW_BYTES.to_bytes(4))
-        self._send(_HEADERS, _END_HEADERS, 1, hpack.Encoder().encode(headers))
+        self._send(_HEADERS, _END_HEADERS, 1, hpack.Encoder().encode(headers.items()))
         self._send(_DATA, 0, 1, self._rpc.framed)
 
     def data_received(self, data: bytes) -> None:
