@@ -28,6 +28,7 @@ SHORT_US: Final = 64_000  # a few thousand ordinary records
 INLINE_US: Final = 4_000  # a longer step delays the loop as much as a thread does
 _SLICE_US: Final = 1_000  # a write needs several turns of the loop, and may wait for a slice in each
 _SLICE_US_MAX: Final = 8_000
+_FREE_TURNS: Final = 8  # between slices, because grpcio handles one event in each; an idle one takes 5 us
 _SHARE: Final = 1 / 4  # of a busy node's time, for each running conversion
 _REST_S_MAX: Final = 0.02  # a longer rest continues only if the writes do
 _READ_ALLOWANCE_US: Final = 2_000
@@ -67,11 +68,14 @@ class Permit:
         self._spent_us = 0
         clock = asyncio.get_running_loop().time
         began_s = clock()
-        await yield_now()
-        turn_s = clock() - began_s
+        for _ in range(_FREE_TURNS):
+            await yield_now()
+            if clock() - began_s >= rest_s:
+                break
+        paused_s = clock() - began_s
         # If the loop's turns are long, slices of a fixed length would starve the conversion.
-        self._slice_us = min(max(_SLICE_US, turn_s * 1e6 * _SHARE), _SLICE_US_MAX)
-        rest_s -= turn_s
+        self._slice_us = min(max(_SLICE_US, paused_s * 1e6 * _SHARE), _SLICE_US_MAX)
+        rest_s -= paused_s
         while rest_s > 0 and self._log_progress() != self._seen_progress:
             self._seen_progress = self._log_progress()
             await asyncio.sleep(min(rest_s, _REST_S_MAX))

@@ -118,6 +118,7 @@ class RecordProduceService:
         with _without_redirects(call):
             while (raw := await self._next_request(call)) is not None:
                 await call.write(await self._submit_streamed(raw, call))
+                del raw  # the memory budget no longer counts it
 
     async def _submit_streamed(self, raw: bytes, call: Call) -> bytes:
         """Route a stream's request as a call of its own, and repeat it while the leader is busy.
