@@ -26,7 +26,7 @@ from quorumlog.node.logs.output import try_write, write_log
 from quorumlog.node.logs.request import record_with_ids
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.node import stop_requested
-from quorumlog.node.process import ServiceManager, fit_descriptor_limit, reuse_large_buffers
+from quorumlog.node.process import ServiceManager, fit_descriptor_limit, reuse_large_buffers, use_one_heap
 from quorumlog.node.tracing.exporting import export_spans
 from quorumlog.proto.extras import MissingExtra, require
 from quorumlog.proto.tasks import NodeDuty, spawn
@@ -67,6 +67,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.print_config:
         print(effective(given))
         return 0
+    if config.limits.sizes.has_one_heap:
+        use_one_heap()
     logging.setLogRecordFactory(record_with_ids)
     write_log(config.node_id, config.logging_level, config.logging_format)
     logging.getLogger("grpc._cython.cygrpc").addFilter(_is_worth_logging)

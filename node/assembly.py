@@ -125,6 +125,7 @@ async def make_consensus(
             directory.path,
             unnoticed,
         )
+    sizes = config.limits.sizes
     raft_config = RaftConfig(
         node_id=config.node_id,
         members={node_id: str(address) for node_id, address in config.members.items()},
@@ -139,6 +140,9 @@ async def make_consensus(
         scrub_bytes_per_s=config.log.scrub_bytes_per_s,
         scrub_period_s=config.log.scrub_period_s,
         tls=certificates,
+        queue_bytes=sizes.raft_queue,
+        in_flight_bytes=sizes.raft_in_flight,
+        recent_bytes=sizes.raft_recent,
     )
     return Consensus(raft_config, log, machine, hard_state, fatal=fatal)
 
@@ -169,7 +173,11 @@ def _listeners(config: Config) -> dict[str, str]:
 
 
 def _open_log(config: Config, directory: NodeDirectory) -> Log:
-    options = LogOptions(segment_bytes=config.log.segment_bytes, segment_entries=config.log.segment_entries)
+    options = LogOptions(
+        segment_bytes=config.log.segment_bytes,
+        segment_entries=config.log.segment_entries,
+        index_bytes=config.limits.sizes.segment_indexes,
+    )
     identity, create = directory.log_identity(config.cluster_id), not directory.is_complete
     log = Log.open(directory.group, identity, directory.files, options, create=create)
     if all(directory.files.is_open_to_others(path) for path in (directory.path, directory.group)):

@@ -22,6 +22,7 @@ _OTHER_DESCRIPTORS: Final = 1024
 # systemd's timeout runs from the last notification, so this interval shortens the stall that a node survives.
 _KEEP_ALIVE_S: Final = 1.0
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3  # mallopt(3)
+_M_ARENA_MAX: Final = -8
 _REUSED_BUFFER_BYTES_MAX: Final = 2 << 20  # a request with a batch of the default size fits
 _FREE_HEAP_BYTES_MAX: Final = 8 << 20  # a producer's window of five such batches, and their copies
 
@@ -65,6 +66,15 @@ def reuse_large_buffers() -> None:
         mallopt = ctypes.CDLL(None).mallopt
         mallopt(_M_MMAP_THRESHOLD, _REUSED_BUFFER_BYTES_MAX)
         mallopt(_M_TRIM_THRESHOLD, _FREE_HEAP_BYTES_MAX)
+
+
+def use_one_heap() -> None:
+    """Make glibc serve all threads from one arena. Call it before they start.
+
+    By default each of gRPC's threads gets an arena, which keeps the most memory that it has ever needed.
+    """
+    if platform.libc_ver()[0] == "glibc":
+        ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
 
 
 def fit_descriptor_limit(config: Config) -> Config:

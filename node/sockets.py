@@ -33,6 +33,7 @@ class Connection(Protocol):
     """A client connection, as its listener sees it."""
 
     peer: str
+    transport: asyncio.Transport
     is_unauthenticated: bool
 
     def abort(self) -> None:
@@ -88,6 +89,9 @@ class TcpListener(Generic[_C]):
             self._warn(f"limits.connections ({self._limits.connections}) is reached")
             return False
         self._connections[connection] = None
+        if (buffer_bytes := self._limits.sizes.socket_buffer) is not None:
+            sock = connection.transport.get_extra_info("socket")
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
         if connection.is_unauthenticated:
             self._unauthenticated[connection] = None
             if len(self._unauthenticated) > UNAUTHENTICATED_MAX:

@@ -9,6 +9,10 @@ from typing import Any, Final, Protocol
 
 DAY_S: Final = 86_400.0
 REPLAY_BYTES: Final = 1 << 30
+# For a node with ample memory.
+QUEUE_BYTES: Final = 64 << 20  # of waiting commands; beyond it callers get Busy
+IN_FLIGHT_BYTES: Final = 16 << 20  # proposed and not committed
+RECENT_BYTES: Final = 32 << 20  # of cached entries; covers the peers' windows and the unapplied entries
 NODE_ID_BYTES_MAX: Final = 255  # a short name; the hard state holds one
 
 
@@ -43,6 +47,9 @@ class RaftConfig:
     scrub_bytes_per_s: int | None = 0  # 0: no scrub; None: derived from the size and the period
     scrub_period_s: float = DAY_S
     tls: PeerTls | None = None
+    queue_bytes: int = QUEUE_BYTES
+    in_flight_bytes: int = IN_FLIGHT_BYTES
+    recent_bytes: int = RECENT_BYTES
 
     @property
     def client_address(self) -> str:

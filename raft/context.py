@@ -72,7 +72,7 @@ class ReplicaContext:
     ) -> ReplicaContext:
         """Restore the state machine from the newest snapshot, and start the engine. Raises SnapshotLost."""
         members = Members(config.members)
-        raft_log = RaftLog(log, members)
+        raft_log = RaftLog(log, members, config.recent_bytes)
         snapshot_loader = SnapshotLoader(config.node_id, raft_log, machine)
         snapshot_loader.restore()
         raft_log.start_at(snapshot_loader.base)

@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorumlog.proto.checksum import Buffer
+from quorumlog.raft.config import RECENT_BYTES
 from quorumlog.raft.membership import Members
 from quorumlog.storage import format as layout
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.frame import Frame
 from quorumlog.storage.log import Log
 
-BYTES_MAX: Final = 32 << 20  # covers the peers' windows and the unapplied entries
 # Always kept, so that a peer that was briefly away, or has a new leader, causes no disk read.
 REST_BYTES: Final = 1 << 20
 # Memory for the objects of a frame beside its bytes: measured with CPython 3.11 and glibc.
@@ -33,10 +33,11 @@ def cost_of(frame: Frame) -> int:
 class RecentFrames:
     """An in-memory cache of the log's newest entries.
 
-    `cost` is the memory in use, including Python's overhead. Only a single entry may exceed BYTES_MAX.
+    `cost` is the memory in use, including Python's overhead. Only a single entry may exceed `cost_max`.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, cost_max: int = RECENT_BYTES) -> None:
+        self._cost_max = cost_max
         self._frames: deque[Frame] = deque()
         self.cost = 0
 
@@ -59,7 +60,7 @@ class RecentFrames:
         """Add the next entry, and evict the oldest if necessary."""
         self._frames.append(frame)
         self.cost += cost_of(frame)
-        while self.cost > BYTES_MAX and len(self._frames) > 1:
+        while self.cost > self._cost_max and len(self._frames) > 1:
             self._drop_first()
 
     def release(self, index: int) -> None:
@@ -119,12 +120,12 @@ class RaftLog:
     - A membership entry takes effect in `members` when it is appended, and is undone if it is truncated (§6).
     """
 
-    def __init__(self, log: Log, members: Members) -> None:
+    def __init__(self, log: Log, members: Members, recent_bytes: int) -> None:
         self.log = log
         self.members = members
         self.commit_index = self.applied_index = 0
         self._callbacks: dict[int, list[tuple[int, AppliedCallback]]] = {}  # by index, with the entry's term
-        self._recent = RecentFrames()
+        self._recent = RecentFrames(recent_bytes)
         self._follow_log()
 
     def start_at(self, base: int) -> None:

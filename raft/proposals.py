@@ -2,7 +2,7 @@
 
 Group commit: the commands that arrive during one round trip share the next entry. An idle leader appends a
 command at once. Once PIPELINE_BYTES are queued they do not wait for the round trip either, up to
-IN_FLIGHT_BYTES_MAX. So small commands share entries, and large ones are pipelined.
+`in_flight_bytes`. So small commands share entries, and large ones are pipelined.
 
 Every command has exactly one outcome: Committed, NotProposed (certainly not applied) or OutcomeUnknown.
 """
@@ -36,6 +36,7 @@ from quorumlog.raft.base.messages import SMALL_BYTES
 from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.base.stages import UNTIMED, EntryTimes
 from quorumlog.raft.cluster_clock import ClusterClock
+from quorumlog.raft.config import IN_FLIGHT_BYTES, QUEUE_BYTES
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.log import AppliedCallback, Draft
 from quorumlog.raft.transfer import Transfer
@@ -46,9 +47,7 @@ from quorumlog.storage.frame import Frame
 GROUP_BYTES_MAX: Final = 256 << 10  # enough that another command would not make the entry cheaper
 PIPELINE_BYTES: Final = 64 << 10  # a producer's full batch, and less, is worth a round trip of its own
 COMMAND_BYTES_MAX: Final = ENTRY_BYTES_MAX - 64  # the rest is for the time and level in the entry's header
-IN_FLIGHT_BYTES_MAX: Final = 16 << 20  # proposed and not committed
-QUEUE_BYTES_MAX: Final = 64 << 20  # waiting; beyond it callers get Busy
-OWN_BYTES: Final = 4 << 20  # of these, for the cluster's own commands alone
+OWN_BYTES: Final = 4 << 20  # of the queue, for the cluster's own commands alone
 TURN_BYTES: Final = 64 << 10  # of an owner, before the next one has its turn
 QUEUE_COUNT_MAX: Final = 100_000
 GROUP_COUNT_MAX: Final = 4_096  # commands in one entry: bounds the work of applying it
@@ -92,7 +91,9 @@ class ProposalSet:
     - Appended entries are keyed by index and term, because a later leader can reuse an index.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, queue_bytes: int = QUEUE_BYTES, in_flight_bytes: int = IN_FLIGHT_BYTES) -> None:
+        self._queue_bytes_max = queue_bytes
+        self._in_flight_bytes_max = in_flight_bytes
         self._queue = FairQueue[PendingProposal](TURN_BYTES)
         self._returned: Sequence[PendingProposal] = ()  # dequeued, but their entry waits for a new segment
         self._in_flight: dict[tuple[int, int], tuple[Sequence[PendingProposal], int, int]] = {}
@@ -102,7 +103,9 @@ class ProposalSet:
 
     def _check(self) -> None:
         assert len(self._queue) <= QUEUE_COUNT_MAX, f"too many commands are queued: {len(self._queue)}"
-        assert 0 <= self._queue.size <= QUEUE_BYTES_MAX, f"queue size out of bounds: {self._queue.size} bytes"
+        assert 0 <= self._queue.size <= self._queue_bytes_max, (
+            f"queue size out of bounds: {self._queue.size} bytes"
+        )
         if len(self._queue) <= CHECKED_MAX:
             assert self._queue.size == sum(each.size for each in self._queue), (
                 "the proposal queue's byte count must equal the total size of its commands"
@@ -148,7 +151,7 @@ class ProposalSet:
         queue = self._queue
         if queue.count >= QUEUE_COUNT_MAX:
             return False
-        free = QUEUE_BYTES_MAX - queue.size - size
+        free = self._queue_bytes_max - queue.size - size
         if not owner:
             return free >= 0
         held = queue.held_by(owner)
@@ -166,7 +169,7 @@ class ProposalSet:
         """Dequeue the commands for the next entry; none if they should wait for the entries in flight."""
         if self._returned and (returned := self.take_returned()):
             return returned
-        if not self._queue.count or self._in_flight_bytes >= IN_FLIGHT_BYTES_MAX:
+        if not self._queue.count or self._in_flight_bytes >= self._in_flight_bytes_max:
             return []
         if self._in_flight and self._queue.size < PIPELINE_BYTES:
             return []
@@ -285,7 +288,7 @@ class Proposer:
     """Accepts commands, and appends them as entries while this node leads."""
 
     def __init__(self, context: ReplicaContext, transfer: Transfer, cluster_clock: ClusterClock) -> None:
-        self.proposals = ProposalSet()
+        self.proposals = ProposalSet(context.config.queue_bytes, context.config.in_flight_bytes)
         self.is_stopping = False  # new commands are refused; those in flight continue
         self._engine = context.engine
         self._raft_log = context.raft_log

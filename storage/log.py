@@ -306,9 +306,7 @@ class Log(LogWriter):
         self._sizes = SegmentSizes({})
         self._derived = DerivedFiles(self._directory, set(), {header.base})
         self._quarantine.clear()
-        self._sealed = SealedSegments(
-            self._directory, self._identity, self._options.open_segments, self._quarantine
-        )
+        self._sealed = SealedSegments(self._directory, self._identity, self._options, self._quarantine)
         self.durable_index = header.base - 1
         self._truncations += 2  # readers must not mistake the missing bytes for corruption
         self.offset_indexes.clear()

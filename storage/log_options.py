@@ -17,6 +17,7 @@ class LogOptions:
     segment_entries: int = 100_000  # bounds the replay at start and the size of an offset index
     reserve_bytes: int = 8 * MIB  # left free for term, snapshot and offset index files and a leader's no-op
     open_segments: int = 64  # sealed ones kept open, each with its descriptors and its index
+    index_bytes: int = 32 * MIB  # of all open ones: 20 segments of 100,000 entries, or 64 of 32,000
 
     def __post_init__(self) -> None:
         assert SEGMENT_HEADER_BYTES < self.segment_bytes <= MAX_SEGMENT_BYTES, self.segment_bytes

@@ -61,7 +61,7 @@ class LogReader:
         self._sizes = SegmentSizes(opened.sizes)  # of sealed log files
         self._derived = DerivedFiles(directory, opened.offset_indexes, opened.snapshots)
         self._quarantine = Quarantine(self.corruptions, self._is_sealed)
-        self._sealed = SealedSegments(directory, identity, options.open_segments, self._quarantine)
+        self._sealed = SealedSegments(directory, identity, options, self._quarantine)
         self._truncations = 0  # incremented at the start and end of each truncation
         archived = SegmentDirectory(directory.files, directory.path.parent / "archive")
         self.archive = Archive(archived, self._quarantine)

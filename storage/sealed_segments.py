@@ -12,6 +12,7 @@ from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.files import File, write_all
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
 from quorumlog.storage.index import Index
+from quorumlog.storage.log_options import LogOptions
 from quorumlog.storage.manifest import LogIdentity
 from quorumlog.storage.quarantine import Quarantine
 from quorumlog.storage.scan import scan
@@ -20,8 +21,6 @@ from quorumlog.storage.segment_directory import SegmentDirectory
 from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.store import Store
 from quorumlog.storage.watermark import Watermark
-
-INDEX_BYTES_MAX = 32 << 20  # of all open ones: 20 segments of 100,000 entries, or 64 of 32,000
 
 
 class SealedSegments:
@@ -34,11 +33,12 @@ class SealedSegments:
     """
 
     def __init__(
-        self, directory: SegmentDirectory, identity: LogIdentity, limit: int, quarantine: Quarantine
+        self, directory: SegmentDirectory, identity: LogIdentity, options: LogOptions, quarantine: Quarantine
     ) -> None:
         self._directory = directory
         self._identity = identity
-        self._limit = limit
+        self._limit = options.open_segments
+        self._index_bytes_max = options.index_bytes
         self._quarantine = quarantine
         self._open: OrderedDict[int, Segment] = OrderedDict()
         self._opening: dict[int, Lock] = {}  # by base: held while a thread opens it
@@ -133,7 +133,7 @@ class SealedSegments:
         self._open[segment.base] = segment
         self._open.move_to_end(segment.base)
         limit = self._directory.files.cache_limit(self._limit)
-        while len(self._open) > limit or (len(self._open) > 1 and self._index_bytes > INDEX_BYTES_MAX):
+        while len(self._open) > limit or (len(self._open) > 1 and self._index_bytes > self._index_bytes_max):
             self._open.popitem(last=False)
 
     @property

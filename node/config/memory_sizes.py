@@ -31,6 +31,7 @@ class MemorySizes:
     segment_indexes: int
     stream_window: int | None  # what a client may send on an unread gRPC stream; None: gRPC tunes it
     socket_buffer: int | None  # the same for a socket, which cgroup v2 counts; None: the kernel tunes it
+    has_one_heap: bool  # for all threads, which then share freed memory but also a lock
 
     @classmethod
     def of(cls, memory_bytes: int) -> MemorySizes:
@@ -46,4 +47,5 @@ class MemorySizes:
             segment_indexes=usable // 32,
             stream_window=window if memory_bytes < _FREE_WINDOWS_BYTES else None,
             socket_buffer=window if memory_bytes < _FULL_BYTES else None,
+            has_one_heap=memory_bytes < _FULL_BYTES,
         )

@@ -10,7 +10,8 @@ import pytest
 from quorumlog.raft.base.errors import Busy
 from quorumlog.raft.base.fair_queue import FairQueue
 from quorumlog.raft.base.proposal import Proposal
-from quorumlog.raft.proposals import GROUP_BYTES_MAX, OWN_BYTES, QUEUE_BYTES_MAX, ProposalSet
+from quorumlog.raft.config import QUEUE_BYTES
+from quorumlog.raft.proposals import GROUP_BYTES_MAX, OWN_BYTES, ProposalSet
 
 KIB = 1 << 10
 
@@ -84,7 +85,7 @@ def test_a_modest_client_waits_for_a_turn_and_is_never_refused() -> None:
 
 def test_how_much_an_owner_may_have() -> None:
     proposals = ProposalSet()
-    half = (QUEUE_BYTES_MAX - OWN_BYTES) // 2
+    half = (QUEUE_BYTES - OWN_BYTES) // 2
     assert proposals.has_capacity("a", 2 * half), "one command of any size"
     proposals.offer(Proposal(b"", (bytes(half),), owner="a"), 9.0, lambda outcome: None)
     assert not proposals.has_capacity("a", half)

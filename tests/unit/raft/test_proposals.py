@@ -115,7 +115,7 @@ def test_lost_leadership_shortens_the_wait_of_open_proposals(proposals: Proposal
 def test_the_queue_is_bounded_in_bytes_and_count(
     proposals: ProposalSet, caller: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(module, "QUEUE_BYTES_MAX", 25)
+    monkeypatch.setattr(proposals, "_queue_bytes_max", 25)
     monkeypatch.setattr(module, "QUEUE_COUNT_MAX", 3)
     caller.offer(20)
     with pytest.raises(Busy):
@@ -129,7 +129,7 @@ def test_the_queue_is_bounded_in_bytes_and_count(
 def test_what_is_in_flight_is_bounded(
     proposals: ProposalSet, caller: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(module, "IN_FLIGHT_BYTES_MAX", 100)
+    monkeypatch.setattr(proposals, "_in_flight_bytes_max", 100)
     caller.offer(100)
     proposals.proposed(1, 1, proposals.next_group(), 0)
     caller.offer(module.GROUP_BYTES_MAX)

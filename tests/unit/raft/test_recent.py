@@ -8,14 +8,16 @@ import sys
 import pytest
 
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.log import BYTES_MAX, REST_BYTES, RecentFrames, cost_of
+from quorumlog.raft.config import RECENT_BYTES
+from quorumlog.raft.log import REST_BYTES, RecentFrames, cost_of
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.frame import Frame
 from tests.explore.simulation.script import Cluster, Node
 
 _FILL = """
 import gc, os, sys
-from quorumlog.raft.log import BYTES_MAX, RecentFrames
+from quorumlog.raft.config import RECENT_BYTES
+from quorumlog.raft.log import RecentFrames
 from quorumlog.storage.format import KIND_COMMANDS
 from quorumlog.storage.frame import Frame
 
@@ -54,17 +56,17 @@ def test_the_oldest_give_way() -> None:
     recent = RecentFrames()
     for index in range(1, 200_000):
         recent.add(frame(index))
-        assert recent.cost <= BYTES_MAX
+        assert recent.cost <= RECENT_BYTES
     assert recent.at(199_999) is not None
     assert recent.at(1) is None
-    assert len(recent) * cost_of(frame(1)) == recent.cost > BYTES_MAX - cost_of(frame(1))
+    assert len(recent) * cost_of(frame(1)) == recent.cost > RECENT_BYTES - cost_of(frame(1))
 
 
 def test_one_frame_stays_however_much_it_costs() -> None:
     recent = RecentFrames()
     recent.add(frame(1))
     recent.add(Frame.build(2, 1, KIND_COMMANDS, [b""] * 700_000, 0, 0))
-    assert recent.cost > BYTES_MAX
+    assert recent.cost > RECENT_BYTES
     assert [recent.at(1), len(recent)] == [None, 1]
 
 

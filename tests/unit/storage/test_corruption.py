@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import errno
 import random
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from quorumlog.storage import sealed_segments
 from quorumlog.storage.errors import CannotOpen, Corrupt, OutOfLog, SyncFailed
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, STARTS_SEGMENT
 from quorumlog.storage.frame import Frame
@@ -21,6 +21,7 @@ from tests.support.simulated_disk import SimulatedDisk
 from tests.unit.storage.model import (
     GROUP,
     IDENTITY,
+    OPTIONS,
     TOPIC,
     Model,
     contents,
@@ -422,10 +423,9 @@ def test_a_segment_that_is_dropped_while_it_is_looked_for_is_out_of_log() -> Non
         log._get_sealed(bases, 0, log._active)
 
 
-def test_the_indexes_of_open_segments_take_bounded_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sealed_segments, "INDEX_BYTES_MAX", 1)
+def test_the_indexes_of_open_segments_take_bounded_memory() -> None:
     disk, frames = three_segments()
-    log = open_log(disk)
+    log = open_log(disk, replace(OPTIONS, index_bytes=1))
     assert same([log.read(1), log.read(3)]) == same([frames[0], frames[2]])
     assert list(log._sealed._open) == [3]
 
