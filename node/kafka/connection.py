@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from quorumlog.node.kafka.apis import (
     API_VERSIONS,
     APIS,
+    FRAME_BYTES_MAX,
     PRODUCE,
     Api,
     api_of,
@@ -45,6 +46,7 @@ from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.raft_group.reader import Isolation
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.request_budget import SMALL_BYTES, Awaiting, Charge
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseSlot
 from quorumlog.node.service.throttle import ASKING
@@ -59,8 +61,6 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 _STREAMED_BYTES: Final = 2 * MIB  # a larger Produce request is handled while it arrives
-# The largest frame before authentication. Larger ones count against the listener's HELD_BYTES_MAX.
-SMALL_BYTES: Final = 64 * 1024
 _IN_THREAD_BYTES: Final = 8 * 1024  # a larger request is parsed in a thread, which also encodes its response
 _INLINE_ELEMENTS: Final = 4_096  # a Produce request with more is parsed in a thread
 _ELEMENT_BYTES: Final = 256  # the memory of an array element once it is parsed
@@ -78,7 +78,7 @@ class _Request:
     correlation: int
     size: int
     began_s: float
-    held: int  # an estimate of its memory in bytes
+    charge: Charge
     has_tags: bool = False  # in its response's header
     response: list[bytes] | None = None  # empty: no response is sent
 
@@ -121,6 +121,7 @@ class KafkaConnection(asyncio.Protocol):
         self._buffer = bytearray()
         self._requests: deque[_Request] = deque()  # started, and not yet responded to
         self._stream: ProduceStream | None = None  # it owns the start of the buffer
+        self._charge: Charge | None = None  # for the request at the start of the buffer, or the streamed one
         self._admitted = 0  # call slots that it holds at the listener
         self._client_id = ""
         self._idle: tuple[tuple[Any, bytes], IdleRequest] | None = None  # with its request's class and bytes
@@ -128,7 +129,7 @@ class KafkaConnection(asyncio.Protocol):
         self._mute = QuotaMute(self._context.services.throttle, self.advance)
         self._slots: list[ResponseSlot] = []  # of responses that are still buffered
         self._reserved: ResponseSlot | None = None
-        self._is_full = self._is_paused = self._is_advancing = self._is_holding = False
+        self._is_full = self._is_paused = self._is_advancing = False
         self._skips_acks: bool | None = None  # None until the first Produce request
         self._state = State.OPEN
 
@@ -165,6 +166,8 @@ class KafkaConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._buffer += data
+        if self._charge is not None:
+            self._charge.note_progress(len(data))
         self.advance()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -225,6 +228,9 @@ class KafkaConnection(asyncio.Protocol):
         self._on(Event.DROP)
         self.transport.abort()
 
+    def on_granted(self) -> None:
+        asyncio.get_running_loop().call_soon(self.advance)
+
     def _may_send(self) -> bool:
         return self._state is State.OPEN and not self.transport.is_closing()
 
@@ -240,6 +246,11 @@ class KafkaConnection(asyncio.Protocol):
         self._stop_sign_in_timer()
         self._mute.cancel()
         self._buffer = bytearray()
+        if self._charge is not None:
+            self._charge.release()
+            self._charge = None
+        for request in self._requests:
+            request.charge.release()
         self._release()
         self._listener.unregister(self)
         while self._admitted:
@@ -271,22 +282,30 @@ class KafkaConnection(asyncio.Protocol):
         if (pauses := waits and len(self._buffer) > SMALL_BYTES) != self._is_paused:
             self._is_paused = pauses
             (self.transport.pause_reading if pauses else self.transport.resume_reading)()
-        self._record_held()
+        if self._charge is not None:
+            self._charge.awaiting = None if waits else Awaiting.REST
 
-    def _record_held(self) -> None:
-        """Report the memory of this connection's requests to the listener, which may close connections."""
-        held = len(self._buffer) + (
-            self._requests[-1].held if self.task is not None and self._requests else 0
-        )
-        if held > SMALL_BYTES or self._is_holding:
-            self._is_holding = held > SMALL_BYTES
-            self._listener.record_buffered(self, held if self._is_holding else 0)
+    def _charge_for(self, size: int) -> Charge:
+        """Return the charge of the next request, which may be waiting."""
+        if self._charge is None:
+            # Strangers have limits of their own. The proposal queue bounds the rest of a streamed request.
+            size = 0 if self.is_unauthenticated else min(size, FRAME_BYTES_MAX)
+            self._charge = self._context.raft_group.requests.charge(size, self)
+        return self._charge
+
+    def _charge_parsed(self, request: _Request, elements: int) -> None:
+        """Add the memory of a request's parsed array elements to its charge. Raises BadRequest."""
+        parsed_bytes = elements * _ELEMENT_BYTES
+        if parsed_bytes > SMALL_BYTES and self._state is not State.ENDED:
+            request.charge.correct(min(request.size, FRAME_BYTES_MAX) + parsed_bytes, request.charge.pool)
+            if self._context.raft_group.requests.must_refuse(request.charge):
+                raise BadRequest(f"the node has no memory for {elements} array elements")
 
     def _begin_all(self) -> bool:
-        """Start handling the buffered requests. Return True if a complete request could not start yet."""
+        """Start handling the buffered requests. Return True if the next one has to wait."""
         if self._stream is not None:
             if self._requests:
-                self._requests[-1].held = self._stream.held_bytes + self._stream.elements * _ELEMENT_BYTES
+                self._charge_parsed(self._requests[-1], self._stream.elements)
             return self._stream.is_satisfied()
         buffer = self._buffer
         while len(buffer) >= _SIZE.size and (
@@ -303,18 +322,27 @@ class KafkaConnection(asyncio.Protocol):
             _check_size(size, api.bytes_max)
             end = _SIZE.size + (FIELDS_BYTES if api.handler is None and size > _STREAMED_BYTES else size)
             if len(buffer) < end:
-                break
+                if len(buffer) <= SMALL_BYTES:
+                    break
+                return self._is_full or self._is_muted(api) or self._charge_for(size).is_waiting
             if api.handler is None and self._skips_acks is None:  # the client may leave before it starts
                 self._skips_acks = _acks_of(bytes(buffer[: min(end, FIELDS_BYTES)]), version) == 0
             if self.task is not None or self._is_full or len(self._requests) >= api.in_flight_max:
                 return True
-            if self._is_muted(api) or not self._listener.admit_call(self):
+            if self._is_muted(api):
                 return True
+            charge = self._charge_for(size)
+            if charge.is_waiting or not self._listener.admit_call(self):
+                return True
+            charge.awaiting = None
+            self._charge = None
             self._admitted += 1
             with memoryview(buffer) as view:
                 frame = bytes(view[_SIZE.size : end])
             del buffer[:end]
-            self._requests.append(request := _Request(api, version, correlation, size, perf_counter(), size))
+            self._requests.append(
+                request := _Request(api, version, correlation, size, perf_counter(), charge)
+            )
             try:
                 self._begin(request, Cursor(frame, _HEADER.size))
             except BadRequest as error:
@@ -363,7 +391,8 @@ class KafkaConnection(asyncio.Protocol):
             return
         if request.size > _STREAMED_BYTES:
             fields = read_head(cursor, kind.__flexible__)
-            self._buffer[:0], request.held = cursor.data[cursor.at :], 0
+            self._buffer[:0] = cursor.data[cursor.at :]
+            self._charge = request.charge
             self._stream = ProduceStream(
                 self._buffer, request.size - cursor.at, kind.__flexible__, self.advance
             )
@@ -419,6 +448,9 @@ class KafkaConnection(asyncio.Protocol):
             self._start(self._handle(self._requests[-1], call, kind, cursor))
 
     def _ended(self, task: asyncio.Future[None]) -> None:
+        if self._stream is not None and self._charge is not None:
+            self._charge.awaiting = None
+            self._charge = None
         self.task = self._stream = None
         if not task.cancelled() and (error := task.exception()) is not None:
             if not isinstance(error, BadRequest | Refusal | RaftError):
@@ -432,8 +464,7 @@ class KafkaConnection(asyncio.Protocol):
         else:
             executor = self._context.raft_group.executor
             fields = await asyncio.get_running_loop().run_in_executor(executor, reader_of(kind), cursor)
-        request.held = 2 * request.size + cursor.elements * _ELEMENT_BYTES
-        self._record_held()
+        self._charge_parsed(request, cursor.elements)
         return fields
 
     async def _handle(self, request: _Request, call: KafkaCall, kind: Any, cursor: Cursor) -> None:
@@ -495,6 +526,7 @@ class KafkaConnection(asyncio.Protocol):
         requests, durations = self._requests, self._context.services.runner.calls.durations
         while requests and (pieces := requests[0].response) is not None:
             done = requests.popleft()
+            done.charge.release()
             if self._admitted:  # otherwise the connection has ended and released its slots
                 self._end_call()
             if pieces and self._may_send():

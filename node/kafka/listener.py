@@ -24,14 +24,12 @@ from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.node.sockets import TcpListener
 from quorumlog.proto.features import Feature
-from quorumlog.proto.protocol import MIB
 
 if TYPE_CHECKING:
     from quorumlog.node.security.tls import Certificates
 
 logger = logging.getLogger(__name__)
 
-HELD_BYTES_MAX: Final = 128 * MIB  # the total size of buffered large requests
 _POLL_S: Final = 0.02
 
 
@@ -66,8 +64,6 @@ class KafkaListener(TcpListener[KafkaConnection]):
             TopicPatterns(raft_group),
         )
         super().__init__("kafka", config, grants, None if config.kafka.sasl_plaintext else certificates)
-        self._held: dict[KafkaConnection, int] = {}  # buffered bytes, oldest holder first
-        self._held_bytes = 0
         self._waiting: dict[KafkaConnection, None] = {}  # for a call slot, oldest first
         self._resumed: KafkaConnection | None = None  # may take a slot although others wait
         self._level = self.context.feature_level
@@ -109,7 +105,6 @@ class KafkaListener(TcpListener[KafkaConnection]):
     def unregister(self, connection: KafkaConnection) -> None:
         super().unregister(connection)
         self._waiting.pop(connection, None)
-        self._held_bytes -= self._held.pop(connection, 0)
 
     def admit_call(self, connection: KafkaConnection) -> bool:
         """Reserve a slot for one request. If none is free, queue the connection and return False."""
@@ -130,22 +125,6 @@ class KafkaListener(TcpListener[KafkaConnection]):
             del self._waiting[connection]
             connection.advance()
         self._resumed = None
-
-    def record_buffered(self, connection: KafkaConnection, size: int) -> None:
-        """Track a connection's buffered request bytes, and enforce HELD_BYTES_MAX across all connections.
-
-        Above that limit, the connections that have been buffering longest are closed. Only bytes that have
-        arrived count, so a client cannot block others by merely announcing a large request.
-        """
-        before = self._held.get(connection, 0)
-        if size < before:  # it makes progress, so it is not the next to be closed
-            del self._held[connection]
-        if size:
-            self._held[connection] = size
-        self._held_bytes += size - before
-        while self._held_bytes > HELD_BYTES_MAX:
-            self._warn(f"unfinished requests take more than {HELD_BYTES_MAX // MIB} MiB of buffer memory")
-            self._drop(next(iter(self._held)))
 
     def caller(self, method: str, proof: Principal | bytes | None, peer: str) -> Caller:
         """Identify the client by certificate or SASL user. Handlers authorize each topic or group later."""

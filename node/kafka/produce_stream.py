@@ -39,7 +39,6 @@ class ProduceStream:
     def __init__(self, buffer: bytearray, size: int, is_flexible: bool, advance: Callable[[], None]) -> None:
         """`size` is what remains of the request. `advance` makes the connection call `is_satisfied`."""
         self.elements = 0  # topics and partitions so far
-        self.held_bytes = 0  # of topic names, and of the batch that is being appended
         self._buffer = buffer
         self._left = size
         self._is_flexible = is_flexible
@@ -72,10 +71,7 @@ class ProduceStream:
                 topics[-1]["partition_data"].append({"index": index})
                 # One byte above the limit is enough for the validator to refuse the batch.
                 kept = max(0, min(size, BATCH_BYTES_MAX + 1))
-                await self._wait_for(kept)
-                self.held_bytes = names_bytes + kept
                 await handler.append(name, index, memoryview(await self._take(kept)))
-                self.held_bytes = names_bytes
                 await self._skip(size - kept)
                 await self._skip_tags()
             await self._skip_tags()

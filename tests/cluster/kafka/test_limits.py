@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import struct
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -15,7 +15,6 @@ import quorumlog.node
 from quorumlog.node.kafka.apis import FRAME_BYTES_MAX
 from quorumlog.node.kafka.codec import errors
 from quorumlog.node.kafka.codec.reader import ELEMENTS_MAX
-from quorumlog.node.kafka.listener import HELD_BYTES_MAX
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.proto.reason import Reason
 from tests.cluster.kafka.wire import (
@@ -137,18 +136,6 @@ def test_announced_bytes_take_no_memory(quorumlog_kafka, bystander, growth):
             wire.socket.sendall(size(FRAME_BYTES_MAX) + header("Produce", 9))
         assert bystander.produce("t", batch(bytes(500_000))).base_offset == 0
         assert growth() < 32 * MIB
-
-
-def test_unfinished_frames_are_dropped_at_the_cap_oldest_first(quorumlog_kafka, bystander, growth):
-    unfinished = size(FRAME_BYTES_MAX) + header("Metadata", 12) + bytes(16 * MIB)
-    with ExitStack() as stack:
-        wires = [stack.enter_context(Wire(quorumlog_kafka.bootstrap_servers)) for _ in range(24)]
-        for wire in wires:
-            with suppress(ConnectionError):
-                wire.socket.sendall(unfinished)
-        assert all(wire.is_closed() for wire in wires[:12])
-        assert growth() < 2 * HELD_BYTES_MAX
-        assert bystander.produce("t", batch(bytes(500_000))).base_offset == 0
 
 
 def test_a_client_that_reads_no_responses_is_not_served_further(quorumlog_kafka, bystander, growth):
