@@ -68,7 +68,7 @@ class Network:
         self._raft_group = raft_group
         self._grants.follow(raft_group)
         config, runner = self._config, services.runner
-        budget = ResponseBudget(config.limits.write_timeout_s, self._disconnect)
+        budget = ResponseBudget(config.limits.write_timeout_s, self._disconnect, raft_group.sizes.responses)
         grpc_listener = GrpcListener(self._port, runner, raft_group, budget)
         listeners: list[Listener] = [grpc_listener]
         pipelines = PipelineServer(runner, raft_group.requests, config.limits.concurrent_calls)
@@ -78,7 +78,9 @@ class Network:
         if self._external is not None:
             grpc_listener.add_external(self._external, view)
         if config.wire is not None:
-            self._wire = WireListener(config, runner, budget, statuses, self._grants, self.certificates, view)
+            self._wire = WireListener(
+                config, runner, raft_group.requests, budget, statuses, self._grants, self.certificates, view
+            )
             listeners.append(self._wire)
         if self._login is not None:
             grpc_listener.add_to(self._login.port, LoginView(raft_group.consensus))

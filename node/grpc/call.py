@@ -10,6 +10,7 @@ from typing import Final, TypeAlias, cast
 import grpc
 
 from quorumlog.node.grpc.auth import current_access
+from quorumlog.node.grpc.intake import Intake
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request, note_message
 from quorumlog.node.machine.result import Refused
@@ -41,6 +42,7 @@ class GrpcCall:
         "_access",
         "_budget",
         "_client",
+        "_intake",
         "_owner",
         "_pushback",
         "_runner",
@@ -57,8 +59,15 @@ class GrpcCall:
     )
 
     def __init__(
-        self, context: Context, budget: ResponseBudget, runner: CallRunner, view: ExternalView | None = None
+        self,
+        context: Context,
+        budget: ResponseBudget,
+        runner: CallRunner,
+        view: ExternalView | None = None,
+        intake: Intake | None = None,
     ) -> None:
+        """Without an `intake`, the handler must charge the request budget itself."""
+        self._intake = intake
         self._runner = runner
         self._view = view
         self.context = context
@@ -142,6 +151,8 @@ class GrpcCall:
         if self._writing is not None and not self._writing.cancel() and not self._writing.cancelled():
             self._writing.exception()  # the call has ended, so nobody needs it
         self._take = None
+        if self._intake is not None:
+            self._intake.close()
         self._release()
 
     def _release(self) -> None:
@@ -192,7 +203,7 @@ class GrpcCall:
 
     async def _read(self) -> bytes | None:
         try:
-            message: object = await self.context.read()
+            message: object = await (self._intake or self.context).read()
         except grpc.aio.InternalError as error:
             raise CallerGone from error
         if self._access is not None:
@@ -209,6 +220,8 @@ class GrpcCall:
         await self._write(message)
 
     async def _write(self, message: bytes) -> None:
+        if self._intake is not None:
+            self._intake.before_write()
         slot, self._slot = self._slot or self._budget.hold(len(message)), None
         slot.sent_to(self.context.peer)
         loop = asyncio.get_running_loop()

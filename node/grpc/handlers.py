@@ -14,7 +14,7 @@ from quorumlog.node.service.refusal_table import drop_frames
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method, Streaming
 
-NewCall: TypeAlias = Callable[[Context], GrpcCall]
+NewCall: TypeAlias = Callable[[Context, Method], GrpcCall]
 
 
 class Handlers(grpc.GenericRpcHandler):
@@ -46,7 +46,7 @@ def _handler(method: Method, runner: CallRunner, view: ExternalView | None, new_
         return await runner.run(method, request, call, view)
 
     async def handle(_requests: object, context: Context) -> bytes | None:
-        call = new_call(context)
+        call = new_call(context, method)
         try:
             return await run(call)
         except grpc.aio.AbortError as abort:

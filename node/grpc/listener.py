@@ -21,6 +21,7 @@ from quorumlog.node.grpc.auth import AuthInterceptor
 from quorumlog.node.grpc.call import Context, GrpcCall
 from quorumlog.node.grpc.handlers import Handlers
 from quorumlog.node.grpc.health import Health
+from quorumlog.node.grpc.intake import Intake, WriteSizes
 from quorumlog.node.observe.host import open_descriptors
 from quorumlog.node.peers.channels import MESSAGE_BYTES_MAX
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -47,8 +48,7 @@ _BUFFERED_BYTES = 16 * 1024
 _HANDSHAKE_MS = 5_000
 # After this age, new calls use a new connection, so the certificate is checked again. Old calls continue.
 _CONNECTION_AGE_MS = 3_600_000
-# Keeps an unread stream's flow control window at 64 KiB. gRPC would otherwise grow it to megabytes.
-_UNAUTHENTICATED_OPTIONS = (("grpc.http2.bdp_probe", 0),)
+_UNAUTHENTICATED_WINDOW_BYTES = 65_535  # the default of HTTP/2
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +93,7 @@ def _bound(
 ) -> ClientPort:
     server = grpc.aio.server(
         interceptors=[interceptor] if interceptor is not None else [],
-        options=_options(config.limits.connections),
+        options=(*_options(config.limits.connections), *_buffer_options(config.limits.sizes.stream_window)),
         maximum_concurrent_rpcs=config.limits.concurrent_calls,
     )
     listen, advertised = endpoint.listen, endpoint.advertised
@@ -118,7 +118,7 @@ def open_login_port(
     assert config.login is not None, "the login port requires login.listen to be set"
     server = grpc.aio.server(
         interceptors=[interceptor],
-        options=(*_options(config.limits.connections), *_UNAUTHENTICATED_OPTIONS),
+        options=(*_options(config.limits.connections), *_buffer_options(_UNAUTHENTICATED_WINDOW_BYTES)),
         maximum_concurrent_rpcs=config.limits.concurrent_calls,
     )
     listen, advertised = config.login.listen, config.login.advertised
@@ -154,6 +154,18 @@ def _options(connections: int) -> tuple[tuple[str, int], ...]:
         ("grpc.http2.ping_timeout_ms", 10_000),  # newer gRPC versions use this one
         # Close idle connections, which would otherwise accumulate.
         ("grpc.max_connection_idle_ms", 600_000),
+    )
+
+
+def _buffer_options(window: int | None) -> tuple[tuple[str, int], ...]:
+    """Return the options that limit what gRPC buffers for a client, beside what the node reads."""
+    if window is None:
+        return ()
+    return (
+        ("grpc.http2.bdp_probe", 0),  # it would grow the window of every stream to megabytes
+        # Each connection would otherwise keep a buffer as large as its largest read.
+        ("grpc.experimental.tcp_max_read_buffer_size", window),
+        ("grpc.http2.lookahead_bytes", window),
     )
 
 
@@ -209,6 +221,8 @@ class GrpcListener:
         self._supervisor = raft_group.consensus.supervisor
         self._sweeping: Kept | None = None
         self._runner = runner
+        self._requests = raft_group.requests
+        self._write_sizes = WriteSizes()
         self._servers = [port.server]
         self.add_to(port)
 
@@ -220,8 +234,9 @@ class GrpcListener:
     def add_to(self, port: ClientPort, view: ExternalView | None = None) -> None:
         """Register the node's RPC handlers with the gRPC server of this port."""
 
-        def new_call(context: Context, method: Method = Method.STATUS) -> GrpcCall:
-            return GrpcCall(context, self.budget, self._runner, view)
+        def new_call(context: Context, method: Method) -> GrpcCall:
+            intake = Intake(context, method, self._requests, self._write_sizes, self.budget.disconnect)
+            return GrpcCall(context, self.budget, self._runner, view, intake)
 
         port.server.add_generic_rpc_handlers([Handlers(self._runner, view, new_call)])
         self.health.add_to(port.server)

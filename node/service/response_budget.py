@@ -23,7 +23,6 @@ from quorumlog.proto.reason import Reason
 
 logger = logging.getLogger(__name__)
 
-BYTES: Final = 64 * 1024 * 1024
 SHARE_BYTES_MIN: Final = 16 * 1024
 # One response may take this fraction of the free space: many slow readers get smaller messages.
 _SHARE: Final = 1 / 8
@@ -65,9 +64,10 @@ class ResponseSlot:
 class ResponseBudget:
     """Accounts for the unsent responses of one node. Used only on the event loop."""
 
-    def __init__(self, write_timeout_s: float, disconnect: Callable[[str], None]) -> None:
+    def __init__(self, write_timeout_s: float, disconnect: Callable[[str], None], limit_bytes: int) -> None:
         """Limit the memory of unsent responses. `disconnect` runs in a thread to drop a slow client."""
         self.write_timeout_s = write_timeout_s
+        self.limit_bytes = limit_bytes
         self.held_bytes = 0
         self._disconnect = disconnect
         self._slots: dict[ResponseSlot, None] = {}  # the oldest first
@@ -75,7 +75,7 @@ class ResponseBudget:
 
     def share(self) -> int:
         """Return the size limit for the next response."""
-        return max(SHARE_BYTES_MIN, int((BYTES - self.held_bytes) * _SHARE))
+        return max(SHARE_BYTES_MIN, int((self.limit_bytes - self.held_bytes) * _SHARE))
 
     async def reserve(self, size: int) -> ResponseSlot:
         """Wait for this many bytes of buffer space. Raises Refusal (BUSY) on timeout."""
@@ -84,7 +84,7 @@ class ResponseBudget:
         return self.hold(size)
 
     def _has_capacity(self, size: int) -> bool:
-        return not self.held_bytes or self.held_bytes + size <= BYTES
+        return not self.held_bytes or self.held_bytes + size <= self.limit_bytes
 
     async def _wait_for_capacity(self, size: int) -> None:
         loop = asyncio.get_running_loop()
@@ -136,6 +136,9 @@ class ResponseBudget:
             if slot.since_s <= before_s and not slot.is_cut and slot.peer:
                 slot.is_cut = True
                 logger.warning("disconnecting %s: it is not reading its responses", slot.peer)
-                # Searching all descriptors takes milliseconds, so it runs in a thread.
-                asyncio.get_running_loop().run_in_executor(None, self._disconnect, slot.peer)
+                self.disconnect(slot.peer)
                 return
+
+    def disconnect(self, peer: str) -> None:
+        """Close a client's connection. Searching all descriptors takes milliseconds, so a thread does it."""
+        asyncio.get_running_loop().run_in_executor(None, self._disconnect, peer)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from quorumlog.node.config.node_config import Config, Endpoint
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.request_budget import RequestBudget
 from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.service.call import ANYONE, Caller
@@ -31,6 +32,7 @@ class WireListener(TcpListener[NodeConnection]):
         self,
         config: Config,
         runner: CallRunner,
+        requests: RequestBudget,
         budget: ResponseBudget,
         statuses: StatusCollector,
         grants: Grants,
@@ -42,6 +44,7 @@ class WireListener(TcpListener[NodeConnection]):
         self.node_id = config.node_id
         self.address = ""  # the bound address
         self.runner = runner
+        self.requests = requests
         self.budget = budget
         self._endpoint: Endpoint = config.wire
         self._external, self._view = config.external_wire, view

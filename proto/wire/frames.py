@@ -73,6 +73,11 @@ class Splitter:
         self._payload = BytesIO()  # its getvalue() does not copy
         self._missing = 0  # bytes of that payload
 
+    @property
+    def incomplete(self) -> tuple[int, int]:
+        """The buffered and the missing bytes of the payload that is arriving; zeros if there is none."""
+        return self._payload.tell(), self._missing + self._skipping
+
     def feed(self, data: bytes | memoryview) -> list[Frame]:
         """Return the frames that are complete now. Raises BadFrame."""
         frames: list[Frame] = []

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from quorumlog.local.addresses import free_ports
 from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.request_budget import RequestBudget
 from quorumlog.node.service.call import ANYONE, Call, Caller, CallerGone, Handler, StreamCall
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.runner import CallRunner
@@ -80,7 +81,8 @@ class FakeWire:
         self.node_id = node.node_id
         self.handlers: dict[Method, Handler] = {}
         self.runner = runner_of(self.handlers)
-        self.budget = ResponseBudget(60.0, lambda _: None)
+        self.budget = ResponseBudget(60.0, lambda _: None, 64 << 20)
+        self.requests = RequestBudget(128 << 20)
         self._node = node
         self._acceptor: Acceptor | None = None
         self._connections: set[NodeConnection] = set()

@@ -106,7 +106,7 @@ def _listener(config, raft_group, services, statuses) -> KafkaListener:
         group_session_timeout_s=_SESSION_S,
     )
     config = SimpleNamespace(**vars(config) | {"kafka": kafka, "data": Path()})
-    budget = ResponseBudget(config.limits.write_timeout_s, lambda peer: None)
+    budget = ResponseBudget(config.limits.write_timeout_s, lambda peer: None, raft_group.sizes.responses)
     return KafkaListener(config, raft_group, services, budget, None, None, statuses.unready_peers)
 
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 import pytest
 
 from quorumlog.client.connection.tls import Tls
-from tests.support.local_node import LocalNode, config_for
+from tests.support.local_node import TIMEOUT_S, LocalNode, config_for, until
 
 StartNode = Callable[..., Awaitable[LocalNode]]
 
@@ -30,6 +31,8 @@ async def start_node(tmp_path: Path) -> AsyncIterator[StartNode]:
     yield start
     for node in reversed(nodes):
         await node.stop()
+    async with asyncio.timeout(TIMEOUT_S):  # no listener may leak a charge, whatever the test did
+        await until(lambda: not any(node.raft_group.requests.used_bytes for node in nodes))
 
 
 @pytest.fixture

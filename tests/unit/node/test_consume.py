@@ -330,7 +330,7 @@ async def test_a_reader_of_a_deleted_topic_gets_nothing_of_a_later_one(node: Loc
 async def test_many_slow_consumers_get_smaller_messages(
     node: LocalNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(outbound_module, "BYTES", 8 * 64_000)
+    node.grpc.budget.limit_bytes = 8 * 64_000
     monkeypatch.setattr(outbound_module, "SHARE_BYTES_MIN", 1_000)
     await node.create("orders")
     await fill(node, 30, size=10_000)

@@ -120,7 +120,7 @@ async def test_who_waits_for_room_gets_it_from_those_who_do_not_read(
     node: LocalNode, method: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Memory stays within its bound, and others are served."""
-    monkeypatch.setattr(module, "BYTES", 550_000)
+    budget_of(node).limit_bytes = 550_000
     monkeypatch.setattr(module, "_SHORT_S", 0.05)
     budget = budget_of(node)
     budget.write_timeout_s = 20.0
@@ -154,7 +154,7 @@ async def test_too_many_overdue_answers_are_cut_and_a_few_are_left(
 async def test_a_connection_that_is_slow_to_close_costs_no_other(monkeypatch):
     monkeypatch.setattr(module, "_OVERDUE_MAX", 2)
     monkeypatch.setattr(module, "_SWEEP_S", 0)
-    budget = ResponseBudget(0, lambda peer: None)
+    budget = ResponseBudget(0, lambda peer: None, 1000)
     slots = [budget.hold(1) for _ in range(3)]
     for slot in slots:
         slot.sent_to(lambda: "a peer")
@@ -166,17 +166,17 @@ async def test_a_connection_that_is_slow_to_close_costs_no_other(monkeypatch):
 
 
 async def test_without_anybody_to_cut_room_is_waited_for_and_then_refused() -> None:
-    budget = ResponseBudget(0.05, lambda peer: pytest.fail(peer))
-    slot = budget.hold(module.BYTES)
+    budget = ResponseBudget(0.05, lambda peer: pytest.fail(peer), 1000)
+    slot = budget.hold(budget.limit_bytes)
     with pytest.raises(Refusal, match="the response buffer is full"):
         await budget.reserve(1)
     asyncio.get_running_loop().call_later(0.01, slot.release)
     budget.write_timeout_s = 20.0
-    again = await budget.reserve(module.BYTES)
+    again = await budget.reserve(budget.limit_bytes)
     again.release()
     again.release()
     assert budget.held_bytes == 0
-    larger = await budget.reserve(2 * module.BYTES)  # alone, whatever its size
+    larger = await budget.reserve(2 * budget.limit_bytes)  # alone, whatever its size
     larger.release()
 
 

@@ -219,7 +219,7 @@ async def test_a_cancelled_call_ends(node: LocalNode, wire: RawWire) -> None:
     await until(lambda: node.wire._calls_in_flight == 0)
     (connection,) = node.wire._connections
     await until(lambda: not connection._streams)
-    assert connection.unread_bytes == 0
+    assert node.wire.requests.used_bytes == 0
 
 
 async def test_a_stream_waits_for_its_reader_and_no_other_does(node: LocalNode, wire: RawWire) -> None:
@@ -250,20 +250,13 @@ async def test_who_sends_beyond_its_windows_is_cut(
     assert await wire.ends()
 
 
-async def test_small_calls_count_towards_the_pending_requests(wire, monkeypatch):
-    monkeypatch.setattr(module, "_UNREAD_BYTES_MAX", 10_000)
-    for number in range(20):
-        wire.begin(number, Method.FETCH, service_pb2.FetchRequest(topic="orders", max_wait_ms=20_000))
-    assert (await wire.failure()).reason == "BUSY"
-
-
 @pytest.mark.sample(4)
 async def test_a_reader_that_takes_nothing_is_told_and_others_get_room(
     node: LocalNode, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, connect: Connect
 ) -> None:
     """As over gRPC: see test_response_budget."""
     await node.produce(batch_of("orders", [bytes(100_000)]))
-    monkeypatch.setattr(response_budget, "BYTES", 550_000)
+    node.wire.budget.limit_bytes = 550_000
     monkeypatch.setattr(response_budget, "_SHORT_S", 0.05)
     node.wire.budget.write_timeout_s = 20.0
     for _ in range(10):

@@ -1,0 +1,163 @@
+"""Delays the reads of gRPC calls until the request budget has memory for them.
+
+gRPC reveals a message's size only after receiving all of it, and a read cannot be taken back. So a read
+reserves an estimate, which is corrected when the message arrives:
+
+- A write is expected to be as large as the last ones on its stream, or else on its connection.
+- Without those, it reserves _UNSIZED_BYTES in a pool of its own. Every other request is expected to be small.
+- An idle stream loses its reservation when others wait, though its read stays open.
+
+So each open read can exceed the budget by one message. Far above the budget, such a message is refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Final
+
+import grpc
+
+from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.raft_group.request_budget import SMALL_BYTES, Awaiting, Charge, RequestBudget
+from quorumlog.node.service.call_charges import CallCharges
+from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import MIB
+from quorumlog.proto.reason import Reason
+
+_UNSIZED_BYTES: Final = 2 * MIB  # a request with a batch of the default size fits
+_CONNECTIONS_MAX: Final = 4096  # twice the default of limits.connections; gRPC does not report closed ones
+_CARRY_RECORDS: Final = frozenset(
+    (
+        Method.PRODUCE,
+        Method.PRODUCE_STREAM,
+        Method.RECORDS_PRODUCE,
+        Method.RECORDS_PRODUCE_STREAM,
+        Method.TRANSACT,
+    )
+)
+
+
+class WriteSizes:
+    """The size of the last write of each recent connection."""
+
+    def __init__(self) -> None:
+        self._sizes: OrderedDict[str, int] = OrderedDict()  # oldest first
+
+    def take(self, peer: str) -> int | None:
+        """Return the estimate for a connection's next write.
+
+        A small one serves only one read at a time, or it would admit any number of large requests at once.
+        """
+        size = self._sizes.get(peer)
+        if size is not None and size <= SMALL_BYTES:
+            del self._sizes[peer]
+        return size
+
+    def record(self, peer: str, size: int) -> None:
+        self._sizes[peer] = size
+        if len(self._sizes) > _CONNECTIONS_MAX:
+            self._sizes.popitem(last=False)
+
+
+class Intake:
+    """Reads and charges the requests of one call."""
+
+    __slots__ = (
+        "_budget",
+        "_carries_records",
+        "_charges",
+        "_context",
+        "_disconnect",
+        "_expected",
+        "_granted",
+        "_reserved",
+        "_sizes",
+    )
+
+    def __init__(
+        self,
+        context: grpc.aio.ServicerContext[bytes, bytes],
+        method: Method,
+        budget: RequestBudget,
+        sizes: WriteSizes,
+        disconnect: Callable[[str], None],
+    ) -> None:
+        self._context = context
+        self._budget = budget
+        self._sizes = sizes
+        self._disconnect = disconnect
+        self._charges = CallCharges(method)
+        self._carries_records = method in _CARRY_RECORDS
+        self._expected = None if self._carries_records else 0
+        self._reserved: Charge | None = None  # for the read in progress
+        self._granted: asyncio.Event | None = None
+
+    async def read(self) -> object:
+        """Wait for memory, then return the next message or gRPC's EOF. Raises Refusal (BUSY)."""
+        self._charges.before_read()
+        charge = self._reserved = self._reserve()
+        self._mark_if_idle()
+        try:
+            if charge.is_waiting:
+                self._granted = asyncio.Event()
+                await self._granted.wait()
+            message: object = await self._context.read()
+            if isinstance(message, bytes):
+                self._keep(charge, len(message))
+            return message
+        finally:
+            if self._reserved is not None:
+                self._reserved = None
+                charge.release()
+
+    def before_write(self) -> None:
+        self._charges.before_write()
+        self._mark_if_idle()
+
+    def close(self) -> None:
+        self._charges.close()
+
+    def _reserve(self) -> Charge:
+        expected = self._expected
+        if expected is None:
+            expected = self._sizes.take(self.peer)
+        if expected is None:
+            return Charge(self._budget.unsized, _UNSIZED_BYTES, self)
+        return self._budget.charge(expected, self)
+
+    def _mark_if_idle(self) -> None:
+        """Let the reservation expire, unless the client may await a response before it sends more."""
+        if self._reserved is not None and not self._charges.held:
+            self._reserved.awaiting = Awaiting.START
+
+    def _keep(self, charge: Charge, size: int) -> None:
+        budget = self._budget
+        if self._expected is None:
+            self._sizes.record(self.peer, size)
+            self._expected = size
+        elif self._carries_records:
+            self._expected = max(size, self._expected // 2)  # a bulk producer also sends partial batches
+        charge.awaiting = None
+        if charge.pool is budget.unsized and size > SMALL_BYTES:
+            charge.correct(size, budget.unsized)  # it must hold back the next read of that pool
+        else:
+            charge.correct(size, budget.pool_for(size))
+        if budget.must_refuse(charge):
+            raise Refusal(Reason.BUSY, f"the node has no memory for a request of {size} bytes; retry later")
+        self._charges.held.append(charge)
+        self._reserved = None
+
+    # Sender
+
+    @property
+    def peer(self) -> str:
+        return self._context.peer()
+
+    def on_granted(self) -> None:
+        assert self._granted is not None, "only a waiting read can be granted"
+        self._granted.set()
+
+    def abort(self) -> None:
+        self._disconnect(self.peer)
