@@ -74,6 +74,7 @@ class _Relay:
         self._consensus = consensus
         self._is_stopped = False
         self._is_finishing = False
+        self._is_reading = False  # from the client
         self._call = call
         self._spans = spans
         left_s = call.time_left_s(math.inf)
@@ -91,9 +92,10 @@ class _Relay:
         that error is raised only after the leader has answered all requests that were forwarded.
         """
         self._sender = spawn(self._send())
+        self._leader.add_done_callback(self._stop_sending)
         try:
-            # gRPC's EOF, which ends the leader's stream, is not a bytes object.
-            while isinstance(response := await self._leader.read(), bytes):
+            # Unlike read(), iteration still returns the received responses after a write has failed.
+            async for response in self._leader:
                 await self._call.write(response)
                 self._responded += 1
                 if self._spans is not None:
@@ -123,13 +125,18 @@ class _Relay:
     def finish(self) -> None:
         """Stop reading from the client. The stream ends once the leader has answered the pending requests."""
         self._is_finishing = True
-        if self._sender is not None:
+        if self._sender is not None and self._is_reading:  # cancelling a write would cancel the whole stream
             self._sender.cancel()
 
     def stop(self) -> None:
         """End the stream that is proxied to the leader immediately, because the leader has changed."""
         self._is_stopped = True
         self._leader.cancel()
+
+    def _stop_sending(self, _stream: object) -> None:
+        """Abandon a write in flight. In grpc.aio, its failure would overwrite the leader's status."""
+        if self._sender is not None:
+            self._sender.cancel()
 
     async def _send(self) -> None:
         try:
@@ -141,19 +148,23 @@ class _Relay:
 
     async def _pass_on(self) -> None:
         try:
-            while (raw := await self._read()) is not None:
+            while not self._is_finishing and (raw := await self._read()) is not None:
                 self._sent += 1
                 await self._leader.write(raw if self._spans is None else self._spans.begin(raw))
+                del raw  # an idle stream must not keep its last request in memory
         except asyncio.CancelledError:
             if not self._is_finishing:
                 raise
 
     async def _read(self) -> bytes | None:
+        self._is_reading = True
         try:
             return await self._call.read()
         except Exception as failure:  # noqa: BLE001 - an expired certificate, a caller that is gone: run() raises it
             self._failure = failure
             return None
+        finally:
+            self._is_reading = False
 
     def _translate_error(self, refusal: Refusal) -> Exception:
         """Replace OUTCOME_UNKNOWN with a retriable error if the leader answered every forwarded request."""

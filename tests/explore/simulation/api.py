@@ -291,6 +291,9 @@ class Relaying:
             raise StopAsyncIteration
         return message
 
+    def add_done_callback(self, callback) -> None:
+        """Never calls it: a simulated write is never in flight when the stream ends."""
+
     def done(self) -> bool:
         return self._call.ended
 
