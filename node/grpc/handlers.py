@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import grpc
 
@@ -15,6 +15,10 @@ from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method, Streaming
 
 NewCall: TypeAlias = Callable[[Context, Method], GrpcCall]
+
+# grpcio has one accept queue for each registered method, and one for all others. A flood of these methods
+# then delays no status request and no new stream. Each further queue would make every call slower.
+_WITH_OWN_QUEUE: Final = (Method.PRODUCE, Method.FETCH, Method.RECORDS_PRODUCE, Method.RECORDS_CONSUME)
 
 
 class Handlers(grpc.GenericRpcHandler):
@@ -30,16 +34,32 @@ class Handlers(grpc.GenericRpcHandler):
     def __init__(self, runner: CallRunner, view: ExternalView | None, new_call: NewCall) -> None:
         self._handlers = {method.value: _handler(method, runner, view, new_call) for method in Method}
 
+    def add_to(self, server: grpc.aio.Server) -> None:
+        """Register all methods with a server."""
+        server.add_generic_rpc_handlers([self])
+        for method in _WITH_OWN_QUEUE:
+            _, service, name = method.split("/")
+            server.add_registered_method_handlers(service, {name: self._handlers[method]})
+
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         return self._handlers.get(handler_call_details.method)
 
 
 def _handler(method: Method, runner: CallRunner, view: ExternalView | None, new_call: NewCall) -> Any:
     reads_requests = method.streaming is Streaming.BOTH
+    scheduler = runner.scheduler
+
+    async def receive(call: GrpcCall) -> bytes:
+        scheduler.expect(call)
+        try:
+            scheduler.check_deadline(call)
+            return b"" if reads_requests else await call.read_request()
+        finally:
+            scheduler.received(call)
 
     async def run(call: GrpcCall) -> bytes | None:
         try:
-            request = b"" if reads_requests else await call.read_request()
+            request = await receive(call)
         except Refusal as refusal:
             await call.refuse(refusal.refused)
             return None

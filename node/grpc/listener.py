@@ -238,7 +238,7 @@ class GrpcListener:
             intake = Intake(context, method, self._requests, self._write_sizes, self.budget.disconnect)
             return GrpcCall(context, self.budget, self._runner, view, intake)
 
-        port.server.add_generic_rpc_handlers([Handlers(self._runner, view, new_call)])
+        Handlers(self._runner, view, new_call).add_to(port.server)
         self.health.add_to(port.server)
 
     async def start(self) -> None:

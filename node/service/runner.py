@@ -1,7 +1,7 @@
 """Runs each request from admission to response, for gRPC, the fast wire and the embedded log alike.
 
-A call is admitted, authorized and throttled. Then its handler runs, and the response or the refusal is sent.
-At the end its resources are released and it is counted.
+A call is admitted, authorized, scheduled and throttled. Then its handler runs, and the response or the
+refusal is sent. At the end its resources are released and it is counted.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from quorumlog.node.raft_group.session_tokens import check_cluster_id
 from quorumlog.node.service.call import Call, Handler
 from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.refusal_table import refused_for
+from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.node.service.throttle import ASKING, Throttle
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason, Status
@@ -59,9 +60,15 @@ class CallRunner:
     """Runs the requests of all transports: admits and throttles each, calls its handler, records metrics."""
 
     def __init__(
-        self, raft_group: RaftGroup, cluster: str, handlers: dict[Method, Handler], throttle: Throttle
+        self,
+        raft_group: RaftGroup,
+        cluster: str,
+        handlers: dict[Method, Handler],
+        throttle: Throttle,
+        scheduler: Scheduler,
     ) -> None:
         self.handlers = handlers
+        self.scheduler = scheduler
         self.calls = CallMetrics()
         self.is_open = True  # until the node stops
         self._consensus = raft_group.consensus
@@ -82,6 +89,8 @@ class CallRunner:
             self.calls.open_streams[method.label] += 1
         try:
             call.admit(method, request)
+            if not (method.is_stream or self.scheduler.try_start()):
+                await self._wait_for_round(method, call)
             if method.is_throttled and self._machine.quotas:
                 await self._throttle.allow(call.owner, ASKING, 1)
             if view is None:
@@ -102,6 +111,14 @@ class CallRunner:
             else:
                 self.calls.durations[method.label, code].add(perf_counter() - began_s)
         return response
+
+    async def _wait_for_round(self, method: Method, call: ListenerCall) -> None:
+        try:
+            await self.scheduler.wait_or_shed((type(call), method), call)
+        except Refusal:
+            if method is Method.RECORDS_PRODUCE:  # only its handler can tell whether a channel may repeat it
+                call.end_retries()
+            raise
 
     def admit(
         self,

@@ -30,6 +30,7 @@ from quorumlog.node.service.per_node import DiagnosisService, SegmentChecksums, 
 from quorumlog.node.service.records.consume import RecordConsumeService
 from quorumlog.node.service.records.produce import RecordProduceService
 from quorumlog.node.service.runner import CallRunner
+from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.node.service.settings import QuotaService, SettingsService
 from quorumlog.node.service.throttle import Throttle
 from quorumlog.node.service.tiering import TieringService
@@ -104,7 +105,8 @@ class Services:
         requests addressed to another node are forwarded there.
         """
         self.throttle = throttle = Throttle(raft_group.machine)
-        self.produce = ProduceService(raft_group, router, config.limits, throttle)
+        scheduler = Scheduler()
+        self.produce = ProduceService(raft_group, router, config.limits, throttle, scheduler)
         self.group_manager = group_manager = GroupManager(raft_group)
         self.queues = QueueInspection(raft_group, group_manager.queues, router)
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
@@ -154,7 +156,7 @@ class Services:
         assert handlers.keys() == set(Method), f"no handler for {set(Method) - handlers.keys()}"
         if to_member is not None:
             handlers |= {each: to_member(each, handlers[each]) for each in Method if each.is_per_node}
-        self.runner = CallRunner(raft_group, config.cluster, handlers, throttle)
+        self.runner = CallRunner(raft_group, config.cluster, handlers, throttle, scheduler)
 
     def stop(self) -> None:
         """Refuse new calls, and end long polls and streams. Requests already received are still answered."""

@@ -13,6 +13,7 @@ from quorumlog.node.raft_group.request_budget import RequestBudget
 from quorumlog.node.service.call import ANYONE, Call, Caller, CallerGone, Handler, StreamCall
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.runner import CallRunner
+from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.node.service.throttle import Throttle
 from quorumlog.node.wire.connection import NodeConnection
 from quorumlog.proto import service_pb2
@@ -32,7 +33,7 @@ def runner_of(handlers: dict[Method, Any], leader: tuple[str, str] | None = None
     leader_id, address = leader or (None, None)
     consensus = SimpleNamespace(leader_id=leader_id, leader_client_address=address, catch_up=lambda: None)
     raft_group: Any = SimpleNamespace(consensus=consensus, machine=SimpleNamespace(quotas=()))
-    runner: Any = CallRunner(raft_group, "", handlers, Throttle(raft_group.machine))
+    runner: Any = CallRunner(raft_group, "", handlers, Throttle(raft_group.machine), Scheduler())
     runner.admit = lambda cluster, cluster_id, method: None
     return runner
 

@@ -12,6 +12,7 @@ import pytest
 from quorumlog.node.machine.settings import Quota
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.runner import CallRunner
+from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.node.service.throttle import ASKING, READING, WRITING, Throttle
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -107,7 +108,7 @@ def test_requests_are_counted_and_waits_are_told() -> None:
             return raw
 
         raft_group: Any = SimpleNamespace(consensus=SimpleNamespace(catch_up=int), machine=machine)
-        runner = CallRunner(raft_group, "", {Method.FETCH: ask}, throttle)
+        runner = CallRunner(raft_group, "", {Method.FETCH: ask}, throttle, Scheduler())
         call = Mock(owner="billing-1", respond=AsyncMock())
         began_s = asyncio.get_running_loop().time()
         for _ in range(7):
