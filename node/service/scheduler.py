@@ -16,6 +16,7 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import Hashable
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from quorumlog.node.raft_group.refusal import Refusal
@@ -52,6 +53,10 @@ class Scheduler:
         self._rest_turns = 0  # a callback counts them down
         self._stall_timer: asyncio.TimerHandle | None = None
 
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        return asyncio.get_running_loop()  # a system call before Python 3.12
+
     @property
     def delay_s(self) -> float:
         """How long the oldest queued request has waited."""
@@ -63,16 +68,15 @@ class Scheduler:
             return False
         self._started += 1
         if self._started == _UNCOUNTED_REQUESTS:
-            asyncio.get_running_loop().call_soon(setattr, self, "_started", 0)
+            self._loop.call_soon(setattr, self, "_started", 0)
         return True
 
     def wait(self, lane: Hashable) -> asyncio.Future[None]:
         """Queue a request. It may start when the future is done."""
-        loop = asyncio.get_running_loop()
-        start = loop.create_future()
+        start = self._loop.create_future()
         if not self._lanes and not self._rest_turns:
             self._rest()
-        self._lanes.setdefault(lane, deque()).append(_Queued(start, loop.time()))
+        self._lanes.setdefault(lane, deque()).append(_Queued(start, self._loop.time()))
         return start
 
     async def wait_or_shed(self, lane: Hashable, call: Call) -> None:
@@ -119,13 +123,13 @@ class Scheduler:
 
     def _rest(self) -> None:
         if not self._rest_turns:
-            asyncio.get_running_loop().call_soon(self._count_turn)
+            self._loop.call_soon(self._count_turn)
         self._rest_turns = REST_TURNS
 
     def _count_turn(self) -> None:
         self._rest_turns -= 1
         if self._rest_turns:
-            asyncio.get_running_loop().call_soon(self._count_turn)
+            self._loop.call_soon(self._count_turn)
         else:
             self._rested()
 
@@ -134,12 +138,11 @@ class Scheduler:
             self._gathered = 0
             self._start_round()
         elif self._lanes and self._stall_timer is None:
-            loop = asyncio.get_running_loop()
-            self._stall_timer = loop.call_later(_STALL_S, self._check_stall, self._expected)
+            self._stall_timer = self._loop.call_later(_STALL_S, self._check_stall, self._expected)
 
     def _start_round(self) -> None:
         lanes = self._lanes
-        now_s = asyncio.get_running_loop().time()
+        now_s = self._loop.time()
         for _ in range(ROUND_REQUESTS):
             if not lanes:
                 return
@@ -156,4 +159,4 @@ class Scheduler:
     def _delay_s(self, lane: Hashable) -> float:
         if (queue := self._lanes.get(lane)) is None:
             return 0.0
-        return asyncio.get_running_loop().time() - queue[0].since_s
+        return self._loop.time() - queue[0].since_s
