@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
+from quorumlog.proto.protocol import RETRY_AFTER_MS
 
 # A shorter attempt would only time out, and its error would be less informative than the previous one.
 ATTEMPT_S_MIN = 0.1
@@ -71,7 +72,7 @@ class Retry:
         # Follow a redirect to the leader without a delay, unless nodes keep redirecting to each other.
         if isinstance(error, errors.NotLeader) and error.leader_address and self.failures <= 2:
             return 0.0
-        return self.backoff.pause_s(self.failures, self.random)
+        return requested_delay_s(error) + self.backoff.pause_s(self.failures, self.random)
 
     def verdict(self, error: QuorumlogError, *, write: bool) -> QuorumlogError:
         """Return the final error: the last one, with every endpoint that was tried and why it failed."""
@@ -85,6 +86,12 @@ class Retry:
         error.attempts = unique(self.attempts)
         error.repeated = write and self.ambiguous
         return error
+
+
+def requested_delay_s(error: QuorumlogError) -> float:
+    """Return how long an overloaded node asks the client to wait before it retries."""
+    delay_ms = error.metadata.get(RETRY_AFTER_MS, "")
+    return int(delay_ms) / 1000 if delay_ms.isdecimal() else 0.0
 
 
 def may_be_applied(error: QuorumlogError) -> bool:

@@ -27,7 +27,7 @@ from quorumlog.client.base.arguments import Headers, callback, shown
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.options import check_numbers
-from quorumlog.client.base.retries import MAX_ATTEMPTS_KEPT, Backoff, unique
+from quorumlog.client.base.retries import MAX_ATTEMPTS_KEPT, Backoff, requested_delay_s, unique
 from quorumlog.client.connection.layout import Layout, prepared_for
 from quorumlog.client.connection.link import refusal
 from quorumlog.client.producer.batch import (
@@ -456,7 +456,7 @@ class ProducerCore:
             self.on_retry(error)
         followable = isinstance(error, errors.NotLeader) and error.leader_address and self._failures <= 2
         pause_s = 0.0 if followable else self.backoff.pause_s(self._failures, self.random)
-        self.not_before_s = now_s + pause_s
+        self.not_before_s = now_s + requested_delay_s(error) + pause_s
 
     def expire(self, now_s: float) -> None:
         """Fail the batches past their delivery timeout."""
