@@ -138,6 +138,11 @@ def _options(connections: int) -> tuple[tuple[str, int], ...]:
         ("grpc.absolute_max_metadata_size", _METADATA_BYTES_MAX),
         ("grpc.http2.write_buffer_size", _BUFFERED_BYTES),
         ("grpc.max_concurrent_streams", _STREAMS_PER_CONNECTION),
+        # grpcio cancels the calls beyond a full accept queue. A refusal in Python costs half as much as a
+        # write, so it could not keep up. In a longer queue, calls would reach their deadlines.
+        ("grpc.server.max_pending_requests", _STREAMS_PER_CONNECTION),
+        ("grpc.server.max_pending_requests_hard_limit", _STREAMS_PER_CONNECTION + 1),
+        ("grpc.enable_channelz", 0),
         ("grpc.max_allowed_incoming_connections", connections),
         ("grpc.server_handshake_timeout_ms", _HANDSHAKE_MS),
         ("grpc.max_connection_age_ms", _CONNECTION_AGE_MS),
