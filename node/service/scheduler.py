@@ -26,7 +26,7 @@ from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.histogram import Histogram
 
 ROUND_REQUESTS: Final = 128  # about 10 ms of work, and enough to make the cost of their entry negligible
-GATHERED_MAX: Final = 64  # gRPC calls in one round; accepting them takes about 10 ms
+GATHERED_MAX: Final = 32  # gRPC calls in one round; the next ones are accepted while these are replicated
 # grpcio asks for the next call before it reads a request. So a waiting one appears within these turns.
 REST_TURNS: Final = 5
 _UNCOUNTED_REQUESTS: Final = 8  # a lone caller pays for resetting the count only once in so many requests
