@@ -24,6 +24,7 @@ class MemorySizes:
     """Sizes in bytes."""
 
     requests: int
+    overdraft: int  # a gRPC request that arrives while its pool holds more is refused
     responses: int
     raft_queue: int  # mostly the same bytes as `requests`, but a write stays queued if its caller leaves
     raft_in_flight: int
@@ -40,6 +41,7 @@ class MemorySizes:
         window = max(memory_bytes // _WINDOWS, _WINDOW_BYTES_MIN)
         return cls(
             requests=usable // 8,
+            overdraft=max(memory_bytes, usable) // 8,
             responses=usable // 16,
             raft_queue=max(usable // 16, _QUEUE_BYTES_MIN),
             raft_in_flight=usable // 64,

@@ -21,7 +21,7 @@ from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method
-from quorumlog.proto.protocol import NODE
+from quorumlog.proto.protocol import NODE, RETRY_AFTER_MS
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
 
@@ -29,7 +29,9 @@ LEADER: Final = "x-leader"
 CLUSTER: Final = "x-cluster"  # the name that the caller expects
 CLUSTER_ID: Final = "x-cluster-id-bin"
 _PREVIOUS_ATTEMPTS: Final = "grpc-previous-rpc-attempts"  # gRPC adds it to retries
-_NO_RETRY: Final[Metadata] = (("grpc-retry-pushback-ms", "-1"),)
+_PUSHBACK: Final = "grpc-retry-pushback-ms"
+_NO_RETRY: Final[Metadata] = ((_PUSHBACK, "-1"),)
+_UNCOUNTED_BYTES: Final = 1024  # a unary response this small takes less memory than its call
 ACCEPTED: Final[Metadata] = (("x-accepted", "1"),)
 
 Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
@@ -128,7 +130,7 @@ class GrpcCall:
     async def respond(self, response: bytes | None) -> None:
         """Finish the call. The response counts against the node's buffer limit until gRPC has sent it."""
         await self._flush()
-        if response is not None:
+        if response is not None and len(response) > _UNCOUNTED_BYTES:
             slot, self._slot = self._slot or self._budget.hold(len(response)), None
             slot.sent_to(self.context.peer)
             self.context.add_done_callback(slot.release)  # type: ignore[arg-type]  # called with the context
@@ -138,6 +140,8 @@ class GrpcCall:
         with suppress(Refusal):
             await self._flush()
         code, message, metadata = status_for(refused)
+        if not self._pushback and (delay_ms := dict(refused.metadata).get(RETRY_AFTER_MS)):
+            self._pushback = ((_PUSHBACK, delay_ms),)
         await self.context.abort(code, message, (*metadata, *self._pushback, *self._trailers()))
 
     def end_retries(self) -> None:

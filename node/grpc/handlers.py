@@ -61,6 +61,8 @@ def _handler(method: Method, runner: CallRunner, view: ExternalView | None, new_
         try:
             request = await receive(call)
         except Refusal as refusal:
+            if method is Method.RECORDS_PRODUCE:  # only its handler can tell whether a channel may repeat it
+                call.end_retries()
             await call.refuse(refusal.refused)
             return None
         return await runner.run(method, request, call, view)

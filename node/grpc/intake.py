@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Final
 
 import grpc
@@ -24,7 +25,6 @@ from quorumlog.node.raft_group.request_budget import SMALL_BYTES, Awaiting, Char
 from quorumlog.node.service.call_charges import CallCharges
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB
-from quorumlog.proto.reason import Reason
 
 _UNSIZED_BYTES: Final = 2 * MIB  # a request with a batch of the default size fits
 _CONNECTIONS_MAX: Final = 4096  # twice the default of limits.connections; gRPC does not report closed ones
@@ -61,33 +61,27 @@ class WriteSizes:
             self._sizes.popitem(last=False)
 
 
+@dataclass(frozen=True, slots=True)
+class IntakeLimits:
+    """What the intakes of all calls share."""
+
+    budget: RequestBudget
+    overdraft_bytes: int
+    disconnect: Callable[[str], None]
+    shed: Callable[[str], Refusal]
+    write_sizes: WriteSizes = field(default_factory=WriteSizes)
+
+
 class Intake:
     """Reads and charges the requests of one call."""
 
-    __slots__ = (
-        "_budget",
-        "_carries_records",
-        "_charges",
-        "_context",
-        "_disconnect",
-        "_expected",
-        "_granted",
-        "_reserved",
-        "_sizes",
-    )
+    __slots__ = ("_carries_records", "_charges", "_context", "_expected", "_granted", "_limits", "_reserved")
 
     def __init__(
-        self,
-        context: grpc.aio.ServicerContext[bytes, bytes],
-        method: Method,
-        budget: RequestBudget,
-        sizes: WriteSizes,
-        disconnect: Callable[[str], None],
+        self, context: grpc.aio.ServicerContext[bytes, bytes], method: Method, limits: IntakeLimits
     ) -> None:
         self._context = context
-        self._budget = budget
-        self._sizes = sizes
-        self._disconnect = disconnect
+        self._limits = limits
         self._charges = CallCharges(method)
         self._carries_records = method in _CARRY_RECORDS
         self._expected = None if self._carries_records else 0
@@ -104,8 +98,9 @@ class Intake:
                 self._granted = asyncio.Event()
                 await self._granted.wait()
             message: object = await self._context.read()
-            if isinstance(message, bytes):
-                self._keep(charge, len(message))
+            if isinstance(message, bytes) and not self._keep(charge, len(message)):
+                del message  # the traceback would keep it
+                raise self._limits.shed("the node has no memory for this request")
             return message
         finally:
             if self._reserved is not None:
@@ -122,20 +117,21 @@ class Intake:
     def _reserve(self) -> Charge:
         expected = self._expected
         if expected is None:
-            expected = self._sizes.take(self.peer)
+            expected = self._limits.write_sizes.take(self.peer)
         if expected is None:
-            return Charge(self._budget.unsized, _UNSIZED_BYTES, self)
-        return self._budget.charge(expected, self)
+            return Charge(self._limits.budget.unsized, _UNSIZED_BYTES, self)
+        return self._limits.budget.charge(expected, self)
 
     def _mark_if_idle(self) -> None:
         """Let the reservation expire, unless the client may await a response before it sends more."""
         if self._reserved is not None and not self._charges.held:
             self._reserved.awaiting = Awaiting.START
 
-    def _keep(self, charge: Charge, size: int) -> None:
-        budget = self._budget
+    def _keep(self, charge: Charge, size: int) -> bool:
+        """Correct the estimate for a message that has arrived. Return False if it must be dropped."""
+        budget = self._limits.budget
         if self._expected is None:
-            self._sizes.record(self.peer, size)
+            self._limits.write_sizes.record(self.peer, size)
             self._expected = size
         elif self._carries_records:
             self._expected = max(size, self._expected // 2)  # a bulk producer also sends partial batches
@@ -144,10 +140,12 @@ class Intake:
             charge.correct(size, budget.unsized)  # it must hold back the next read of that pool
         else:
             charge.correct(size, budget.pool_for(size))
-        if budget.must_refuse(charge):
-            raise Refusal(Reason.BUSY, f"the node has no memory for a request of {size} bytes; retry later")
+        if charge.overdraws(self._limits.overdraft_bytes):
+            self._limits.write_sizes.record(self.peer, size)  # so that the retry waits
+            return False
         self._charges.held.append(charge)
         self._reserved = None
+        return True
 
     # Sender
 
@@ -160,4 +158,4 @@ class Intake:
         self._granted.set()
 
     def abort(self) -> None:
-        self._disconnect(self.peer)
+        self._limits.disconnect(self.peer)

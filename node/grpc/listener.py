@@ -21,7 +21,7 @@ from quorumlog.node.grpc.auth import AuthInterceptor
 from quorumlog.node.grpc.call import Context, GrpcCall
 from quorumlog.node.grpc.handlers import Handlers
 from quorumlog.node.grpc.health import Health
-from quorumlog.node.grpc.intake import Intake, WriteSizes
+from quorumlog.node.grpc.intake import Intake, IntakeLimits
 from quorumlog.node.observe.host import open_descriptors
 from quorumlog.node.peers.channels import MESSAGE_BYTES_MAX
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -226,8 +226,9 @@ class GrpcListener:
         self._supervisor = raft_group.consensus.supervisor
         self._sweeping: Kept | None = None
         self._runner = runner
-        self._requests = raft_group.requests
-        self._write_sizes = WriteSizes()
+        self._intake_limits = IntakeLimits(
+            raft_group.requests, raft_group.sizes.overdraft, budget.disconnect, runner.scheduler.shed
+        )
         self._servers = [port.server]
         self.add_to(port)
 
@@ -240,7 +241,7 @@ class GrpcListener:
         """Register the node's RPC handlers with the gRPC server of this port."""
 
         def new_call(context: Context, method: Method) -> GrpcCall:
-            intake = Intake(context, method, self._requests, self._write_sizes, self.budget.disconnect)
+            intake = Intake(context, method, self._intake_limits)
             return GrpcCall(context, self.budget, self._runner, view, intake)
 
         Handlers(self._runner, view, new_call).add_to(port.server)

@@ -122,6 +122,7 @@ class KafkaConnection(asyncio.Protocol):
         self._requests: deque[_Request] = deque()  # started, and not yet responded to
         self._stream: ProduceStream | None = None  # it owns the start of the buffer
         self._charge: Charge | None = None  # for the request at the start of the buffer, or the streamed one
+        self._turn: asyncio.Future[None] | None = None  # of the next request, if the scheduler has queued it
         self._admitted = 0  # call slots that it holds at the listener
         self._client_id = ""
         self._idle: tuple[tuple[Any, bytes], IdleRequest] | None = None  # with its request's class and bytes
@@ -288,7 +289,7 @@ class KafkaConnection(asyncio.Protocol):
     def _charge_for(self, size: int) -> Charge:
         """Return the charge of the next request, which may be waiting."""
         if self._charge is None:
-            # Strangers have limits of their own. The proposal queue bounds the rest of a streamed request.
+            # Unauthenticated clients have limits of their own. Raft's queue bounds a longer request.
             size = 0 if self.is_unauthenticated else min(size, FRAME_BYTES_MAX)
             self._charge = self._context.raft_group.requests.charge(size, self)
         return self._charge
@@ -298,7 +299,7 @@ class KafkaConnection(asyncio.Protocol):
         parsed_bytes = elements * _ELEMENT_BYTES
         if parsed_bytes > SMALL_BYTES and self._state is not State.ENDED:
             request.charge.correct(min(request.size, FRAME_BYTES_MAX) + parsed_bytes, request.charge.pool)
-            if self._context.raft_group.requests.must_refuse(request.charge):
+            if request.charge.overdraws(self._context.raft_group.requests.limit_bytes):
                 raise BadRequest(f"the node has no memory for {elements} array elements")
 
     def _begin_all(self) -> bool:
@@ -332,10 +333,10 @@ class KafkaConnection(asyncio.Protocol):
             if self._is_muted(api):
                 return True
             charge = self._charge_for(size)
-            if charge.is_waiting or not self._listener.admit_call(self):
+            if charge.is_waiting or not self._has_turn(api) or not self._listener.admit_call(self):
                 return True
             charge.awaiting = None
-            self._charge = None
+            self._charge = self._turn = None
             self._admitted += 1
             with memoryview(buffer) as view:
                 frame = bytes(view[_SIZE.size : end])
@@ -350,6 +351,16 @@ class KafkaConnection(asyncio.Protocol):
             if len(frame) < size:  # the rest is streamed
                 return True
         return False
+
+    def _has_turn(self, api: Api) -> bool:
+        """Return whether the scheduler lets the next request start. If not, `advance` runs when it does."""
+        if self._turn is None:
+            scheduler = self._context.services.runner.scheduler
+            if scheduler.try_start():
+                return True
+            self._turn = scheduler.wait((KafkaConnection, api.key))
+            self._turn.add_done_callback(lambda _: self.advance())
+        return self._turn.done()
 
     def _refuse(self, key: int, version: int) -> None:
         """Close the connection, since no response to an unknown key or version can be encoded."""

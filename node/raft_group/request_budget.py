@@ -82,6 +82,10 @@ class Charge:
         if before.waiting:
             before.grant()
 
+    def overdraws(self, most_bytes: int) -> bool:
+        """Return whether this is a large request that takes its pool above `most_bytes`, with others."""
+        return SMALL_BYTES < self.size < self.pool.used_bytes and self.pool.used_bytes > most_bytes
+
     def release(self) -> None:
         """Return the bytes, or stop waiting for them. It is idempotent."""
         pool = self.pool
@@ -202,7 +206,3 @@ class RequestBudget:
     def charge(self, size: int, sender: Sender) -> Charge:
         """Charge a request. If the result `is_waiting`, read nothing until `sender.on_granted` is called."""
         return Charge(self.pool_for(size), size, sender)
-
-    def must_refuse(self, charge: Charge) -> bool:
-        """Return whether a request that exceeded its estimate must be dropped, as too many others did."""
-        return charge.size > SMALL_BYTES and self.used_bytes - charge.size > 2 * self.limit_bytes

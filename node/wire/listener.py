@@ -80,7 +80,7 @@ class WireListener(TcpListener[NodeConnection]):
             raise Refusal(Reason.SHUTTING_DOWN, "this node is not accepting requests; retry on another node")
         if not has_free_slot:
             limit = self._limits.concurrent_calls
-            raise Refusal(Reason.BUSY, f"the node has reached limits.concurrent_calls ({limit}); retry later")
+            raise self.runner.scheduler.shed(f"the node has reached limits.concurrent_calls ({limit})")
 
     async def authenticate(self, connection: NodeConnection, authorization: str) -> Principal:
         """Authenticate a connection that has no certificate, and return its user. Raises Refusal."""

@@ -49,6 +49,11 @@ def request_of(method, size):
     return records_pb2.ProduceRecordsRequest(topic="t", records=[{"value": bytes(size)}])
 
 
+def kafka_write(size, padding=0):
+    fields = kafka.production("t", kafka.batch(bytes(size)))
+    return kafka.framed(kafka.header("Produce", 7) + kafka.body("Produce", 7, **fields) + bytes(padding))
+
+
 # Each of these sends one write, and keeps its stream or connection open.
 
 
@@ -76,10 +81,8 @@ async def over_wire(method, node, size):
 
 @asynccontextmanager
 async def over_kafka(node, size, *, padding=0, sent=None):
-    fields = kafka.production("t", kafka.batch(bytes(size)))
-    frame = kafka.framed(kafka.header("Produce", 7) + kafka.body("Produce", 7, **fields) + bytes(padding))
     wire = await RawWire.connect(str(node.config.kafka.endpoints[0].listen), greets=False)
-    wire.send_raw(frame[:sent])
+    wire.send_raw(kafka_write(size, padding)[:sent])
     yield wire
     await wire.close()
 
@@ -189,12 +192,27 @@ async def test_an_idle_grpc_stream_gives_way_and_still_works(node, budget):
 
 
 async def test_an_unexpectedly_large_grpc_request_is_refused_far_above_the_budget(node, budget):
-    other = budget.charge(2 * budget.limit_bytes, Mock())
+    other = budget.charge(node.raft_group.sizes.overdraft, Mock())
     await node.produce(batch_of("t"))
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await node.produce(batch_of("t", [bytes(2 * SMALL_BYTES)]))
     assert error_info(caught.value).reason == "BUSY"
+    assert int(caught.value.trailing_metadata()["grpc-retry-pushback-ms"]) > 0
+    retrying = asyncio.create_task(node.produce(batch_of("t", [bytes(2 * SMALL_BYTES)])))
+    await until(lambda: budget.waiting_count == 1)
     other.release()
+    assert (await retrying).base_offset == 1
+
+
+async def test_kafka_requests_start_in_rounds_and_keep_their_order(node, monkeypatch):
+    scheduler = node.wire.runner.scheduler
+    monkeypatch.setattr(scheduler, "try_start", lambda: False)
+    monkeypatch.setattr(scheduler, "wait", Mock(wraps=scheduler.wait))
+    async with over_kafka(node, 10) as wire:
+        wire.send_raw(kafka_write(1000) + kafka_write(2000))
+        await until(lambda: node.raft_group.machine.topics.named("t").partitions[0].next_offset == 3)
+    assert scheduler.wait.call_count == 3
+    assert [len(each.body) // 1000 for each in (await node.fetch("t", 0)).batches] == [0, 1, 2]
 
 
 def test_each_stream_of_requests_has_a_rule_for_its_charges():

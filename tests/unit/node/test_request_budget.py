@@ -11,6 +11,8 @@ from quorumlog.node.raft_group.request_budget import (
     Awaiting,
     RequestBudget,
 )
+from quorumlog.node.service.call_charges import CallCharges
+from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB
 
 
@@ -76,6 +78,16 @@ async def test_a_thousand_idle_streams_pass_in_a_few_rounds(budget):
     wait(budget, 7 * IDLE_S)
     assert budget.waiting_count == 0
     assert not any(each.sender.is_aborted for each in made)
+
+
+async def test_a_group_member_holds_a_message_until_it_reads_the_next(budget):
+    call = CallCharges(Method.JOIN_GROUP)
+    call.held += charges(budget, 1, 2)
+    call.before_read()
+    call.before_write()
+    assert budget.used_bytes // MIB == 3
+    call.before_read()
+    assert budget.used_bytes // MIB == 2
 
 
 async def test_a_pool_that_admits_nothing_drops_its_largest_holder(budget):
