@@ -31,8 +31,6 @@ from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Dropped, NotLeader
 from quorumlog.raft.base.status import Role
 
-# The total size of forwarded requests that await a response. The leader bounds only its own queue.
-_FORWARDING_BYTES = 64 * 1024 * 1024
 # A larger request gets a call of its own, so that small ones do not wait behind it.
 _PIPELINED_BYTES_MAX = 32 * 1024
 # The pause between attempts if no leader change is seen here: the other node may learn of it first.
@@ -59,7 +57,6 @@ class Router:
         self._consensus = raft_group.consensus
         self._channels = channels
         self._leader_wait_s = raft_group.leader_wait_s
-        self._forwarding_bytes = 0
         self._changed = Signal()
         self._tracer = raft_group.tracer
         self._relays = Relays(raft_group.consensus, raft_group.tracer)
@@ -149,22 +146,6 @@ class Router:
     async def _forward(self, method: Method, raw: bytes, call: Call, left_s: float) -> bytes:
         if self._route() is _Route.NOWHERE_YET or not call.may_forward:
             raise not_leader(self._consensus)
-        size = len(raw)
-        if self._forwarding_bytes + size > _FORWARDING_BYTES:
-            raise Refusal(
-                Reason.BUSY,
-                (
-                    f"too many forwarded requests ({self._forwarding_bytes} bytes) are waiting for the "
-                    "leader; retry later"
-                ),
-            )
-        self._forwarding_bytes += size
-        try:
-            return await self._ask_leader(method, raw, call, left_s)
-        finally:
-            self._forwarding_bytes -= size
-
-    async def _ask_leader(self, method: Method, raw: bytes, call: Call, left_s: float) -> bytes:
         leader_id = self._consensus.leader_id
         channel = await self._channels.ready(self._leader_address(), min(left_s, _CONNECT_S))
         if channel is None:

@@ -10,7 +10,6 @@ import grpc
 import pytest
 
 from quorumlog.node.grpc.call import GrpcCall
-from quorumlog.node.peers import router as routing_module
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.reason import Reason
@@ -141,22 +140,19 @@ async def test_leadership_lost_at_the_last_moment_is_no_failure_of_the_call(pair
     assert (await leader.produce(batch_of("orders"))).base_offset == 1
 
 
-async def test_what_waits_for_the_leader_s_answer_is_bounded(
-    pair: Pair, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize("size", [20_000, 100_000], ids=["pipelined", "unary"])
+async def test_a_forwarded_request_counts_against_both_budgets_until_it_ends(pair: Pair, size: int) -> None:
     leader, follower = pair
     await leader.create("orders")
-    monkeypatch.setattr(routing_module, "_FORWARDING_BYTES", 100_000)
+    await follower.produce(batch_of("orders"))
+    await until(lambda: follower.node._parts.router._pipeline.is_open)
     leader.engine.hold()
-    large = batch_of("orders", [bytes(60_000)])
-    first = asyncio.ensure_future(follower.produce(large))
+    write = asyncio.ensure_future(follower.produce(batch_of("orders", [bytes(size)])))
     await until(lambda: leader.engine.waiting_count == 1)
-    with pytest.raises(grpc.aio.AioRpcError) as caught:
-        await follower.produce(large)
-    assert error_info(caught.value).reason == "BUSY"
+    assert all(node.raft_group.requests.used_bytes > size for node in pair)
     leader.engine.release()
-    assert (await first).base_offset == 0
-    assert (await follower.produce(large)).base_offset == 1
+    assert (await write).base_offset == 1
+    await until(lambda: not any(node.raft_group.requests.used_bytes for node in pair))
 
 
 async def test_two_followers_that_point_at_each_other_do_not_loop(pair: Pair) -> None:
