@@ -63,8 +63,8 @@ class PipelineServer:
         if method is None or not method.is_pipelined:
             raise Refusal(Reason.UNSUPPORTED, f"method {method_number} cannot be pipelined")
         if self.call_count >= self.calls_max:
-            problem = f"the leader has reached limits.concurrent_calls ({self.calls_max}); retry later"
-            raise Refusal(Reason.BUSY, problem)
+            problem = f"the leader has reached limits.concurrent_calls ({self.calls_max})"
+            raise self.runner.scheduler.shed(problem)
         self.call_count += 1
         return method
 
@@ -86,6 +86,7 @@ class _Session:
         self.authorize = authorize
         self.must_send = asyncio.Event()
         self.peer = stream.owner
+        self.loop = asyncio.get_running_loop()
         self._granted = Signal()
         self._stream = stream
         self._running: dict[int, asyncio.Task[bytes | None]] = {}  # the calls that need an outcome
@@ -136,7 +137,7 @@ class _Session:
 
     async def _start_all(self, calls: Sequence[ForwardedCall]) -> None:
         """Start each call as soon as the request budget admits it."""
-        received_s = asyncio.get_running_loop().time()
+        received_s = self.loop.time()
         charges = deque(self.server.requests.charge(len(each.request), self) for each in calls)
         try:
             for forwarded in calls:
@@ -217,14 +218,16 @@ class _PipelinedCall:
     def admit(self, method: Method, request: bytes) -> None:
         begin_forwarded_request(*self._ids)
         note_message(request)
-        self._session.server.runner.admit(method=method)
+        runner = self._session.server.runner
+        runner.scheduler.check_deadline(self)  # it may have waited for memory
+        runner.admit(method=method)
         if self._session.authorize is not None:
             self.caller = self._session.authorize(method, self._claimed)
         if self.caller.identity is not None:
             self.owner = self.caller.identity.name
 
     def time_left_s(self, default_s: float) -> float:
-        left_s = self._deadline_s - asyncio.get_running_loop().time()
+        left_s = self._deadline_s - self._session.loop.time()
         return min(without_margin(left_s), default_s)
 
     async def respond(self, response: bytes | None) -> None:

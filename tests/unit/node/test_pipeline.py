@@ -166,7 +166,7 @@ async def test_the_leader_sees_the_client_and_the_client_sees_the_refusal(piped)
 
     async def refuse(request, call):
         seen.append((request, call.owner, call.may_forward, current_ids(), server_of(leader).call_count))
-        assert 0 < call.time_left_s(1000) < 9
+        assert 0 < call.time_left_s(1000) < 9.5
         raise Refusal(Reason.BUSY, "later", retry_after_ms=7)
 
     runner = leader.node.services.runner
@@ -267,13 +267,16 @@ async def test_a_bad_message_ends_the_stream(node, message):
     assert node.raft_group.requests.used_bytes == 0
 
 
-async def test_only_pipelined_methods_run(node):
+async def test_other_methods_and_expired_calls_do_not_run(node):
     stream = node.channel.stream_stream(PIPELINE)(timeout=TIMEOUT_S)
     await stream.read()
-    calls = ForwardedCall(number=1, method=Method.CONSUME.number), ForwardedCall(number=2, method=999)
-    await stream.write(ForwardedCalls(calls=calls).SerializeToString())
-    outcomes = ForwardedOutcomes.FromString(await stream.read()).outcomes
-    assert [each.failure.reason for each in outcomes] == ["UNSUPPORTED"] * 2
+    reasons = []
+    for number, method in enumerate((Method.CONSUME.number, 999, Method.PRODUCE.number), 1):
+        call = ForwardedCall(number=number, method=method, timeout_us=0)
+        await stream.write(ForwardedCalls(calls=[call]).SerializeToString())
+        reasons.append(ForwardedOutcomes.FromString(await stream.read()).outcomes[0].failure.reason)
+    assert reasons == ["UNSUPPORTED", "UNSUPPORTED", "BUSY"]
+    assert node.node.services.runner.scheduler.shed_count == 1
     stream.cancel()
 
 

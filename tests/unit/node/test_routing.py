@@ -160,8 +160,9 @@ async def test_two_followers_that_point_at_each_other_do_not_loop(pair: Pair) ->
     first.engine.follow("n2", second.address)
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await first.log.Produce(request_of(), timeout=0.5)
-    # Either node's word, or gRPC's own at the deadline.
-    assert caught.value.code().name in ("FAILED_PRECONDITION", "UNAVAILABLE", "DEADLINE_EXCEEDED")
+    # NOT_LEADER, unless the last attempt runs out of time at one of the nodes.
+    expected = "FAILED_PRECONDITION", "UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED"
+    assert caught.value.code().name in expected
 
 
 @pytest.mark.slow
