@@ -123,7 +123,7 @@ class RecordProduceService:
     async def _submit_streamed(self, raw: bytes, call: Call) -> bytes:
         """Route a stream's request as a call of its own, and repeat it while the leader is busy.
 
-        A relayed stream would end with its leader. grpcio also loses its status if a write overlaps it.
+        A relayed stream would end with its leader.
         """
         deadline = deadline_of(call, self._timeout_s)
         while True:
