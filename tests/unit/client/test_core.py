@@ -322,6 +322,12 @@ def test_the_end_of_a_pause_is_no_event_while_a_response_is_awaited() -> None:
     assert world.core.next_event_s(world.now_s) == batch.deadline_s
 
 
+def test_a_producer_waits_as_long_as_an_overloaded_node_asks():
+    world = World()
+    world.core.on_failure(errors.Busy("shed", metadata={"retry_after_ms": "700"}), world.now_s)
+    assert 0.7 < world.core.not_before_s - world.now_s < 0.8
+
+
 def test_an_expired_batch_tells_why_attempts_failed() -> None:
     world = World()
     batch = world.add(b"1")

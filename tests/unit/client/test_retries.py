@@ -33,6 +33,12 @@ def test_what_can_work_later_is_tried_until_the_deadline() -> None:
     assert course.after(errors.NoLeader("electing"), now_s=1.0) is None
 
 
+def test_a_call_waits_as_long_as_an_overloaded_node_asks():
+    shed = errors.Busy("shed", metadata={"retry_after_ms": "700"})
+    assert 0.7 < retry().after(shed, now_s=0) < 0.8
+    assert retry(deadline_s=0.5).after(shed, now_s=0) is None
+
+
 def test_what_can_never_work_is_not_tried_again() -> None:
     assert retry().after(errors.UnknownTopic("t"), now_s=0) is None
 

@@ -1,0 +1,63 @@
+"""Callers of a node whose requests queue: what is shed, and what each is told."""
+
+import asyncio
+
+import grpc
+import pytest
+
+from quorumlog.client import AsyncClient
+from quorumlog.node.service.scheduler import Scheduler
+from quorumlog.proto import records_pb2, records_pb2_grpc, service_pb2
+from tests.support.local_node import TIMEOUT_S, batch_of, error_info, until
+
+
+@pytest.fixture
+async def node(start_node):
+    node = await start_node(wire__listen="127.0.0.1:0")
+    await node.create("orders")
+    return node
+
+
+def overload(monkeypatch):
+    """Make it seem that an hour of work is queued."""
+    monkeypatch.setattr(Scheduler, "try_start", lambda _: False)
+    monkeypatch.setattr(Scheduler, "_delay_s", lambda *_: 3600)
+
+
+async def test_a_shed_write_gets_a_delay_and_is_not_stored(node, monkeypatch):
+    overload(monkeypatch)
+    with pytest.raises(grpc.aio.AioRpcError) as caught:
+        await node.produce(batch_of("orders"))
+    info = error_info(caught.value)
+    assert (caught.value.code(), info.reason) == (grpc.StatusCode.RESOURCE_EXHAUSTED, "BUSY")
+    assert caught.value.trailing_metadata()["grpc-retry-pushback-ms"] == info.metadata["retry_after_ms"]
+    without_deadline = await node.log.Produce(service_pb2.ProduceRequest(batches=[batch_of("orders")]))
+    assert without_deadline.results[0].base_offset == 0
+
+
+async def test_a_channel_does_not_repeat_shed_records(node, monkeypatch):
+    overload(monkeypatch)
+    request = records_pb2.ProduceRecordsRequest(topic="orders", records=[{"value": b"a"}])
+    with pytest.raises(grpc.aio.AioRpcError) as caught:
+        await records_pb2_grpc.RecordsStub(node.channel).Produce(request, timeout=TIMEOUT_S)
+    assert error_info(caught.value).reason == "BUSY"
+    assert caught.value.trailing_metadata()["grpc-retry-pushback-ms"] == "-1"
+
+
+@pytest.mark.parametrize("fast_wire", [True, False])
+async def test_the_client_retries_shed_calls_and_its_streams_only_wait(node, monkeypatch, fast_wire):
+    scheduler = node.node.services.runner.scheduler
+    async with AsyncClient(node.address, fast_wire=fast_wire) as client, client.producer() as producer:
+        await producer.send("orders", b"a")
+        overload(monkeypatch)
+        creating = asyncio.create_task(client.create_topic("another"))
+        await until(lambda: scheduler.shed_count >= 2)
+        assert (await producer.send("orders", b"b")).offset == 1
+        monkeypatch.undo()
+        await creating
+
+
+async def test_a_burst_of_grpc_writes_is_gathered(node):
+    results = await asyncio.gather(*(node.produce(batch_of("orders", [b"a"])) for _ in range(200)))
+    assert sorted(each.base_offset for each in results) == list(range(200))
+    assert sum(node.node.services.runner.scheduler.delays.counts) > 0
