@@ -7,14 +7,19 @@ block all others. It would also discard a result that arrives after its connecti
 from __future__ import annotations
 
 import asyncio
+import select
 import socket
 import threading
+from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
 from ssl import SSLError
-from typing import Any
+from typing import Any, Final
 
 import uvloop
+
+_WAKEUPS_MAX: Final = 512  # per turn; more than a socket pair holds
 
 
 class EventLoop(uvloop.Loop):
@@ -23,6 +28,19 @@ class EventLoop(uvloop.Loop):
     def __init__(self) -> None:
         super().__init__()
         self._lookups: dict[tuple[object, ...], Future[Any]] = {}
+
+    def add_reader(self, fd: Any, callback: Any, *args: Any) -> None:  # type: ignore[override]
+        """Watch a descriptor. The callback of a socket pair is repeated until it has read everything.
+
+        grpcio's thread writes a byte for each event, and its callback reads only one. With more events than
+        turns, that thread would block on the full socket, and busy listeners would starve all gRPC streams.
+        """
+        if isinstance(fd, socket.socket) and fd.family == socket.AF_UNIX:
+            readable = select.poll()
+            readable.register(fd, select.POLLIN)
+            super().add_reader(fd, _drain, readable, partial(callback, *args))
+        else:
+            super().add_reader(fd, callback, *args)
 
     async def getaddrinfo(self, host: Any, port: Any, **options: int) -> Any:
         with suppress(socket.gaierror):  # an IP address needs no thread
@@ -54,6 +72,14 @@ class EventLoop(uvloop.Loop):
             except OSError:
                 continue
         return await connect(protocol_factory, last, port, **options)
+
+
+def _drain(readable: select.poll, read: Callable[[], object]) -> None:
+    for _ in range(_WAKEUPS_MAX):
+        read()
+        events = readable.poll(0)
+        if not events or events[0][1] != select.POLLIN:  # empty, or closed
+            return
 
 
 def _start_lookup(host: Any, port: Any, options: dict[str, int]) -> Future[Any]:

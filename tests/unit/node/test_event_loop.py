@@ -69,3 +69,19 @@ def test_a_late_result_serves_the_next_attempt_only(dns: SlowDns, port: int) -> 
         for lookups in (1, 2):
             runner.run(connect("slow.test", port))
             assert len(dns.requests) == lookups
+
+
+def test_a_socket_pair_is_drained_in_one_turn():
+    async def first_turn(reading):
+        received, woken = [], asyncio.Event()
+        asyncio.get_running_loop().add_reader(
+            reading, lambda: (received.append(reading.recv(1)), woken.set())
+        )
+        await woken.wait()
+        asyncio.get_running_loop().remove_reader(reading)
+        return len(received)
+
+    reading, writing = socket.socketpair()
+    with reading, writing, asyncio.Runner(loop_factory=EventLoop) as runner:
+        writing.sendall(bytes(200))
+        assert runner.run(first_turn(reading)) == 200
