@@ -15,8 +15,8 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Hashable
-from functools import cached_property
+from collections.abc import Callable, Hashable
+from functools import cached_property, partial
 from typing import Final, NamedTuple
 
 from quorumlog.node.raft_group.refusal import Refusal
@@ -24,6 +24,7 @@ from quorumlog.node.service.call import Call
 from quorumlog.proto.protocol import RETRY_AFTER_MS
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.histogram import Histogram
+from quorumlog.raft.callers import settle
 
 ROUND_REQUESTS: Final = 128  # about 10 ms of work, and enough to make the cost of their entry negligible
 GATHERED_MAX: Final = 32  # gRPC calls in one round; the next ones are accepted while these are replicated
@@ -36,7 +37,7 @@ _RETRY_AFTER_MS_MAX: Final = 1000
 
 
 class _Queued(NamedTuple):
-    start: asyncio.Future[None]
+    start: Callable[[], None]
     since_s: float
 
 
@@ -73,11 +74,15 @@ class Scheduler:
 
     def wait(self, lane: Hashable) -> asyncio.Future[None]:
         """Queue a request. It may start when the future is done."""
-        start = self._loop.create_future()
+        started = self._loop.create_future()
+        self.defer(lane, partial(settle, started, None))
+        return started
+
+    def defer(self, lane: Hashable, start: Callable[[], None]) -> None:
+        """Queue a request that has no task. `start` must not raise."""
         if not self._lanes and not self._rest_turns:
             self._rest()
         self._lanes.setdefault(lane, deque()).append(_Queued(start, self._loop.time()))
-        return start
 
     async def wait_or_shed(self, lane: Hashable, call: Call) -> None:
         """Wait until a unary call may start. Raises Refusal (BUSY) if that would be too late."""
@@ -151,9 +156,8 @@ class Scheduler:
             start, since_s = queue.popleft()
             if queue:
                 lanes[lane] = queue  # now the last
-            if not start.cancelled():
-                self.delays.add(now_s - since_s)
-                start.set_result(None)
+            self.delays.add(now_s - since_s)
+            start()
         self._rest()
 
     def _delay_s(self, lane: Hashable) -> float:

@@ -79,7 +79,7 @@ async def test_lanes_share_a_round_and_keep_their_order():
     await few[-1]
     assert [at for at, each in enumerate(flood) if each.done()] == list(range(ROUND_REQUESTS - 3))
     await asyncio.gather(*flood)
-    assert (scheduler.delay_s, sum(scheduler.delays.counts)) == (0, 1002)
+    assert (scheduler.delay_s, sum(scheduler.delays.counts)) == (0, 1003)
 
 
 async def test_a_call_is_shed_if_its_lane_is_too_slow_or_its_deadline_passes(monkeypatch):

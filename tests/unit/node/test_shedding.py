@@ -61,3 +61,10 @@ async def test_a_burst_of_grpc_writes_is_gathered(node):
     results = await asyncio.gather(*(node.produce(batch_of("orders", [b"a"])) for _ in range(200)))
     assert sorted(each.base_offset for each in results) == list(range(200))
     assert sum(node.node.services.runner.scheduler.delays.counts) > 0
+
+
+async def test_queued_requests_of_a_stream_keep_their_order(node, monkeypatch):
+    overload(monkeypatch)
+    requests = [service_pb2.ProduceRequest(batches=[batch_of("orders", [b"a"])])] * 20
+    responses = node.log.ProduceStream(iter(requests), timeout=TIMEOUT_S)
+    assert [each.results[0].base_offset async for each in responses] == list(range(20))
