@@ -23,6 +23,7 @@ ON_PROCESSES = (
     "kill_leader",
     "pause_leader",
     "pause_follower",
+    "overload_kill_leader",
     "partition_leader",
     "one_way_to_leader",
     "partial_partition",

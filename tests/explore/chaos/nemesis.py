@@ -20,6 +20,7 @@ from quorumlog.proto import service_pb2, service_pb2_grpc
 from tests.explore.chaos import store
 from tests.explore.chaos.files import SEGMENT_HEADER_BYTES
 from tests.explore.chaos.history import Fault
+from tests.explore.chaos.overload import overloading
 from tests.explore.chaos.plan import Step
 from tests.explore.chaos.target import Target
 from tests.support.waiting import UNIT_S
@@ -147,6 +148,15 @@ class Nemesis:
             self._target.kill([follower])
             yield
         self._target.start([follower])
+
+    @contextmanager
+    def overload_kill_leader(self) -> Iterator[None]:
+        """The leader dies with full queues, and its successor inherits the load."""
+        leader = self._leader()  # later, it may not report its status in time
+        with overloading(self._target.servers.values(), self._dice.randrange(2**32), self._say):
+            self._wait(self._dice.uniform(0.5, 1.5))
+            with self._killed([leader]):
+                yield
 
     def stop_leader(self) -> AbstractContextManager[None]:
         return self._stopped([self._leader()])

@@ -22,6 +22,7 @@ ALWAYS: Final = (
     "pause_follower",
     "pause_majority",
     "pause_leader_kill_follower",
+    "overload_kill_leader",
     "stop_leader",
     "rolling_restart",
     "restart_all",
