@@ -695,7 +695,7 @@ class NodeAddresses(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., client: _Optional[str] = ..., external: _Optional[str] = ..., wire: _Optional[str] = ...) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node_id", "client_address", "peer_address", "reachable", "error", "role", "term", "leader_id", "commit_index", "applied_index", "log_start", "log_end", "durable_index", "peers", "log_bytes", "segments", "version", "uptime_ms", "alarms", "members", "not_voting", "http_address", "clock_ms", "disk_free_bytes", "disk_total_bytes", "fsync_count", "fsync_p50_us", "fsync_p99_us", "open_files", "open_files_max", "certificate_expires_ms", "copies_unnoticed", "feature_level_max", "wire_address", "key_ids", "key_id", "topics_to_rewrite", "kafka_addresses", "stale", "external_address", "cluster_id")
+    __slots__ = ("node_id", "client_address", "peer_address", "reachable", "error", "role", "term", "leader_id", "commit_index", "applied_index", "log_start", "log_end", "durable_index", "peers", "log_bytes", "segments", "version", "uptime_ms", "alarms", "members", "not_voting", "http_address", "clock_ms", "disk_free_bytes", "disk_total_bytes", "fsync_count", "fsync_p50_us", "fsync_p99_us", "open_files", "open_files_max", "certificate_expires_ms", "copies_unnoticed", "feature_level_max", "wire_address", "key_ids", "key_id", "topics_to_rewrite", "kafka_addresses", "stale", "external_address", "cluster_id", "request_budget_bytes", "request_bytes", "requests_waiting", "queue_delay_us", "shed_count", "shortages")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     PEER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -737,6 +737,12 @@ class NodeStatus(_message.Message):
     STALE_FIELD_NUMBER: _ClassVar[int]
     EXTERNAL_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_BUDGET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_BYTES_FIELD_NUMBER: _ClassVar[int]
+    REQUESTS_WAITING_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_DELAY_US_FIELD_NUMBER: _ClassVar[int]
+    SHED_COUNT_FIELD_NUMBER: _ClassVar[int]
+    SHORTAGES_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     client_address: str
     peer_address: str
@@ -778,7 +784,13 @@ class NodeStatus(_message.Message):
     stale: str
     external_address: str
     cluster_id: bytes
-    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., reachable: bool = ..., error: _Optional[str] = ..., role: _Optional[str] = ..., term: _Optional[int] = ..., leader_id: _Optional[str] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., log_start: _Optional[int] = ..., log_end: _Optional[int] = ..., durable_index: _Optional[int] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., log_bytes: _Optional[int] = ..., segments: _Optional[int] = ..., version: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., alarms: _Optional[_Iterable[str]] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.Member, _Mapping]]] = ..., not_voting: _Optional[str] = ..., http_address: _Optional[str] = ..., clock_ms: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., fsync_count: _Optional[int] = ..., fsync_p50_us: _Optional[int] = ..., fsync_p99_us: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificate_expires_ms: _Optional[int] = ..., copies_unnoticed: _Optional[str] = ..., feature_level_max: _Optional[int] = ..., wire_address: _Optional[str] = ..., key_ids: _Optional[_Iterable[str]] = ..., key_id: _Optional[str] = ..., topics_to_rewrite: _Optional[int] = ..., kafka_addresses: _Optional[_Iterable[str]] = ..., stale: _Optional[str] = ..., external_address: _Optional[str] = ..., cluster_id: _Optional[bytes] = ...) -> None: ...
+    request_budget_bytes: int
+    request_bytes: int
+    requests_waiting: int
+    queue_delay_us: int
+    shed_count: int
+    shortages: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, node_id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., reachable: bool = ..., error: _Optional[str] = ..., role: _Optional[str] = ..., term: _Optional[int] = ..., leader_id: _Optional[str] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., log_start: _Optional[int] = ..., log_end: _Optional[int] = ..., durable_index: _Optional[int] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., log_bytes: _Optional[int] = ..., segments: _Optional[int] = ..., version: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., alarms: _Optional[_Iterable[str]] = ..., members: _Optional[_Iterable[_Union[_entry_pb2.Member, _Mapping]]] = ..., not_voting: _Optional[str] = ..., http_address: _Optional[str] = ..., clock_ms: _Optional[int] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., fsync_count: _Optional[int] = ..., fsync_p50_us: _Optional[int] = ..., fsync_p99_us: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificate_expires_ms: _Optional[int] = ..., copies_unnoticed: _Optional[str] = ..., feature_level_max: _Optional[int] = ..., wire_address: _Optional[str] = ..., key_ids: _Optional[_Iterable[str]] = ..., key_id: _Optional[str] = ..., topics_to_rewrite: _Optional[int] = ..., kafka_addresses: _Optional[_Iterable[str]] = ..., stale: _Optional[str] = ..., external_address: _Optional[str] = ..., cluster_id: _Optional[bytes] = ..., request_budget_bytes: _Optional[int] = ..., request_bytes: _Optional[int] = ..., requests_waiting: _Optional[int] = ..., queue_delay_us: _Optional[int] = ..., shed_count: _Optional[int] = ..., shortages: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class PeerStatus(_message.Message):
     __slots__ = ("node_id", "connected", "state", "match_index", "lag", "refused", "lag_unknown")

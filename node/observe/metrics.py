@@ -68,6 +68,7 @@ class Metrics:
         self._machine = raft_group.machine
         self._traffic = raft_group.reader.traffic
         self._calls = calls
+        self._scheduler = services.runner.scheduler
         self._statuses = statuses
         self._certificates = certificates
         self._data = data
@@ -95,6 +96,7 @@ class Metrics:
         yield from self._about_replication()
         yield from self._about_the_disk()
         yield from self._about_calls()
+        yield from self._about_load()
         yield from self._about_topics(caller)
         yield from self._process.collect()
 
@@ -240,6 +242,23 @@ class Metrics:
             "streams_ended",
             "Streaming calls that have ended, by method and status code.",
             [({"method": method, "code": code}, n) for (method, code), n in calls.ended_streams.items()],
+        )
+
+    def _about_load(self) -> Iterator[Metric]:
+        scheduler = self._scheduler
+        requests = self._raft_group.requests
+        yield histogram(
+            "request_queue_delay_seconds",
+            "Time that queued requests waited to start.",
+            [({}, scheduler.delays)],
+        )
+        yield counter("requests_shed", "Requests refused because of overload.", [({}, scheduler.shed_count)])
+        yield gauge("request_budget_bytes", "Memory budget for requests.", [({}, requests.limit_bytes)])
+        yield gauge("request_budget_used_bytes", "Request memory in use.", [({}, requests.used_bytes)])
+        yield gauge(
+            "request_budget_waiting",
+            "Connections and gRPC calls that wait for request memory.",
+            [({}, requests.waiting_count)],
         )
 
     def _about_topics(self, caller: Caller) -> Iterator[Metric]:

@@ -223,6 +223,12 @@ class NodeStatus:
     kafka_addresses: tuple[str, ...] = ()  #: The advertised addresses for Kafka clients, if it serves them.
     stale: str = ""  #: Why the node is not fit to serve reads; empty if it is.
     external_address: str = ""  #: The address for clients outside the cluster's network, if it has one.
+    request_budget_bytes: int = 0  #: The memory for requests; 0 if too old to report this and later fields.
+    request_bytes: int = 0  #: How much of that memory is in use.
+    requests_waiting: int = 0  #: How many connections and gRPC calls wait for that memory.
+    queue_delay_us: int = 0  #: How long the oldest queued request has waited, in microseconds.
+    shed_count: int = 0  #: How many requests the node has refused because of overload since it started.
+    shortages: tuple[str, ...] = ()  #: Describes the memory or CPU limit, if it is below the minimum.
 
 
 @dataclass(frozen=True, slots=True)
@@ -373,4 +379,10 @@ def node_status(message: service_pb2.NodeStatus) -> NodeStatus:
         key_ids=tuple(message.key_ids),
         key_id=message.key_id,
         topics_to_rewrite=message.topics_to_rewrite,
+        request_budget_bytes=message.request_budget_bytes,
+        request_bytes=message.request_bytes,
+        requests_waiting=message.requests_waiting,
+        queue_delay_us=message.queue_delay_us,
+        shed_count=message.shed_count,
+        shortages=tuple(message.shortages),
     )

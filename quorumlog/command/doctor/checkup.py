@@ -27,6 +27,7 @@ FSYNC_S_MAX, FSYNC_S_FAILED = 0.1, 1.0  # every write waits for a sync; a second
 DISK_PART_MIN, DISK_BYTES_FAILED = 0.1, 256 * 1024 * 1024  # with less, the next segment does not fit
 CERTIFICATE_S_MIN, CERTIFICATE_S_FAILED = 14 * 86_400, 86_400
 FILES_PART_MAX = 0.8
+QUEUE_DELAY_S_MAX = 0.1  # a node that keeps up starts a request within a few rounds of 10 ms
 
 _TOO_OLD = "the node's version is too old for this check"
 
@@ -265,6 +266,10 @@ def _node(evidence: Evidence, status: ClusterStatus, node: NodeStatus) -> Iterat
     if node.copies_unnoticed:
         yield _copies(node)
     yield _files(node)
+    for shortage in node.shortages:
+        yield Check("resources", name, "warning", shortage, "raise the limit: under load, the node may fail")
+    yield _request_memory(node)
+    yield _load(node)
     yield from _http(evidence, node)
     if node.certificate_expires_ms:
         left_s = (node.certificate_expires_ms - evidence.time_ms) / 1000
@@ -482,6 +487,30 @@ def _files(node: NodeStatus) -> Check:
         advice = "raise the open file limit (LimitNOFILE=, ulimit -n): at the limit, new connections fail"
         return Check("descriptors", node.node_id, "warning", found, advice)
     return Check("descriptors", node.node_id, "ok", found)
+
+
+def _request_memory(node: NodeStatus) -> Check:
+    if not node.request_budget_bytes:
+        return Check("memory", node.node_id, "unknown", _TOO_OLD)
+    found = f"requests use {format_size(node.request_bytes)} of {format_size(node.request_budget_bytes)}"
+    if node.requests_waiting:
+        found = f"{found}; {pluralize(node.requests_waiting, 'caller')} waiting"
+        advice = "if this persists, limit bulk producers with a quota, or give the node more memory"
+        return Check("memory", node.node_id, "warning", found, advice)
+    return Check("memory", node.node_id, "ok", found)
+
+
+def _load(node: NodeStatus) -> Check:
+    if not node.request_budget_bytes:
+        return Check("load", node.node_id, "unknown", _TOO_OLD)
+    delay_s = node.queue_delay_us / 1e6
+    found = (
+        f"queueing delay {delay_s * 1000:,.0f} ms; {pluralize(node.shed_count, 'request')} shed since startup"
+    )
+    if delay_s > QUEUE_DELAY_S_MAX:
+        advice = "send fewer and larger requests, or give the node more CPU"
+        return Check("load", node.node_id, "warning", found, advice)
+    return Check("load", node.node_id, "ok", found)
 
 
 def _http(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:

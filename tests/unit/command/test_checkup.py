@@ -60,6 +60,8 @@ def node(name: str, *, leads: bool = False) -> NodeStatus:
         fsync_p99_us=2_500,
         open_files=40,
         open_files_max=1024,
+        request_budget_bytes=32 << 20,
+        shed_count=7,
         certificate_expires_ms=NOW_MS + 90 * DAY_MS,
     )
 
@@ -149,7 +151,7 @@ def test_a_healthy_cluster_passes_all_checks() -> None:
     assert worst(checks) == "ok"
     assert {check.name for check in checks} == {
         "server", "leader", "quorum", "sync policy", "state", "replication", "round trip", "clock", "fsync",
-        "disk", "descriptors", "http", "certificate", "versions", "encryption",
+        "disk", "descriptors", "memory", "load", "http", "certificate", "versions", "encryption",
     }  # fmt: skip
     assert not any(check.advice for check in checks)
 
@@ -241,6 +243,9 @@ LEARNER = replace(NODES[0], members=(*NODES[0].members[:2], Member("n3", "n3:965
             "xfs",
         ),
         (with_n2(clock_ms=0), "disk", "n2", "unknown", "version is too old", ""),
+        (with_n2(requests_waiting=3), "memory", "n2", "warning", "3 callers waiting", "quota"),
+        (with_n2(queue_delay_us=400_000), "load", "n2", "warning", "400 ms; 7 requests shed", "CPU"),
+        (with_n2(shortages=("too little CPU",)), "resources", "n2", "warning", "too little CPU", "raise"),
         (with_n2(open_files=1000), "descriptors", "n2", "warning", "1,000 of 1,024", "limit"),
         (with_n2(certificate_expires_ms=0), "encryption", "", "warning", "proxy", "restrict"),
         (with_n2(version="0.9"), "versions", "", "warning", "n2 0.9", "one by one"),

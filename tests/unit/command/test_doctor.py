@@ -23,7 +23,7 @@ async def test_values_that_an_old_node_does_not_report_are_unknown(cluster: Fake
     assert (done.code, json.loads(done.out)["outcome"]) == (0, "unknown")
     assert found["leader", ""]["found"] == "n1 is the leader of term 1"
     assert found["quorum", ""]["outcome"] == "ok"
-    for name in ("clock", "disk", "fsync", "descriptors"):
+    for name in ("clock", "disk", "fsync", "descriptors", "memory", "load"):
         assert found[name, "n2"]["outcome"] == "unknown"
         assert "version is too old" in found[name, "n2"]["found"]
 

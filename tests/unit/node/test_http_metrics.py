@@ -233,3 +233,18 @@ def test_durations_fall_into_their_buckets() -> None:
     assert (buckets["0.0001"], buckets["0.0025"], buckets["0.005"], buckets["10.0"]) == (2, 2, 3, 3)
     assert buckets["+Inf"] == 4
     assert durations.sum_s == pytest.approx(11.0031)
+
+
+async def test_metrics_and_status_report_the_load_and_the_budget(start_node: StartNode) -> None:
+    node = await start_node(http__listen="127.0.0.1:0", limits__memory="200MB")
+    scheduler = node.node.services.runner.scheduler
+    await scheduler.wait("lane")
+    scheduler.shed("too busy")
+    found = await scrape(node)
+    async with AsyncClient(node.address) as client:
+        (status,) = (await client.status()).nodes
+    assert found.value("quorumlog_request_queue_delay_seconds_count") >= 1
+    assert found.value("quorumlog_requests_shed_total") == status.shed_count == 1
+    assert found.value("quorumlog_request_budget_bytes") == status.request_budget_bytes > 0
+    assert found.value("quorumlog_request_budget_waiting") == status.requests_waiting == 0
+    assert "200 MB" in status.shortages[0]
