@@ -59,13 +59,14 @@ class TurnAllowance:
 
     def __init__(self, limit_us: int) -> None:
         self._limit_us = limit_us
+        self._carried_us = limit_us // 16  # less stays counted, so that a lone request pays for no reset
         self._spent_us = 0
 
     def take(self, work_us: int) -> bool:
         """Return whether `work_us` microseconds fit into this turn, and count them if so."""
-        if self._spent_us + work_us > self._limit_us:
+        if self._spent_us + work_us > self._limit_us + self._carried_us:
             return False
-        if not self._spent_us:
+        if self._spent_us <= self._carried_us < self._spent_us + work_us:
             asyncio.get_running_loop().call_soon(setattr, self, "_spent_us", 0)
         self._spent_us += work_us
         return True

@@ -25,6 +25,7 @@ from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ProduceRecordsRequest, Record
 from quorumlog.storage.archive.merging import TIMESTAMP_MS_MAX
 
+STEP_RECORDS: Final = 16  # are counted together, because counting costs as much as a record
 _HASHED_BYTES_PER_US: Final = 10
 
 
@@ -69,14 +70,15 @@ class Packer:
     ) -> list[AppendRequest]:
         """Return one batch for each partition that has records. Raises Refusal, BatchTooLarge."""
         batches: defaultdict[int, _Columns] = defaultdict(_Columns)
-        for record, partition in zip(records, partitions, strict=True):
+        for number, (record, partition) in enumerate(zip(records, partitions, strict=True), 1):
             columns = batches[partition]
             if record.headers:
                 await self._add_headers(columns, record)
             columns.values.append(record.value if record.HasField("value") else None)
             columns.keys.append(record.key if record.HasField("key") else None)
             columns.timestamps_ms.append(record.timestamp_ms if record.HasField("timestamp_ms") else now_ms)
-            await self._permit.spend(RECORD_US)
+            if not number % STEP_RECORDS:
+                await self._permit.spend(STEP_RECORDS * RECORD_US)
         appends = []
         for partition, columns in batches.items():
             try:

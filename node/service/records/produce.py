@@ -26,7 +26,7 @@ from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import check_command_size
 from quorumlog.node.service.authorization import require_topic
 from quorumlog.node.service.call import Call, StreamCall, WriteRouter, deadline_of, handles, parse
-from quorumlog.node.service.records.packing import Packer
+from quorumlog.node.service.records.packing import STEP_RECORDS, Packer
 from quorumlog.node.service.records.sequencing import SequencedRequest, producer_id_of, topic_deleted
 from quorumlog.node.service.refusal_table import drop_frames
 from quorumlog.node.service.runner import ListenerCall
@@ -264,10 +264,11 @@ class RecordProduceService:
         offsets = dict(base_offsets)
         add = response.positions.add
         async with self._writes.permit(len(partitions) * _POSITION_US) as permit:
-            for partition in partitions:
+            for number, partition in enumerate(partitions, 1):
                 add(partition=partition, offset=offsets[partition])
                 offsets[partition] += 1
-                await permit.spend(_POSITION_US)
+                if not number % STEP_RECORDS:
+                    await permit.spend(STEP_RECORDS * _POSITION_US)
         return response
 
 

@@ -10,7 +10,6 @@ from typing import Final
 from quorumlog.node.raft_group.conversion_budget import ConversionQueue, Permit
 from quorumlog.node.raft_group.decoding import (
     HEADER_US,
-    RECORD_US,
     parse_batch,
     total_us,
 )
@@ -27,6 +26,7 @@ from quorumlog.storage.offset_index import BatchRow
 _RECORD_BYTES: Final = 48
 _HEADER_BYTES: Final = 16
 _STEP_RECORDS: Final = 256
+_UNPACK_US: Final = 1  # for a record without headers; protobuf does most of the work
 _CACHED_BYTES_MAX: Final = 8 * MIB
 
 
@@ -87,7 +87,7 @@ class Unpacker:
             added = await self._add_records(page, row, batch, position, position + count, permit)
             position += added
             page.records_left -= added
-            await permit.spend(count * RECORD_US)
+            await permit.spend(count * _UNPACK_US)
         if position < end:
             return row.base_offset + deltas[position]
         return None

@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from quorumlog.node.raft_group.conversion_budget import INLINE_US, SHORT_US, TINY_US, ConversionBudget
+from quorumlog.node.raft_group.yield_budget import TurnAllowance
 from tools.lint import unbudgeted_conversions
 
 LONG_US = SHORT_US + 1
@@ -66,6 +67,15 @@ async def test_only_reads_rest_and_only_while_the_log_is_written(queue, is_writt
             for work_us in [500] * 100 + [50_000]:
                 await permit.spend(work_us)
     assert sum(each.args[0] for each in sleep.call_args_list) == pytest.approx(rest_s, abs=0.005)
+
+
+@pytest.mark.parametrize("earlier_us", [1, 100, 101, 1_600])
+async def test_each_turn_has_the_whole_allowance(earlier_us):
+    allowance = TurnAllowance(1_600)
+    assert allowance.take(earlier_us)
+    await asyncio.sleep(0)
+    assert allowance.take(1_600)
+    assert not allowance.take(101)
 
 
 async def test_only_a_long_step_gets_a_thread(budget):
