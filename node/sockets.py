@@ -7,7 +7,7 @@ import logging
 import socket
 import ssl
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar, cast
 
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.config.parse import Address
@@ -90,8 +90,7 @@ class TcpListener(Generic[_C]):
             return False
         self._connections[connection] = None
         if (buffer_bytes := self._limits.sizes.socket_buffer) is not None:
-            sock = connection.transport.get_extra_info("socket")
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
+            _limit_receive_buffers(connection.transport, buffer_bytes)
         if connection.is_unauthenticated:
             self._unauthenticated[connection] = None
             if len(self._unauthenticated) > UNAUTHENTICATED_MAX:
@@ -144,6 +143,13 @@ class TcpListener(Generic[_C]):
         if self._loop.time() >= self._warned_s + _WARN_S:
             self._warned_s = self._loop.time()
             logger.warning("closed a connection to %s.listen: %s", self._section, reason)
+
+
+def _limit_receive_buffers(transport: asyncio.Transport, size: int) -> None:
+    """Limit what the kernel and TLS buffer outside the request budget while reading is paused."""
+    transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, size)
+    if transport.get_extra_info("ssl_object") is not None:
+        cast("Any", transport).set_read_buffer_limits(high=1, low=0)
 
 
 def peer_name(address: object) -> str:
