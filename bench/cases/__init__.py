@@ -41,6 +41,7 @@ from bench.cases import (
     reader_memory,
     records,
     singles,
+    small_nodes,
     tracing,
     writes,
 )
@@ -160,6 +161,7 @@ CASES = (
     Case(("open-1g-clean", "open-1g-killed"), opening.one_gib, timeout_s=180),
     Case(("open-10g-clean", "open-10g-killed", "growth-after-10g"), opening.ten_gib, timeout_s=400),
     Case(("csv-memory",), csv_input.memory, timeout_s=900),
+    Case(("small-nodes",), small_nodes.peaks, timeout_s=400),
     Case(("reader-memory",), reader_memory.peaks, timeout_s=400),
     Case(("memory-idle",), memory.idle),
     Case(("memory-load",), memory.loaded),
