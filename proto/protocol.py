@@ -19,7 +19,7 @@ NODE: Final = "x-node"  # beside it: the id of that node
 LEADER: Final = "x-leader"  # trailing metadata: "node-id host:port"
 
 # Error metadata.
-RETRY_AFTER_MS: Final = "retry_after_ms"  # with BUSY: the node has shed the request
+RETRY_AFTER_MS: Final = "retry_after_ms"  # with BUSY: the request was shed, or exceeded a quota
 STALENESS_MS: Final = "staleness_ms"  # with NOT_CAUGHT_UP: the node is too stale to serve reads
 
 # The hint for a request that a node is too old to support.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from fnmatch import fnmatchcase
 from typing import Final
 
@@ -16,6 +16,7 @@ from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.settings import Quota
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.identity import AUDITOR
+from quorumlog.proto.protocol import RETRY_AFTER_MS
 from quorumlog.proto.reason import Reason
 
 WRITING: Final = "produce_bytes_per_s"
@@ -25,7 +26,7 @@ _UNITS: Final = {WRITING: "bytes", READING: "bytes", ASKING: "requests"}
 
 _BURST_S: Final = 1.0  # the burst allowance, in seconds of quota
 _WAIT_S: Final = 1.0  # the longest wait of a unary request
-_POLL_S: Final = 1.0  # between checks while waiting, since the quota may change
+_POLL_S: Final = 0.25  # between checks while waiting, since the quota may change
 _OWNERS_MAX: Final = 10_000  # the number of owners whose debts are tracked
 
 
@@ -53,10 +54,17 @@ class Throttle:
         """Return whether any quota is set."""
         return bool(self._machine.quotas)
 
-    async def wait(self, owner: str, kind: str, size: int) -> int:
-        """Wait until the client `owner` is within its quota, then charge `size`. Return the wait in ms."""
+    async def wait(
+        self, owner: str, kind: str, size: int, must_yield: Callable[[], bool] = lambda: False
+    ) -> int:
+        """Wait until the client `owner` is within its quota, then charge `size`. Return the wait in ms.
+
+        Raises Refusal (BUSY) as soon as `must_yield` reports that the waiting request holds up others.
+        """
         began_s = asyncio.get_running_loop().time()
-        while (left_s := self._charge(owner, kind, size)) > 0:  # noqa: ASYNC110 - time is what it waits for
+        while (left_s := self._charge(owner, kind, size)) > 0:
+            if must_yield():
+                raise self._refusal(owner, kind, left_s)
             await asyncio.sleep(min(left_s, _POLL_S))
         return self._held(owner, kind, began_s)
 
@@ -65,9 +73,7 @@ class Throttle:
         began_s = asyncio.get_running_loop().time()
         while (left_s := self._charge(owner, kind, size)) > 0:
             if asyncio.get_running_loop().time() + left_s > began_s + _WAIT_S:
-                limit, pattern = self._limit(owner, kind)
-                self.refused[pattern, kind] += 1
-                raise Refusal(Reason.BUSY, f"{owner} exceeded its quota of {limit} {_UNITS[kind]} per second")
+                raise self._refusal(owner, kind, left_s)
             await asyncio.sleep(left_s)
         return self._held(owner, kind, began_s)
 
@@ -90,6 +96,12 @@ class Throttle:
         """Record in the metrics that a client was throttled for `held_s` seconds."""
         if pattern := self._limit(owner, kind)[1]:
             self.held_s[pattern, kind] += held_s  # type: ignore[assignment]  # typeshed knows only counts
+
+    def _refusal(self, owner: str, kind: str, left_s: float) -> Refusal:
+        limit, pattern = self._limit(owner, kind)
+        self.refused[pattern, kind] += 1
+        problem = f"{owner} exceeded its quota of {limit} {_UNITS[kind]} per second"
+        return Refusal(Reason.BUSY, problem, **{RETRY_AFTER_MS: round(1000 * min(left_s, _WAIT_S))})
 
     def _held(self, owner: str, kind: str, since_s: float) -> int:
         held_s = asyncio.get_running_loop().time() - since_s

@@ -68,3 +68,21 @@ async def test_queued_requests_of_a_stream_keep_their_order(node, monkeypatch):
     requests = [service_pb2.ProduceRequest(batches=[batch_of("orders", [b"a"])])] * 20
     responses = node.log.ProduceStream(iter(requests), timeout=TIMEOUT_S)
     assert [each.results[0].base_offset async for each in responses] == list(range(20))
+
+
+async def test_a_stream_above_its_quota_frees_memory_that_others_wait_for(start_node):
+    node = await start_node(limits__memory="128MiB")
+    await node.create("orders")
+    async with AsyncClient(node.address) as client:
+        await client.set_quota("*", produce_bytes_per_s=1)
+    request = service_pb2.ProduceRequest(batches=[batch_of("orders", [bytes(1_000_000)])])
+    await node.log.Produce(request)
+    streams = [node.log.ProduceStream(iter([request]), timeout=TIMEOUT_S) for _ in range(20)]
+    reads = [asyncio.create_task(each.read()) for each in streams]
+    done, _ = await asyncio.wait(reads, return_when=asyncio.FIRST_COMPLETED)
+    failure = done.pop().result().results[0].failure
+    assert (failure.reason, failure.metadata["retry_after_ms"]) == ("BUSY", "1000")
+    await until(lambda: not node.raft_group.requests.waiting_count)
+    for each in reads:
+        each.cancel()
+    await asyncio.gather(*reads, return_exceptions=True)
