@@ -9,7 +9,7 @@ Guarantees:
 - Bytes that do not match their checksum are never served.
 - Clients change state only through log entries. Applying an entry gives the same state, results and
   snapshot on every node.
-- The memory that clients can use (calls, streams, windows, forwarded requests) is bounded.
+- Requests count against one memory budget. When it is used up, callers wait.
 
 Layout:
 
