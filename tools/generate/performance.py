@@ -20,6 +20,7 @@ from tools.generate import ROOT, CannotGenerate, Files, refresh
 PAGE = ROOT / "docs" / "performance.md"
 README = ROOT / "README.md"
 RESULTS = ROOT / "bench" / "results" / "latest.json"
+GRPC_RESULTS = RESULTS.with_name("grpc.json")
 
 _ROW = re.compile(r"^\| `(?P<case>[a-z0-9-]+)` \| (?P<work>[^|]+) \|.*$", re.MULTILINE)
 _SECTION = re.compile(r"(<!-- begin (\w+):.*?-->\n).*?(<!-- end \2 -->)", re.DOTALL)
@@ -40,6 +41,7 @@ _HEADLINES = {
     "replay-singles": "replay of records that were written one at a time",
     "produce-concurrent": "64 coroutines that each await their write",
     "produce-processes": "8 processes that each await their write",
+    "grpc-leader-64": "64 writers over [plain gRPC](docs/performance.md#plain-grpc), with h2load",
     "produce-awaited": "one write at a time, over the [fast wire](docs/wire.md)",
     "produce-production": "the same with TLS and access control",
     "produce-at-rate": "one write, at 100 per second",
@@ -87,6 +89,22 @@ def headlines(results: dict[str, Any]) -> str:
     return "\n".join(lines) + "\n"
 
 
+def grpc_table(run: dict[str, Any]) -> str:
+    """Return the rates of plain gRPC calls, each with its ratio to etcd's, and where they come from."""
+    lines = ["| Requests per second | etcd | Log | Records | Empty grpcio server |", "|---|--:|--:|--:|--:|"]
+    for result in run["cases"]:
+        peers = result["peers"]
+        if "etcd" not in peers:
+            continue
+        etcd = peers["etcd"]["value"]
+        work = result["conditions"].partition(";")[0]
+        cells = [f"{work} (`{result['case']}`)", number(etcd)]
+        for side in (result, peers["Records"], peers.get("empty grpcio")):
+            cells.append(f"{number(side['value'])} (**{side['value'] / etcd:.2f}**)" if side else "")
+        lines.append(f"| {' | '.join(cells)} |")
+    return "\n".join([*lines, "", provenance(run)])
+
+
 def provenance(run: dict[str, Any]) -> str:
     """Return where the figures come from."""
     peers = sorted({each for result in run["cases"] for each in _VERSION.findall(result["conditions"])})
@@ -98,7 +116,7 @@ def provenance(run: dict[str, Any]) -> str:
 
 def why_unpublishable(run: dict[str, Any], cases: list[str]) -> str:
     """Return what is wrong with a run, or ""."""
-    if missing := {*cases, *_HEADLINES} - {each["case"] for each in run["cases"]}:
+    if missing := {*cases, *_HEADLINES} - {*separate_results()} - {each["case"] for each in run["cases"]}:
         return f"no result for {', '.join(sorted(missing))}"
     if not re.fullmatch("[0-9a-f]+", run["commit"]):
         return f"expected the results of an unchanged commit, got {run['commit']}"
@@ -124,6 +142,7 @@ def files() -> Files:
         raise CannotGenerate(f"{RESULTS.name}: {problem}; run `make bench PUBLISH=1`")
     results = separate_results() | {each["case"]: each for each in run["cases"]}
     sections = {"provenance": provenance(run), "headlines": headlines(results)}
+    sections["grpc"] = grpc_table(json.loads(GRPC_RESULTS.read_text()))
     for path in RESULTS.parent.glob("*.txt"):
         sections[path.stem] = "".join(re.findall(r"(?m)^\|.*\n", path.read_text()))
     for path in (PAGE, README):
