@@ -26,6 +26,7 @@ from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, ConsumeRecordsRes
 RECORDS_MAX: Final = 10_000  # in a response: about 30 ms of conversion
 # Records take more space than their batches. This allows 2 MiB, well within gRPC's default limit of 4 MiB.
 _GROWTH: Final = 2
+_SHARED_BYTES_MAX: Final = 16 << 10  # any response may be this large, however low the buffer space is
 _SKIPPING_S: Final = 1.0  # how long a read passes offsets without records before it reports its progress
 
 
@@ -49,6 +50,9 @@ class RecordConsumeService:
         self._fetches = fetches
         self._throttle = throttle
         self._unpacker = Unpacker(raft_group.conversions.reads)
+        # The last small page, which all readers at a partition's end request. The next entry outdates it.
+        self._shared_key: tuple[int, ...] = ()
+        self._shared = ConsumeRecordsResponse()
 
     @handles(Method.RECORDS_CONSUME)
     async def consume(self, raw: bytes, call: Call) -> bytes:
@@ -145,6 +149,19 @@ class RecordConsumeService:
         """Add the records of the selected batches to the response, and advance the cursor."""
         call = cursor.call
         require_topic(call.caller, self._machine, cursor.fetch.topic)  # the permission may have been revoked
+        key = *cursor.place.key, selected.offset, cursor.max_records, selected.applied_index
+        if key == self._shared_key and not is_restricted_in(call.caller, cursor.place.topic):
+            response.CopyFrom(self._shared)
+        else:
+            await self._unpack(cursor, selected, response)
+            if selected.size <= _SHARED_BYTES_MAX and response.ByteSize() <= _SHARED_BYTES_MAX:
+                self._shared_key = key
+                self._shared = ConsumeRecordsResponse()  # a reused message would never free its memory
+                self._shared.CopyFrom(response)
+        cursor.fetch.offset = response.next_offset
+
+    async def _unpack(self, cursor: _Cursor, selected: Selection, response: ConsumeRecordsResponse) -> None:
+        call = cursor.call
         max_bytes = min(_GROWTH * DEFAULT_BYTES, call.share())
         await call.reserve(selected.size)
         batches = await self._reader.batches(selected, merges=True)
@@ -156,7 +173,7 @@ class RecordConsumeService:
                 await require_job_topics(call.caller, jobs, permit)
         offsets = range(selected.offset, max(selected.offset, selected.next_offset))
         page = Page(cursor.place.number, offsets, cursor.max_records, max_bytes, response)
-        cursor.fetch.offset = await self._unpacker.fill(page, batches)
+        response.next_offset = await self._unpacker.fill(page, batches)
 
     async def _charged(self, cursor: _Cursor, response: ConsumeRecordsResponse) -> bytes:
         """Serialize a response, and count it against the buffer space, the quota and the topic's traffic."""

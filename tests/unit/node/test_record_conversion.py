@@ -13,14 +13,14 @@ from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, ConsumeRecordsResponse
 from quorumlog.proto.records_pb2_grpc import RecordsStub
 from quorumlog.storage.offset_index import BatchRow
-from tests.support.records import write
+from tests.support.records import values, write
 from tests.support.work import counting
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("callers", "records"),
-    [(1, [{"key": b"k"}] * 20_000), (1, [{"headers": [{"name": "h"}] * 20_000}]), (40, [b"v"] * 600)],
+    [(1, [{"key": b"k"}] * 20_000), (1, [{"headers": [{"name": "h"}] * 20_000}]), (40, [bytes(30)] * 600)],
     ids=["records", "headers", "callers"],
 )
 async def test_the_work_in_one_turn_of_the_loop_is_bounded(start_node, callers, records):
@@ -50,3 +50,24 @@ async def test_an_undecodable_batch_ends_a_page_and_then_names_the_next_offset()
             await unpacker.fill(Page(0, range(2, 4), 10, 1_000, ConsumeRecordsResponse()), [bad])
     refused = raised.value.refused
     assert (refused.reason, dict(refused.metadata)) == (Reason.DATA_DAMAGED, {"next_offset": "4"})
+
+
+async def test_equal_small_reads_are_converted_once_until_the_log_changes(start_node):
+    node = await start_node()
+    await node.create("orders")
+    stub = RecordsStub(node.channel)
+
+    async def read(**fields):
+        response = await stub.Consume(ConsumeRecordsRequest(topic="orders", **fields))
+        return values(response.records), response.next_offset
+
+    await stub.Produce(write("orders", b"a", b"b"))
+    assert await read(max_records=1) == ([b"a"], 1)
+    assert await read(offset=1, max_records=1) == ([b"b"], 2)
+    with counting("records/unpacking.py") as first:
+        assert await read() == ([b"a", b"b"], 2)
+    with counting("records/unpacking.py") as later:
+        assert [await read() for _ in range(10)] == [([b"a", b"b"], 2)] * 10
+    assert later.total < 5 * first.total  # the node may append entries of its own
+    await stub.Produce(write("orders", b"c"))
+    assert await read() == ([b"a", b"b", b"c"], 3)
