@@ -16,10 +16,7 @@ from heapq import heappop, heappush
 from typing import Final, NamedTuple
 
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
-from quorumlog.node.raft_group.decoding import (
-    longest_us,
-    usual_us,
-)
+from quorumlog.node.raft_group.decoding import longest_us, usual_us
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now

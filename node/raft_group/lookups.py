@@ -10,9 +10,7 @@ from functools import partial
 from typing import Final
 
 from quorumlog.node.raft_group.conversion import AppendTimes
-from quorumlog.node.raft_group.decoding import (
-    usual_us,
-)
+from quorumlog.node.raft_group.decoding import usual_us
 from quorumlog.node.raft_group.reader import Reader, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.tiering.remote_cache import RemoteBatchFile

@@ -12,10 +12,7 @@ from functools import partial
 from typing import Final
 
 from quorumlog.node.machine.transaction_index import TransactionIndex
-from quorumlog.node.raft_group.decoding import (
-    total_us,
-    usual_us,
-)
+from quorumlog.node.raft_group.decoding import total_us, usual_us
 from quorumlog.node.raft_group.reader import Batches, Isolation, Reader, Selection, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.extras import MissingExtra

@@ -18,9 +18,7 @@ from functools import partial
 from typing import Final
 
 from quorumlog.node.http.records.record_json import Json, record_preview
-from quorumlog.node.raft_group.decoding import (
-    usual_us,
-)
+from quorumlog.node.raft_group.decoding import usual_us
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Isolation, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal

@@ -20,9 +20,7 @@ from typing import Any, Final
 from quorumlog.node.http.records.record_filter import RecordFilter
 from quorumlog.node.http.records.record_json import origin_of
 from quorumlog.node.raft_group.conversion_budget import ConversionQueue
-from quorumlog.node.raft_group.decoding import (
-    usual_us,
-)
+from quorumlog.node.raft_group.decoding import usual_us
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Isolation, Selection, TopicPartition
 from quorumlog.node.raft_group.yield_budget import TimedYieldBudget

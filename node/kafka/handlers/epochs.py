@@ -11,10 +11,7 @@ from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, outcome
-from quorumlog.node.raft_group.decoding import (
-    longest_us,
-    usual_us,
-)
+from quorumlog.node.raft_group.decoding import longest_us, usual_us
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Isolation, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now

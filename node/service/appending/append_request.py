@@ -22,9 +22,7 @@ from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.producer.producers import RESTORE_IDS
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.conversion_budget import Permit
-from quorumlog.node.raft_group.decoding import (
-    longest_us,
-)
+from quorumlog.node.raft_group.decoding import longest_us
 from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.refusal import Refusal

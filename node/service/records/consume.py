@@ -5,9 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from quorumlog.node.raft_group.decoding import (
-    total_us,
-)
+from quorumlog.node.raft_group.decoding import total_us
 from quorumlog.node.raft_group.freshness import LINEARIZABLE_READ, WAIT_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import DEFAULT_BYTES, Selection, TopicPartition

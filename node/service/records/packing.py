@@ -10,11 +10,7 @@ from typing import Final
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.conversion_budget import Permit
-from quorumlog.node.raft_group.decoding import (
-    COPIED_BYTES_PER_US,
-    HEADER_US,
-    RECORD_US,
-)
+from quorumlog.node.raft_group.decoding import COPIED_BYTES_PER_US, HEADER_US, RECORD_US
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.batch_contents import BatchContents

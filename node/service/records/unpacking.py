@@ -8,11 +8,7 @@ from operator import attrgetter
 from typing import Final
 
 from quorumlog.node.raft_group.conversion_budget import ConversionQueue, Permit
-from quorumlog.node.raft_group.decoding import (
-    HEADER_US,
-    parse_batch,
-    total_us,
-)
+from quorumlog.node.raft_group.decoding import HEADER_US, parse_batch, total_us
 from quorumlog.node.raft_group.reader import Batches
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import batch_pb2

@@ -11,10 +11,7 @@ from typing import Final
 
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.decoding import (
-    longest_us,
-    parse_batch,
-)
+from quorumlog.node.raft_group.decoding import longest_us, parse_batch
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Isolation, TopicPartition

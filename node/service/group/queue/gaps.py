@@ -11,10 +11,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorumlog.node.machine.group.settled import Settled
-from quorumlog.node.raft_group.decoding import (
-    longest_us,
-    parse_batch,
-)
+from quorumlog.node.raft_group.decoding import longest_us, parse_batch
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import Isolation, Selection, TopicPartition
 from quorumlog.proto import service_pb2
