@@ -21,6 +21,7 @@ from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.node.service.throttle import ASKING, Throttle
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason, Status
+from quorumlog.raft.base.errors import Busy
 from quorumlog.raft.base.histogram import Histogram
 
 
@@ -101,6 +102,8 @@ class CallRunner:
             code = "OK"
         except Exception as error:  # noqa: BLE001 - the boundary: refused_for knows each, or logs it
             refused, response = refused_for(error), None
+            if isinstance(error, Busy):  # one of Raft's queues is full
+                refused = self.scheduler.shed(refused.message).refused
             code = Status(refused.reason.status).name
             await call.refuse(refused if view is None else view.refused(refused))
         finally:

@@ -37,7 +37,7 @@ from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ProduceRecordsRequest, ProduceRecordsResponse
-from quorumlog.raft.base.errors import NotLeader, RaftError
+from quorumlog.raft.base.errors import Busy, NotLeader, RaftError
 from quorumlog.raft.base.proposal import Proposal
 from quorumlog.storage.errors import StorageError
 
@@ -131,8 +131,9 @@ class RecordProduceService:
                 return await self._router.submit(
                     Method.RECORDS_PRODUCE, raw, call, partial(self._apply, raw, call)
                 )
-            except Refusal as refusal:
-                if refusal.refused.reason is not Reason.BUSY or deadline.is_over or self._is_stopping:
+            except (Refusal, Busy) as error:
+                is_busy = isinstance(error, Busy) or error.refused.reason is Reason.BUSY
+                if not is_busy or deadline.is_over or self._is_stopping:
                     raise
             await asyncio.sleep(_BUSY_PAUSE_S)
 

@@ -8,6 +8,7 @@ import pytest
 from quorumlog.client import AsyncClient
 from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.proto import records_pb2, records_pb2_grpc, service_pb2
+from quorumlog.raft.base.errors import Busy
 from tests.support.local_node import TIMEOUT_S, batch_of, error_info, until
 
 
@@ -86,3 +87,22 @@ async def test_a_stream_above_its_quota_frees_memory_that_others_wait_for(start_
     for each in reads:
         each.cancel()
     await asyncio.gather(*reads, return_exceptions=True)
+
+
+async def test_a_full_write_queue_sheds_a_call_and_delays_a_records_stream(node, monkeypatch):
+    def fill_queue_once():
+        def refuse(*_):
+            monkeypatch.undo()
+            raise Busy("full")
+
+        monkeypatch.setattr(node.engine, "propose", refuse)
+
+    records = records_pb2_grpc.RecordsStub(node.channel)
+    request = records_pb2.ProduceRecordsRequest(topic="orders", records=[{"value": b"a"}])
+    fill_queue_once()
+    with pytest.raises(grpc.aio.AioRpcError) as caught:
+        await records.Produce(request)
+    assert "retry_after_ms" in error_info(caught.value).metadata
+    fill_queue_once()
+    assert [each.positions[0].offset async for each in records.ProduceStream(iter([request]))] == [0]
+    assert node.node.services.runner.scheduler.shed_count == 1
