@@ -16,6 +16,7 @@ _FULL_BYTES: Final = 1024 * MIB  # larger budgets would make it no faster
 _QUEUE_BYTES_MIN: Final = 32 * MIB  # the largest request must fit beside the cluster's own commands
 _FREE_WINDOWS_BYTES: Final = 4096 * MIB  # holds hundreds of the windows of 4 MiB that gRPC would choose
 _WINDOWS: Final = 4096  # gives the smallest supported node about the default window of HTTP/2
+_WRITE_BYTES: Final = 2 * MIB  # a request with a batch of the default size fits
 _WINDOW_BYTES_MIN: Final = 64 * 1024
 
 
@@ -25,6 +26,7 @@ class MemorySizes:
 
     requests: int
     overdraft: int  # a gRPC request that arrives while its pool holds more is refused
+    unsized_write: int  # reserved to read a gRPC write; less if the node can afford to be wrong
     responses: int
     raft_queue: int  # mostly the same bytes as `requests`, but a write stays queued if its caller leaves
     raft_in_flight: int
@@ -42,6 +44,7 @@ class MemorySizes:
         return cls(
             requests=usable // 8,
             overdraft=max(memory_bytes, usable) // 8,
+            unsized_write=_WRITE_BYTES * usable // max(memory_bytes, usable),
             responses=usable // 16,
             raft_queue=max(usable // 16, _QUEUE_BYTES_MIN),
             raft_in_flight=usable // 64,

@@ -25,7 +25,7 @@ class Resources:
         found = []
         if self.memory_bytes < MEMORY_BYTES_MIN:
             found.append(
-                f"the memory limit is {self.memory_bytes // 10**6} MB, "
+                f"the memory limit (of the cgroup, or limits.memory) is {self.memory_bytes // 10**6} MB, "
                 f"below the minimum of {MEMORY_BYTES_MIN // 10**6} MB"
             )
         if self.cpus < CPUS_MIN:

@@ -4,7 +4,7 @@ gRPC reveals a message's size only after receiving all of it, and a read cannot 
 reserves an estimate, which is corrected when the message arrives:
 
 - A write is expected to be as large as the last ones on its stream, or else on its connection.
-- Without those, it reserves _UNSIZED_BYTES in a pool of its own. Every other request is expected to be small.
+- Without those, it reserves a fixed size in a pool of its own. Every other request is expected to be small.
 - An idle stream loses its reservation when others wait, though its read stays open.
 
 So each open read can exceed the budget by one message. Far above the budget, such a message is refused.
@@ -20,13 +20,12 @@ from typing import Final
 
 import grpc
 
+from quorumlog.node.config.memory_sizes import MemorySizes
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.raft_group.request_budget import SMALL_BYTES, Awaiting, Charge, RequestBudget
 from quorumlog.node.service.call_charges import CallCharges
 from quorumlog.proto.methods import Method
-from quorumlog.proto.protocol import MIB
 
-_UNSIZED_BYTES: Final = 2 * MIB  # a request with a batch of the default size fits
 _CONNECTIONS_MAX: Final = 4096  # twice the default of limits.connections; gRPC does not report closed ones
 _CARRY_RECORDS: Final = frozenset(
     (
@@ -66,7 +65,7 @@ class IntakeLimits:
     """What the intakes of all calls share."""
 
     budget: RequestBudget
-    overdraft_bytes: int
+    sizes: MemorySizes
     disconnect: Callable[[str], None]
     shed: Callable[[str], Refusal]
     write_sizes: WriteSizes = field(default_factory=WriteSizes)
@@ -119,7 +118,7 @@ class Intake:
         if expected is None:
             expected = self._limits.write_sizes.take(self.peer)
         if expected is None:
-            return Charge(self._limits.budget.unsized, _UNSIZED_BYTES, self)
+            return Charge(self._limits.budget.unsized, self._limits.sizes.unsized_write, self)
         return self._limits.budget.charge(expected, self)
 
     def _mark_if_idle(self) -> None:
@@ -140,7 +139,7 @@ class Intake:
             charge.correct(size, budget.unsized)  # it must hold back the next read of that pool
         else:
             charge.correct(size, budget.pool_for(size))
-        if charge.overdraws(self._limits.overdraft_bytes):
+        if charge.overdraws(self._limits.sizes.overdraft):
             self._limits.write_sizes.record(self.peer, size)  # so that the retry waits
             return False
         self._charges.held.append(charge)

@@ -138,6 +138,8 @@ def _options(connections: int) -> tuple[tuple[str, int], ...]:
         ("grpc.absolute_max_metadata_size", _METADATA_BYTES_MAX),
         ("grpc.http2.write_buffer_size", _BUFFERED_BYTES),
         ("grpc.max_concurrent_streams", _STREAMS_PER_CONNECTION),
+        # Calls that have ended count until Python frees them. Beyond this allowance, new ones are refused.
+        ("grpc.http2.max_deallocating_streams", _STREAMS_PER_CONNECTION),
         # grpcio cancels the calls beyond a full accept queue. A refusal in Python costs half as much as a
         # write, so it could not keep up. In a longer queue, calls would reach their deadlines.
         ("grpc.server.max_pending_requests", _STREAMS_PER_CONNECTION),
@@ -227,7 +229,7 @@ class GrpcListener:
         self._sweeping: Kept | None = None
         self._runner = runner
         self._intake_limits = IntakeLimits(
-            raft_group.requests, raft_group.sizes.overdraft, budget.disconnect, runner.scheduler.shed
+            raft_group.requests, raft_group.sizes, budget.disconnect, runner.scheduler.shed
         )
         self._servers = [port.server]
         self.add_to(port)

@@ -97,7 +97,10 @@ class Charge:
 class Pool:
     """A part of the budget. It grants charges in order of arrival, and one above its limit runs alone."""
 
-    def __init__(self, limit_bytes: int) -> None:
+    def __init__(self, limit_bytes: int, *, alternates: bool = False) -> None:
+        """With `alternates`, every second grant goes to the newest charge, which thus passes a backlog."""
+        self._alternates = alternates
+        self._grant_count = 0
         self.limit_bytes = limit_bytes
         self.used_bytes = 0
         self.waiting: dict[Charge, None] = {}  # oldest first
@@ -127,12 +130,18 @@ class Pool:
 
     def grant(self) -> None:
         """Admit the waiting charges that fit now."""
-        while self.waiting and self._fits(charge := next(iter(self.waiting))):
+        while self.waiting and self._fits(charge := self._next()):
             del self.waiting[charge]
             charge.is_waiting = False
             self.hold(charge)
             self._stuck_s = 0.0
+            self._grant_count += 1
             charge.sender.on_granted()
+
+    def _next(self) -> Charge:
+        if self._alternates and self._grant_count % 2:
+            return next(reversed(self.waiting))
+        return next(iter(self.waiting))
 
     def _fits(self, charge: Charge) -> bool:
         return self.used_bytes + charge.size <= self.limit_bytes or not self._held
@@ -187,7 +196,8 @@ class RequestBudget:
         self.limit_bytes = limit_bytes
         self.large = Pool(limit_bytes // 2)
         self.small = Pool(limit_bytes // 4)
-        self.unsized = Pool(limit_bytes // 4)  # gRPC writes of a connection whose sizes are not known yet
+        # For gRPC writes without an estimate, where a small writer looks like a bulk producer.
+        self.unsized = Pool(limit_bytes // 4, alternates=True)
         self._pools = self.large, self.small, self.unsized
 
     @property
@@ -199,6 +209,12 @@ class RequestBudget:
     def waiting_count(self) -> int:
         """How many connections and gRPC calls are not read for lack of memory."""
         return sum(len(pool.waiting) for pool in self._pools)
+
+    def is_wanted(self, size: int) -> bool:
+        """Return whether others wait for the memory that a request of this size holds."""
+        if size <= SMALL_BYTES:
+            return bool(self.small.waiting)
+        return bool(self.large.waiting or self.unsized.waiting)
 
     def pool_for(self, size: int) -> Pool:
         return self.small if size <= SMALL_BYTES else self.large

@@ -9,6 +9,7 @@ from quorumlog.node.raft_group.request_budget import (
     STUCK_S,
     TICK_S,
     Awaiting,
+    Charge,
     RequestBudget,
 )
 from quorumlog.node.service.call_charges import CallCharges
@@ -96,3 +97,12 @@ async def test_a_pool_that_admits_nothing_drops_its_largest_holder(budget):
     assert not made[1].sender.is_aborted
     wait(budget, TICK_S)
     assert [each.sender.is_aborted for each in made] == [False, True, False]
+
+
+async def test_a_new_grpc_writer_passes_a_backlog_without_starving_it(budget):
+    left = {number: Charge(budget.unsized, 4 * MIB, Sender()) for number in range(6)}
+    order = []
+    while left:
+        order += [number for number, charge in left.items() if not charge.is_waiting]
+        left.pop(order[-1]).release()
+    assert order == [0, 1, 5, 2, 4, 3]
