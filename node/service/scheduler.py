@@ -31,7 +31,8 @@ GATHERED_MAX: Final = 32  # gRPC calls in one round; the next ones are accepted 
 # grpcio asks for the next call before it reads a request. So a waiting one appears within these turns.
 REST_TURNS: Final = 5
 _UNCOUNTED_REQUESTS: Final = 8  # a lone caller pays for resetting the count only once in so many requests
-_STALL_S: Final = 0.002  # how long gathered requests wait for another call's message
+# How long gathered requests wait for another call's message. On busy cores, grpcio's thread takes a while.
+_STALL_S: Final = 0.005
 _RETRY_AFTER_MS_MIN: Final = 10
 _RETRY_AFTER_MS_MAX: Final = 1000
 
