@@ -8,6 +8,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from types import FrameType
+from unittest.mock import patch
+
+from quorumlog.node.raft_group import conversion_budget
 
 
 @dataclass
@@ -38,6 +41,8 @@ def counting(*paths: str) -> Iterator[Work]:
 
     sys.setprofile(count)
     try:
-        yield work
+        # Slices grow when the loop's turns take long, which would make the count depend on the machine.
+        with patch.object(conversion_budget, "_SLICE_US_MAX", conversion_budget._SLICE_US):
+            yield work
     finally:
         sys.setprofile(None)
