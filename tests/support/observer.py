@@ -13,8 +13,12 @@ from quorumlog.proto import service_pb2
 from tests.support.replica import Replica, connected
 from tests.support.waiting import UNIT_S, eventually
 
-# What a node that is down, starting or stopping gives; anything else is a defect and shall surface.
-_NOT_NOW = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
+# What a node that is down, busy, starting or stopping gives; anything else is a defect and shall surface.
+_NOT_NOW = (
+    grpc.StatusCode.UNAVAILABLE,
+    grpc.StatusCode.DEADLINE_EXCEEDED,
+    grpc.StatusCode.RESOURCE_EXHAUSTED,
+)
 
 
 class Observer:

@@ -106,7 +106,7 @@ def is_acknowledged(replica: Replica, value: bytes) -> bool:
     try:
         result = replica.produce(TOPIC, [value], timeout_s=3 * UNIT_S)
     except grpc.RpcError as error:
-        if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
+        if error.code().name not in ("UNAVAILABLE", "DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED"):
             raise
         return False
     if result.HasField("failure"):

@@ -380,11 +380,12 @@ async def _fetch(worker: Worker, log: Any, asked: Read, offset: int) -> Read | N
     return done
 
 
-# What a node answers that is down, cut off, behind, or asked for an offset that it does not have yet.
+# What a node answers that is down, busy, cut off, behind, or asked for an offset that it does not have yet.
 _NOT_NOW = (
     grpc.StatusCode.UNAVAILABLE,
     grpc.StatusCode.DEADLINE_EXCEEDED,
     grpc.StatusCode.CANCELLED,
+    grpc.StatusCode.RESOURCE_EXHAUSTED,
     grpc.StatusCode.OUT_OF_RANGE,
 )
 
