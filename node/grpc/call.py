@@ -139,6 +139,9 @@ class GrpcCall:
     async def refuse(self, refused: Refused) -> None:
         with suppress(Refusal):
             await self._flush()
+        if self.is_resent and self._pushback is _NO_RETRY and refused.reason is Reason.BUSY:
+            problem = f"an earlier attempt may have been applied; its retry was refused: {refused.message}"
+            refused = Refused(Reason.OUTCOME_UNKNOWN, problem, refused.metadata)
         code, message, metadata = status_for(refused)
         if not self._pushback and (delay_ms := dict(refused.metadata).get(RETRY_AFTER_MS)):
             self._pushback = ((_PUSHBACK, delay_ms),)

@@ -1,13 +1,17 @@
 """Callers of a node whose requests queue: what is shed, and what each is told."""
 
 import asyncio
+from pathlib import Path
 
 import grpc
 import pytest
 
 from quorumlog.client import AsyncClient
+from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.proto import records_pb2, records_pb2_grpc, service_pb2
+from quorumlog.proto.methods import Method
+from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Busy
 from tests.support.local_node import TIMEOUT_S, batch_of, error_info, until
 
@@ -106,3 +110,22 @@ async def test_a_full_write_queue_sheds_a_call_and_delays_a_records_stream(node,
     fill_queue_once()
     assert [each.positions[0].offset async for each in records.ProduceStream(iter([request]))] == [0]
     assert node.node.services.runner.scheduler.shed_count == 1
+
+
+async def test_a_shed_retry_does_not_deny_that_the_first_attempt_was_stored(node, monkeypatch):
+    handlers = node.node.services.runner.handlers
+    produce = handlers[Method.RECORDS_PRODUCE]
+
+    async def store_and_fail(raw, call):
+        await produce(raw, call)
+        overload(monkeypatch)
+        raise Refusal(Reason.SHUTTING_DOWN, "stands for a connection that breaks")
+
+    monkeypatch.setitem(handlers, Method.RECORDS_PRODUCE, store_and_fail)
+    config = Path(records_pb2.__file__).with_name("records_service_config.json").read_text()
+    request = records_pb2.ProduceRecordsRequest(topic="orders", records=[{"value": b"a"}])
+    async with grpc.aio.insecure_channel(node.address, [("grpc.service_config", config)]) as channel:
+        stub = records_pb2_grpc.RecordsStub(channel)
+        with pytest.raises(grpc.aio.AioRpcError) as caught:
+            await stub.Produce(request, timeout=TIMEOUT_S, wait_for_ready=True)
+    assert error_info(caught.value).reason == "OUTCOME_UNKNOWN"
