@@ -31,8 +31,8 @@ from quorumlog.node.service.services import Services
 from quorumlog.node.threads import finish_in_thread
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
-from quorumlog.storage.files import locked_directory
-from quorumlog.storage.keyring import NO_KEYS, BadKeys, Keyring
+from quorumlog.storage.disk.files import locked_directory
+from quorumlog.storage.format.keyring import NO_KEYS, BadKeys, Keyring
 from quorumlog.storage.log import Log, LogOptions
 
 if TYPE_CHECKING:

@@ -29,7 +29,23 @@ from quorumlog.proto.entry_pb2 import StateSnapshot
 from quorumlog.raft.base.errors import CorruptHardState
 from quorumlog.raft.hard_state import load
 from quorumlog.storage.archive.archive import Archive, archive_file, no_archive
-from quorumlog.storage.check import (
+from quorumlog.storage.disk.files import OsFiles, read_file
+from quorumlog.storage.errors import CannotOpen, Corrupt
+from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES
+from quorumlog.storage.format.frame import BadFrame, Frame, parse_frame, parse_header
+from quorumlog.storage.format.manifest import NAME as MANIFEST_NAME
+from quorumlog.storage.format.manifest import NO_DIRECTORY, LogIdentity, Manifest
+from quorumlog.storage.format.offset_index import as_of_first_release
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.snapshot import decode_snapshot, encode_snapshot
+from quorumlog.storage.format.watermark import ReadSlots
+from quorumlog.storage.lifecycle.opening import LOCK_NAME
+from quorumlog.storage.lifecycle.quarantine import Quarantine
+from quorumlog.storage.lifecycle.scan import Window, count_nonzero_tail, scan
+from quorumlog.storage.lifecycle.segment_directory import Listing, SegmentDirectory
+from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.offset_index_set import OffsetIndexSet
+from quorumlog.storage.repair.check import (
     LogCheck,
     Neighbours,
     Source,
@@ -38,23 +54,7 @@ from quorumlog.storage.check import (
     check_offset_index,
     check_snapshot,
 )
-from quorumlog.storage.errors import CannotOpen, Corrupt
-from quorumlog.storage.files import OsFiles, read_file
-from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES
-from quorumlog.storage.frame import BadFrame, Frame, parse_frame, parse_header
-from quorumlog.storage.manifest import NAME as MANIFEST_NAME
-from quorumlog.storage.manifest import NO_DIRECTORY, LogIdentity, Manifest
-from quorumlog.storage.offset_index import as_of_first_release
-from quorumlog.storage.offset_index_set import OffsetIndexSet
-from quorumlog.storage.opening import LOCK_NAME
-from quorumlog.storage.quarantine import Quarantine
-from quorumlog.storage.scan import Window, count_nonzero_tail, scan
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 from quorumlog.storage.segment import file_name
-from quorumlog.storage.segment_directory import Listing, SegmentDirectory
-from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
-from quorumlog.storage.watermark import ReadSlots
 
 FAILED = 1
 

@@ -10,8 +10,8 @@ from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.leader import Leader
 from quorumlog.storage import format as layout
-from quorumlog.storage.derived_files import Sealable
 from quorumlog.storage.errors import Corrupt
+from quorumlog.storage.lifecycle.derived_files import Sealable
 
 ENTRIES_PER_TICK_MAX: Final = 64  # an entry may hold thousands of commands; the loop must not stall
 COMMANDS_PER_TICK_MAX: Final = 1024

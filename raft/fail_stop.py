@@ -18,9 +18,9 @@ from quorumlog.raft.base.errors import (
     WHEN_GONE,
     Fatal,
 )
+from quorumlog.storage.disk.files import lacks_descriptors
 from quorumlog.storage.errors import Corrupt, DirectoryGone, SyncFailed
-from quorumlog.storage.files import lacks_descriptors
-from quorumlog.storage.frame import BadFrame
+from quorumlog.storage.format.frame import BadFrame
 from quorumlog.storage.log import Log
 
 logger = logging.getLogger(__name__)

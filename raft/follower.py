@@ -22,7 +22,7 @@ from quorumlog.raft.base.messages import Append, short_ack
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.log import Rejected
 from quorumlog.storage.errors import NoSpace
-from quorumlog.storage.frame import BadFrame, Frame, decode_frames
+from quorumlog.storage.format.frame import BadFrame, Frame, decode_frames
 
 logger = logging.getLogger(__name__)
 

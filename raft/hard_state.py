@@ -36,11 +36,11 @@ from typing import Final
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.raft.base.errors import CorruptHardState, StaleDirectory
 from quorumlog.raft.config import NODE_ID_BYTES_MAX
+from quorumlog.storage.disk.files import NO_SPACE_ERRORS, FileSystem, read_file, write_all
+from quorumlog.storage.disk.procedure import DiskSteps, Procedure
+from quorumlog.storage.disk.stamp import NO_STAMP, Stamp
 from quorumlog.storage.errors import NoSpace, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, read_file, write_all
-from quorumlog.storage.manifest import NO_DIRECTORY
-from quorumlog.storage.procedure import DiskSteps, Procedure
-from quorumlog.storage.stamp import NO_STAMP, Stamp
+from quorumlog.storage.format.manifest import NO_DIRECTORY
 
 MAGIC: Final = b"QLTERM\0\0"
 FORMAT_VERSION: Final = 3

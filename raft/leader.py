@@ -22,7 +22,7 @@ from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.progress import Progress, State
 from quorumlog.raft.snapshot import SnapshotSender
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 
 logger = logging.getLogger(__name__)
 

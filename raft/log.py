@@ -15,7 +15,7 @@ from quorumlog.raft.config import RECENT_BYTES
 from quorumlog.raft.membership import Members
 from quorumlog.storage import format as layout
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 from quorumlog.storage.log import Log
 
 # Always kept, so that a peer that was briefly away, or has a new leader, causes no disk read.

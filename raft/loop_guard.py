@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from quorumlog.storage.files import SYNC_CHECKS
+from quorumlog.storage.disk.files import SYNC_CHECKS
 
 VARIABLE: Final = "CHECK_QUORUMLOG_LOOP"
 

@@ -18,8 +18,8 @@ from collections import deque
 from typing import Final
 
 from quorumlog.proto.invariants import checked
-from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.snapshot import SnapshotFile
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.snapshot import SnapshotFile
 
 WINDOW_BYTES_MAX: Final = 8 << 20  # sent and not yet durable there: about 60 ms of a fast disk
 LOST_HEARTBEATS: Final = 10  # a session loses nothing, but a chunk may take this long on a slow link

@@ -42,7 +42,7 @@ from quorumlog.raft.log import AppliedCallback, Draft
 from quorumlog.raft.transfer import Transfer
 from quorumlog.storage import format as layout
 from quorumlog.storage.errors import NoSpace
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 
 GROUP_BYTES_MAX: Final = 256 << 10  # enough that another command would not make the entry cheaper
 PIPELINE_BYTES: Final = 64 << 10  # a producer's full batch, and less, is worth a round trip of its own

@@ -12,7 +12,7 @@ The follower collects the chunks in memory, verifies the checksum, and then:
     otherwise                                            replaces its log and its state machine
 
 An installation continues after a leader change, because a snapshot covers only committed entries. Meanwhile
-the node votes, but does not append entries or campaign. storage/installation.py has the disk operations.
+the node votes, but does not append entries or campaign. storage/lifecycle/installation.py has the disk operations.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from quorumlog.proto.peer_pb2 import InstallSnapshot, PeerMessage, SnapshotReply
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.progress import Progress, SnapshotProgress, State
+from quorumlog.storage.disk.procedure import Procedure
 from quorumlog.storage.errors import Corrupt, NoSpace
-from quorumlog.storage.frame import BadFrame
-from quorumlog.storage.installation import Installation
-from quorumlog.storage.procedure import Procedure
-from quorumlog.storage.segment_header import SegmentHeader
+from quorumlog.storage.format.frame import BadFrame
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.lifecycle.installation import Installation
 
 logger = logging.getLogger(__name__)
 

@@ -20,7 +20,7 @@ from quorumlog.raft.base.machine import Machine
 from quorumlog.raft.log import RaftLog
 from quorumlog.storage.errors import Corrupt, SnapshotLost
 from quorumlog.storage.format import KIND_MEMBERSHIP
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 

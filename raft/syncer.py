@@ -17,9 +17,9 @@ from quorumlog.raft.base.errors import fail
 from quorumlog.raft.base.histogram import Histogram
 from quorumlog.raft.base.host import Timer
 from quorumlog.raft.context import ReplicaContext
+from quorumlog.storage.disk.procedure import Procedure
 from quorumlog.storage.errors import NoSpace
 from quorumlog.storage.log import PendingSync
-from quorumlog.storage.procedure import Procedure
 
 logger = logging.getLogger(__name__)
 

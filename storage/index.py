@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from quorumlog.proto.checksum import crc32c, masked
+from quorumlog.storage.disk.files import NO_SPACE_ERRORS, File, write_all
 from quorumlog.storage.errors import NoSpace
-from quorumlog.storage.files import NO_SPACE_ERRORS, File, write_all
 from quorumlog.storage.format import (
     INDEX_HEADER,
     INDEX_HEADER_BYTES,

@@ -9,27 +9,27 @@ from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
-from quorumlog.storage.backfill import Backfill
-from quorumlog.storage.check import Neighbours
-from quorumlog.storage.copy import Copy
-from quorumlog.storage.derived_files import DerivedFiles
+from quorumlog.storage.disk.files import NO_SPACE_ERRORS, FileSystem, OsFiles
+from quorumlog.storage.disk.procedure import DiskSteps, Procedure
 from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SnapshotLost, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, OsFiles
-from quorumlog.storage.installation import PREFIX as INSTALL_PREFIX
-from quorumlog.storage.installation import Installation, write_manifest
-from quorumlog.storage.log_options import LogOptions
+from quorumlog.storage.format.manifest import LogIdentity, Manifest
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.watermark import write_stamp
+from quorumlog.storage.lifecycle.derived_files import DerivedFiles
+from quorumlog.storage.lifecycle.installation import PREFIX as INSTALL_PREFIX
+from quorumlog.storage.lifecycle.installation import Installation, write_manifest
+from quorumlog.storage.lifecycle.log_options import LogOptions
+from quorumlog.storage.lifecycle.opening import open_directory
+from quorumlog.storage.lifecycle.quarantine import SealedFile
+from quorumlog.storage.lifecycle.sealed_segments import SealedSegments, SegmentSizes
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.lifecycle.spare import Spare, empty_segment
 from quorumlog.storage.log_writer import LogWriter, PendingSync
-from quorumlog.storage.manifest import LogIdentity, Manifest
-from quorumlog.storage.offset_index import ActiveOffsetIndex
-from quorumlog.storage.opening import open_directory
-from quorumlog.storage.procedure import DiskSteps, Procedure
-from quorumlog.storage.quarantine import SealedFile
-from quorumlog.storage.sealed_segments import SealedSegments, SegmentSizes
+from quorumlog.storage.repair.backfill import Backfill
+from quorumlog.storage.repair.check import Neighbours
+from quorumlog.storage.repair.copy import Copy
 from quorumlog.storage.segment import SegmentInfo, file_name, number_of
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.spare import Spare, empty_segment
-from quorumlog.storage.watermark import write_stamp
 
 
 class Drop:

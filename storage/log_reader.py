@@ -11,9 +11,24 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from itertools import pairwise
 
-from quorumlog.storage.active_segment import ActiveSegment
 from quorumlog.storage.archive.archive import Archive
-from quorumlog.storage.check import (
+from quorumlog.storage.disk.files import File, opening_to_read, read_exactly
+from quorumlog.storage.errors import Corrupt, OutOfLog
+from quorumlog.storage.format.frame import Frame
+from quorumlog.storage.format.manifest import LogIdentity, Manifest
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.snapshot import SnapshotFile
+from quorumlog.storage.lifecycle.active_segment import ActiveSegment
+from quorumlog.storage.lifecycle.derived_files import DerivedFiles
+from quorumlog.storage.lifecycle.log_options import LogOptions
+from quorumlog.storage.lifecycle.opening import LogParts
+from quorumlog.storage.lifecycle.quarantine import Quarantine, SealedFile
+from quorumlog.storage.lifecycle.recovery import Recovery
+from quorumlog.storage.lifecycle.sealed_segments import SealedSegments, SegmentSizes
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.offset_index_set import OffsetIndexSet
+from quorumlog.storage.repair.check import (
     FileCheck,
     LogCheck,
     Neighbours,
@@ -22,22 +37,7 @@ from quorumlog.storage.check import (
     check_offset_index,
     check_snapshot,
 )
-from quorumlog.storage.derived_files import DerivedFiles
-from quorumlog.storage.errors import Corrupt, OutOfLog
-from quorumlog.storage.files import File, opening_to_read, read_exactly
-from quorumlog.storage.frame import Frame
-from quorumlog.storage.log_options import LogOptions
-from quorumlog.storage.manifest import LogIdentity, Manifest
-from quorumlog.storage.offset_index_set import OffsetIndexSet
-from quorumlog.storage.opening import LogParts
-from quorumlog.storage.quarantine import Quarantine, SealedFile
-from quorumlog.storage.recovery import Recovery
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
-from quorumlog.storage.sealed_segments import SealedSegments, SegmentSizes
 from quorumlog.storage.segment import Segment, SegmentInfo, file_name, number_of
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.snapshot import SnapshotFile
 
 
 class LogReader:

@@ -20,11 +20,11 @@ from quorumlog.proto.invariants import checked
 from quorumlog.storage.archive.archive import Archive
 from quorumlog.storage.catalogue.archived import FileSummary
 from quorumlog.storage.catalogue.extents import Extents
+from quorumlog.storage.catalogue.located import Located, LocatedRows
 from quorumlog.storage.catalogue.segments import SegmentCatalogue
+from quorumlog.storage.disk.loader import CacheMiss
 from quorumlog.storage.errors import Corrupt, NotReplicated
-from quorumlog.storage.loader import CacheMiss
-from quorumlog.storage.located import Located, LocatedRows
-from quorumlog.storage.offset_index import (
+from quorumlog.storage.format.offset_index import (
     ANY_TIMESTAMP,
     FEW_ROWS,
     NO_TIMESTAMP,
@@ -34,8 +34,8 @@ from quorumlog.storage.offset_index import (
     Span,
     body_bytes_of,
 )
-from quorumlog.storage.rewinds import Rewinds, rewound, rewound_ms
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
+from quorumlog.storage.format.rewinds import Rewinds, rewound, rewound_ms
+from quorumlog.storage.mapped_index import SealedOffsetIndex
 
 OPEN_OFFSET_INDEXES = 64  # maps that are kept, for consumers that lag
 _READS_MAX = 16  # a selection ends after this many disk reads: about 8 cold offset indexes

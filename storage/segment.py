@@ -13,9 +13,9 @@ from pathlib import Path
 
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
-from quorumlog.storage.frame import BadFrame, Frame, count_frames, indexes_of_kind, parse_frame
+from quorumlog.storage.format.frame import BadFrame, Frame, count_frames, indexes_of_kind, parse_frame
+from quorumlog.storage.format.segment_header import SegmentHeader
 from quorumlog.storage.index import Index
-from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.store import Store
 
 _SCAN_BYTES = 1 << 20

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from threading import Lock
 
 from quorumlog.proto.checksum import Buffer
+from quorumlog.storage.disk.files import MAX_BUFFERS, NO_SPACE_ERRORS, File
 from quorumlog.storage.errors import NoSpace, SyncFailed
-from quorumlog.storage.files import MAX_BUFFERS, NO_SPACE_ERRORS, File
 
 
 class Store:

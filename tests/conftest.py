@@ -19,7 +19,7 @@ from hypothesis import HealthCheck, settings
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.proto.invariants import enforce
 from quorumlog.raft import loop_guard
-from quorumlog.storage.files import SYNC_CHECKS
+from quorumlog.storage.disk.files import SYNC_CHECKS
 from quorumlog.testing.compose import compose_command
 from tests.support.compose import build_image
 from tests.support.nodes import NodeCluster

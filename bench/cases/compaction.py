@@ -22,9 +22,9 @@ from quorumlog.proto.batch import encode_columns
 from quorumlog.proto.child import python_child
 from quorumlog.storage.archive.request import RewriteRequest, RewriteResult, outcome_from_json
 from quorumlog.storage.archive.writer import ArchiveWriter, name_files
-from quorumlog.storage.files import OsFiles
-from quorumlog.storage.offset_index import BatchRow
-from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.disk.files import OsFiles
+from quorumlog.storage.format.offset_index import BatchRow
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 
 _TOPIC: Final = 1
 _BATCH: Final = 1_000

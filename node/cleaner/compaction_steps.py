@@ -19,7 +19,7 @@ from quorumlog.node.cleaner import layout
 from quorumlog.node.cleaner.facts import File, TopicFacts
 from quorumlog.node.cleaner.layout import highest, reached
 from quorumlog.node.cleaner.plan import Compaction, Layout, Piece, Rewrite
-from quorumlog.storage.archive.archived_topic import CompactionProgress
+from quorumlog.storage.catalogue.archived_topic import CompactionProgress
 
 GROUP_BYTES: Final = 256 << 10  # the minimum average size, since each file lists all partitions
 GROUPS_MAX: Final = 64  # per topic, which bounds its number of small files

@@ -10,7 +10,7 @@ from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.archive.redactions import RedactedRecords
 from quorumlog.node.machine.topics import UNLIMITED, TopicSettings
 from quorumlog.proto.features import Feature
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED, ArchivedTopic
 
 
 class Run(NamedTuple):

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from quorumlog.node.cleaner.facts import File, TopicFacts
 from quorumlog.node.cleaner.plan import Layout, Piece, Refill
 from quorumlog.node.machine.archive.archives import MAX_FILES
-from quorumlog.storage.archive.archived_topic import ArchivedTopic, CompactionProgress
+from quorumlog.storage.catalogue.archived_topic import ArchivedTopic, CompactionProgress
 
 # A move merges the last small files into the new one if that is FAN_IN times as large as each, or not small.
 # From TINY_BYTES on, a record is therefore written at most four times.

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from quorumlog.node.cleaner.facts import File, TopicFacts
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.archive.archived_topic import CompactionProgress
+from quorumlog.storage.catalogue.archived_topic import CompactionProgress
 
 
 class Refill(NamedTuple):

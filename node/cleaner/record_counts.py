@@ -7,7 +7,7 @@ from typing import Final
 
 from quorumlog.node.raft_group.reader import Isolation, Reader, Selection, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 
 _STEPS: Final = 64  # index lookups per call and direction; until all batches are counted, more is retained
 

@@ -31,10 +31,10 @@ from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.raft.base.errors import NotConfirmed
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
 from quorumlog.storage.archive.request import Outcome, RewriteRequest, RewriteResult
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED, ArchivedTopic
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 

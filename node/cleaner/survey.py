@@ -27,12 +27,12 @@ from quorumlog.node.raft_group.yield_budget import YieldBudget, yield_now
 from quorumlog.node.tiering.local_window import local_window, object_bytes_for
 from quorumlog.proto.features import Feature
 from quorumlog.storage.archive.archive import Differences, archive_file
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.catalogue.archived import FileSummary, TopicFiles
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.catalogue.segments import SegmentTimes
 from quorumlog.storage.errors import Corrupt, StorageError
-from quorumlog.storage.rewinds import rewound_ms
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
+from quorumlog.storage.format.rewinds import rewound_ms
+from quorumlog.storage.mapped_index import SealedOffsetIndex
 
 # Limits on `Facts.oldest_segments`, besides planner.STEP_BYTES. A run takes 150 bytes of memory.
 OLDEST_SEGMENTS: Final = 256

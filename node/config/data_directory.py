@@ -10,7 +10,7 @@ new directory id, so its peers can tell that it has lost its votes.
 
 A copy of the directory has the same id, but may lack entries that the node acknowledged later. To detect
 copies, the files `term` and `confirmed` and the last segment store their own inode number and creation time
-(storage/stamp.py). A server refuses to start from a copy until `quorumlog accept-directory` is run. An
+(storage/disk/stamp.py). A server refuses to start from a copy until `quorumlog accept-directory` is run. An
 embedded log treats a copy as a separate log, and gives it a new id.
 
 A directory that lost files must not pass for a new one, or the node would vote without entries that it has
@@ -33,12 +33,12 @@ from typing import Final
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.raft.hard_state import HardState
 from quorumlog.raft.maintenance import confirmation_file as recorder
-from quorumlog.storage.descriptor_reserve import ReservedFiles
-from quorumlog.storage.files import FileSystem, read_file, replace_file
+from quorumlog.storage.disk.descriptor_reserve import ReservedFiles
+from quorumlog.storage.disk.files import FileSystem, read_file, replace_file
+from quorumlog.storage.disk.stamp import file_system_of
+from quorumlog.storage.format.manifest import NAME as MANIFEST_NAME
+from quorumlog.storage.format.manifest import NO_DIRECTORY, LogIdentity
 from quorumlog.storage.log import Log
-from quorumlog.storage.manifest import NAME as MANIFEST_NAME
-from quorumlog.storage.manifest import NO_DIRECTORY, LogIdentity
-from quorumlog.storage.stamp import file_system_of
 
 logger = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ from typing import ClassVar, Final, TypeAlias
 
 from quorumlog.proto.tasks import spawn
 from quorumlog.proto.text import BadText, utf8_of
-from quorumlog.storage.keyring import BadKeys, Keyring
+from quorumlog.storage.format.keyring import BadKeys, Keyring
 
 COMMAND_S_MAX: Final = 30.0
 _TEXT_BYTES_MAX: Final = 1 << 20

@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 from quorumlog.node import threads
 from quorumlog.proto.tasks import spawn
 from quorumlog.raft.consensus import Consensus
+from quorumlog.storage.disk.files import OsFiles, read_file, replace_file
 from quorumlog.storage.errors import StorageError
-from quorumlog.storage.files import OsFiles, read_file, replace_file
 
 logger = logging.getLogger(__name__)
 

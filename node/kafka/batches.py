@@ -22,7 +22,7 @@ from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.kafka import records
 from quorumlog.proto.protocol import MIB
 from quorumlog.storage.archive.merging import split
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 
 _TRANSLATED_BYTES: Final = MIB  # per partition in a response
 _STEP_RECORDS: Final = 128

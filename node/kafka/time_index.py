@@ -21,7 +21,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, TopicPartition
 from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto.batch import ENCODING_COLUMNS, BatchError, decode_checked_batch
-from quorumlog.storage.offset_index import NO_TIMESTAMP, BatchRow, Span
+from quorumlog.storage.format.offset_index import NO_TIMESTAMP, BatchRow, Span
 
 _ROWS: Final = 128  # per lookup
 

@@ -18,7 +18,7 @@ class ClockChanges(Part):
     """The replicated history of forward jumps and rewinds of the cluster's clock."""
 
     def __init__(self, _parts: Parts) -> None:
-        # Never replaced, because storage holds a reference to it; see storage/rewinds.py.
+        # Never replaced, because storage holds a reference to it; see storage/format/rewinds.py.
         self.rewinds: list[tuple[int, int]] = []
         self.steps: _Pairs = ()  # the log's time after each step, and its size in ms; oldest first
 

@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from quorumlog.node.machine.result import OperationResult, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
-from quorumlog.storage.offset_index import ActiveOffsetIndex, PartitionKey
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex, PartitionKey
 
 Operation = TypeVar("Operation")  # a message of Operation.operation in entry.proto
 Finding = TypeVar("Finding")

@@ -23,7 +23,7 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.invariants import checked
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.offset_index import PartitionKey
+from quorumlog.storage.format.offset_index import PartitionKey
 
 # Kafka's rule and length: no separators, so that a name is safe in a URL, a metric and a file name.
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,249}")

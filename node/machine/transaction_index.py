@@ -17,8 +17,8 @@ from quorumlog.node.machine.part import Context, Part, Parts, Saved
 from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import ENCODING_KAFKA
-from quorumlog.storage.aborted import AbortedRange, AbortedRanges, is_aborted, marker_row
-from quorumlog.storage.offset_index import BatchRow, PartitionKey
+from quorumlog.storage.format.aborted import AbortedRange, AbortedRanges, is_aborted, marker_row
+from quorumlog.storage.format.offset_index import BatchRow, PartitionKey
 
 MAX_RANGES: Final = 100_000  # including those that open transactions may add: 25 bytes each in a snapshot
 

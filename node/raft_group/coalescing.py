@@ -16,7 +16,6 @@ from quorumlog.proto.checksum import crc32c_of_bytes
 from quorumlog.proto.codec import BadBody, decompress
 from quorumlog.proto.concatenation import concatenate
 from quorumlog.proto.extras import MissingExtra
-from quorumlog.storage.archive.batch_file import GAP_BYTES, Batch
 from quorumlog.storage.archive.merging import (
     MERGED_BYTES,
     MERGED_RECORDS,
@@ -25,9 +24,10 @@ from quorumlog.storage.archive.merging import (
     TIMESTAMP_MS_MAX,
     seal_merged,
 )
+from quorumlog.storage.catalogue.batch_file import GAP_BYTES, Batch
 from quorumlog.storage.format import ROW_ENCRYPTED
-from quorumlog.storage.keyring import Keyring
-from quorumlog.storage.offset_index import PackedRows
+from quorumlog.storage.format.keyring import Keyring
+from quorumlog.storage.format.offset_index import PackedRows
 
 _RUN_BATCHES_MIN: Final = 4  # merging costs about as much as sending this many batches one by one
 

@@ -26,10 +26,10 @@ from quorumlog.proto.batch import (
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.kafka.records import is_compressed
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB
-from quorumlog.storage.archive.batch_file import Batch
 from quorumlog.storage.archive.merging import parts_of, split
-from quorumlog.storage.keyring import Keyring, stored_key_id
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.catalogue.batch_file import Batch
+from quorumlog.storage.format.keyring import Keyring, stored_key_id
+from quorumlog.storage.format.offset_index import BatchRow
 
 _Batch: TypeAlias = tuple[BatchRow, bytes]
 

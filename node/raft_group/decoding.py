@@ -11,7 +11,7 @@ from quorumlog.node.raft_group.conversion_budget import INLINE_US, TINY_US, Perm
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import ENCODING_KAFKA, BadBatch, ParsedBatch
 from quorumlog.proto.kafka.records import is_compressed
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 
 RECORD_US: Final = 3  # to decode or encode one in Python
 HEADER_US: Final = 2

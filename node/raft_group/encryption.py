@@ -10,7 +10,7 @@ from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.keyring import NO_KEYS, Keyring
+from quorumlog.storage.format.keyring import NO_KEYS, Keyring
 
 
 class Encryption:

@@ -16,11 +16,11 @@ from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.tiering.remote_cache import RemoteBatchFile
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
-from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.merging import first_append_time_ms
+from quorumlog.storage.catalogue.archived_topic import ArchivedTopic
+from quorumlog.storage.catalogue.located import Located
 from quorumlog.storage.errors import StorageError
-from quorumlog.storage.located import Located
-from quorumlog.storage.offset_index import PartitionKey
+from quorumlog.storage.format.offset_index import PartitionKey
 from quorumlog.storage.offset_index_set import OffsetIndexSet
 
 _APPEND_TIMES_KEPT = 1_024  # at most 8 MiB; queue expiry and group lag ask about the same batches repeatedly

@@ -14,7 +14,7 @@ from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.supervisor import Kept
-from quorumlog.storage.keyring import BadKeys
+from quorumlog.storage.format.keyring import BadKeys
 
 logger = logging.getLogger("quorumlog.node.security.key_watch")  # stable in log output
 

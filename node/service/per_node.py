@@ -22,14 +22,14 @@ from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
 from quorumlog.storage.archive.archive import Archive, archive_file
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
-from quorumlog.storage.check import FileCheck
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.errors import Corrupt, OutOfLog, StoreUnavailable
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
-from quorumlog.storage.frame import parse_header
+from quorumlog.storage.format.frame import parse_header
+from quorumlog.storage.format.remote_file import RemoteFile
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import Log
-from quorumlog.storage.quarantine import SealedFile
-from quorumlog.storage.tiering.remote_file import RemoteFile
+from quorumlog.storage.repair.check import FileCheck
 
 _BYTES_PER_S = 64 * 10**6  # the default rate, a fraction of a disk's throughput
 _BYTES_PER_S_MAX = 10**9

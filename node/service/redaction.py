@@ -19,7 +19,7 @@ from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.archive.filtering import decode_unless_malformed
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 
 MAX_KEY_VALUES: Final = 1_000_000  # their offsets take 4 MB of an entry, and of each snapshot meanwhile
 _READ_BYTES: Final = 1 << 20

@@ -16,7 +16,7 @@ from quorumlog.proto import batch, service_pb2
 from quorumlog.proto.reason import LOST_UNTIL, Reason
 from quorumlog.raft.base import errors as raft_errors
 from quorumlog.storage import errors as storage_errors
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 

@@ -24,7 +24,7 @@ from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.tiering.remote_file import ObjectName, refills_of
+from quorumlog.storage.format.remote_file import ObjectName, refills_of
 
 SHOWN_MAX: Final = 1_000  # lost objects, and gaps
 _RANGES_MAX: Final = 20_000  # of all lost objects in a response

@@ -25,7 +25,7 @@ from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.identity import AUDIT_TOPIC
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.archive.archived_topic import ArchivedTopic
+from quorumlog.storage.catalogue.archived_topic import ArchivedTopic
 
 _T = TypeVar("_T")
 _MANIFEST_S = 3.0  # how long a redaction waits until the bucket of tiered storage has it

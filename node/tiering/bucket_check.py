@@ -12,10 +12,10 @@ from functools import partial
 from quorumlog.node import threads
 from quorumlog.node.machine.leader_epochs import RESTORE_INDEX_GAP
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.storage.bucket import Bucket
 from quorumlog.storage.errors import StoreUnavailable
+from quorumlog.storage.format.remote_file import ObjectName, claims_of
+from quorumlog.storage.tiering.bucket import Bucket
 from quorumlog.storage.tiering.manifest import index_of, manifests_of, marker_of
-from quorumlog.storage.tiering.remote_file import ObjectName, claims_of
 
 
 class OtherBucket(StoreUnavailable):

@@ -17,8 +17,8 @@ from quorumlog.node.raft_group.refusal import Refusal, require
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.bucket import URL_FORM, Bucket, is_valid_url
 from quorumlog.storage.errors import StorageError
+from quorumlog.storage.tiering.bucket import URL_FORM, Bucket, is_valid_url
 from quorumlog.storage.tiering.manifest import write_marker
 
 PROBE_S: Final = 8.0

@@ -11,8 +11,8 @@ from quorumlog.node import threads
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
-from quorumlog.storage.tiering.remote_file import ObjectName, RemoteFile, prefix_of
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED, ArchivedTopic
+from quorumlog.storage.format.remote_file import ObjectName, RemoteFile, prefix_of
 
 
 class Lists(NamedTuple):

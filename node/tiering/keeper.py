@@ -32,8 +32,8 @@ from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.entry_pb2 import BucketManifest
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import Corrupt, OutOfLog, StorageError, StoreUnavailable
+from quorumlog.storage.format.remote_file import ObjectName, prefix_of
 from quorumlog.storage.tiering import manifest
-from quorumlog.storage.tiering.remote_file import ObjectName, prefix_of
 
 logger = logging.getLogger(__name__)
 

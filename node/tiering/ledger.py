@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.node.machine.archive.archives import MAX_FILES
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED, ArchivedTopic
 
 REPLACED_MAX: Final = MAX_FILES  # a key retirement replaces every object
 

@@ -11,8 +11,8 @@ from quorumlog.node.cleaner.facts import LocalWindow
 from quorumlog.node.cleaner.layout import SMALL_BYTES
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.topics import Topic
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
-from quorumlog.storage.rewinds import rewound_ms
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
+from quorumlog.storage.format.rewinds import rewound_ms
 
 _END: Final = 2**64 - 1
 

@@ -23,7 +23,7 @@ from quorumlog.node.tiering.local_window import local_window, object_bytes_for
 from quorumlog.node.tiering.object_store import Damage
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.alarms import Alarm
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.errors import StorageError
 
 logger = logging.getLogger("quorumlog.node.cleaner.tiering_monitor")  # stable in log output

@@ -11,10 +11,10 @@ from typing import Final, NamedTuple, TypeVar
 from quorumlog.node import threads
 from quorumlog.node.machine.archive.tiering import Tiering
 from quorumlog.proto.tasks import spawn
-from quorumlog.storage.bucket import Bucket
 from quorumlog.storage.errors import Corrupt, ObjectLost, StoreUnavailable
+from quorumlog.storage.format.remote_file import RemoteFile
+from quorumlog.storage.tiering.bucket import Bucket
 from quorumlog.storage.tiering.download import download
-from quorumlog.storage.tiering.remote_file import RemoteFile
 
 REQUESTS_MAX: Final = 8  # downloads in flight
 STALL_S: Final = 5.0  # without a byte from the store; then readers get an error instead of waiting

@@ -17,17 +17,17 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias, cast
 
 from quorumlog.node.tiering.object_store import REQUESTS_MAX, ObjectStore
-from quorumlog.storage.archive.batch_file import BatchFile
+from quorumlog.storage.catalogue.batch_file import BatchFile
+from quorumlog.storage.catalogue.located import Located
+from quorumlog.storage.disk.files import File
+from quorumlog.storage.disk.memory_file import MemoryFile
 from quorumlog.storage.errors import ObjectLost, StorageError, StoreUnavailable
-from quorumlog.storage.files import File
 from quorumlog.storage.format import ARCHIVE_FOOTER_BYTES, ARCHIVE_HEADER_BYTES
-from quorumlog.storage.located import Located
+from quorumlog.storage.format.offset_index import PartitionKey
+from quorumlog.storage.format.remote_file import BLOCK_BYTES, RemoteFile
 from quorumlog.storage.log import Log
-from quorumlog.storage.memory_file import MemoryFile
-from quorumlog.storage.offset_index import PartitionKey
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import SealedOffsetIndex
 from quorumlog.storage.tiering.download import spool
-from quorumlog.storage.tiering.remote_file import BLOCK_BYTES, RemoteFile
 
 CACHE_BYTES: Final = 256 << 20  # an eighth of it while it would take over half of the free disk space
 PIECES_MAX: Final = 96  # each takes a descriptor or two

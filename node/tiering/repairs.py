@@ -24,13 +24,13 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.tiering.inventory import Located
 from quorumlog.node.tiering.keeper import ManifestKeeper
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
-from quorumlog.storage.bucket import Bucket
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.errors import Corrupt
+from quorumlog.storage.format.remote_file import ObjectName, prefix_of
+from quorumlog.storage.tiering.bucket import Bucket
 from quorumlog.storage.tiering.coverage import Reach, covered, overlap, uncovered
 from quorumlog.storage.tiering.download import open_object
 from quorumlog.storage.tiering.manifest import index_of, read_manifest
-from quorumlog.storage.tiering.remote_file import ObjectName, prefix_of
 
 logger = logging.getLogger(__name__)
 

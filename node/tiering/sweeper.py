@@ -21,12 +21,12 @@ from quorumlog.node.tiering.inventory import Lists
 from quorumlog.node.tiering.keeper import ManifestKeeper
 from quorumlog.node.tiering.ledger import Cause
 from quorumlog.node.tiering.ownership import Ownership
-from quorumlog.storage.bucket import ObjectVersion
 from quorumlog.storage.errors import Corrupt, StorageError
+from quorumlog.storage.format.remote_file import ObjectName, prefix_of, refills_of
+from quorumlog.storage.tiering.bucket import ObjectVersion
 from quorumlog.storage.tiering.coverage import Reach
 from quorumlog.storage.tiering.download import open_object
 from quorumlog.storage.tiering.manifest import index_of
-from quorumlog.storage.tiering.remote_file import ObjectName, prefix_of, refills_of
 
 logger = logging.getLogger("quorumlog.node.cleaner.sweeper")  # stable in log output
 

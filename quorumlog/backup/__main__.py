@@ -36,9 +36,9 @@ from quorumlog.client.connection.tls import Tls
 from quorumlog.node.config.data_directory import DirectoryRefused, identity_of
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.proto.entry_pb2 import LostRange
-from quorumlog.storage.bucket import S3
 from quorumlog.storage.errors import KeyMissing, StorageError
-from quorumlog.storage.keyring import BadKeys, Keyring
+from quorumlog.storage.format.keyring import BadKeys, Keyring
+from quorumlog.storage.tiering.bucket import S3
 
 REPORT_S: Final = 0.2
 _EXPECTED: Final = (

@@ -16,13 +16,13 @@ from quorumlog.backup.target import S3Target
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry_pb2 import BucketManifest
+from quorumlog.storage.archive.upload import Description
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.format import new_archive_sum
+from quorumlog.storage.format.remote_file import ObjectName, prefix_of
 from quorumlog.storage.tiering.coverage import Reach, covered, uncovered
 from quorumlog.storage.tiering.download import open_object
 from quorumlog.storage.tiering.manifest import index_of, read_manifest
-from quorumlog.storage.tiering.remote_file import ObjectName, prefix_of
-from quorumlog.storage.tiering.upload import Description
 
 
 class _Object(NamedTuple):

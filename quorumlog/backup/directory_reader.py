@@ -27,14 +27,14 @@ from quorumlog.node.raft_group.encryption import Encryption
 from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Reader, TopicPartition
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2, service_pb2
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.archive.merging import MERGED_RECORDS
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
+from quorumlog.storage.disk.files import OsFiles
 from quorumlog.storage.errors import ObjectLost
-from quorumlog.storage.files import OsFiles
-from quorumlog.storage.keyring import NO_KEYS, Keyring
+from quorumlog.storage.format.keyring import NO_KEYS, Keyring
+from quorumlog.storage.format.manifest import NO_DIRECTORY, LogIdentity
+from quorumlog.storage.lifecycle.opening import LOCK_NAME
 from quorumlog.storage.log import Log
-from quorumlog.storage.manifest import NO_DIRECTORY, LogIdentity
-from quorumlog.storage.opening import LOCK_NAME
 
 _COPY: Final = ".backup-"
 _SEALED: Final = (".log", ".index", ".view", ".state")

@@ -23,8 +23,8 @@ from quorumlog.proto.features import Feature
 from quorumlog.storage.archive.request import RewriteRequest
 from quorumlog.storage.archive.writer import ArchiveWriter
 from quorumlog.storage.format import ROW_WITH_OFFSETS, new_archive_sum
-from quorumlog.storage.offset_index import BatchRow
-from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.format.offset_index import BatchRow
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 
 ROTATION: Final = "rotation"
 TURNS: Final = 30  # backups per cycle: a month of daily ones

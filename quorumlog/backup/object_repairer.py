@@ -19,8 +19,8 @@ from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base.errors import InvalidRequest
 from quorumlog.proto import service_pb2
 from quorumlog.proto.entry_pb2 import StateSnapshot
+from quorumlog.storage.format.remote_file import ObjectName, refills_of
 from quorumlog.storage.tiering.coverage import overlap, uncovered
-from quorumlog.storage.tiering.remote_file import ObjectName, refills_of
 
 _REPAIR_MS = 600_000
 

@@ -29,12 +29,12 @@ from quorumlog.node.machine.producer.producers import RESTORE_IDS
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.birth_id import origin_of
 from quorumlog.proto.features import Feature
-from quorumlog.storage.bucket import URL_FORM, is_valid_url
-from quorumlog.storage.files import OsFiles, locked_directory
+from quorumlog.storage.disk.files import OsFiles, locked_directory
 from quorumlog.storage.format import first_chain
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from quorumlog.storage.log import Log
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.segment_header import SegmentHeader
+from quorumlog.storage.tiering.bucket import URL_FORM, is_valid_url
 
 # Added to the epochs, to skip every value that the old cluster has issued since the backup.
 EPOCHS_LATER: Final = 1 << 16

@@ -11,9 +11,9 @@ from typing import Final, Protocol, cast
 
 from quorumlog.backup.index import BackupError
 from quorumlog.proto.extras import require
-from quorumlog.storage.bucket import S3, Bucket
-from quorumlog.storage.files import FileSystem, OsFiles, write_all
-from quorumlog.storage.memory_file import MemoryFile
+from quorumlog.storage.disk.files import FileSystem, OsFiles, write_all
+from quorumlog.storage.disk.memory_file import MemoryFile
+from quorumlog.storage.tiering.bucket import S3, Bucket
 
 FILES_AT_ONCE: Final = 8  # so that small files share the wait for a sync or a round trip
 _URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")

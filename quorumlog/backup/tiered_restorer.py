@@ -16,12 +16,12 @@ from quorumlog.backup.target import Target, pieces_of, write_durably
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.archive.request import RewriteRequest
 from quorumlog.storage.archive.source import OpenFiles
+from quorumlog.storage.archive.upload import Uploader
 from quorumlog.storage.archive.writer import name_files
-from quorumlog.storage.bucket import Bucket
-from quorumlog.storage.files import OsFiles
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.tiering.remote_file import claims_of, prefix_of
-from quorumlog.storage.tiering.upload import Uploader
+from quorumlog.storage.disk.files import OsFiles
+from quorumlog.storage.format.remote_file import claims_of, prefix_of
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.tiering.bucket import Bucket
 
 
 class TieredRestorer:

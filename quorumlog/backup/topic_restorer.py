@@ -27,10 +27,10 @@ from quorumlog.node.machine.transaction_index import PartitionTransactions
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import BadBatch, decode_batch
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
-from quorumlog.storage.aborted import AbortedRanges, is_aborted
-from quorumlog.storage.archive.batch_file import BatchFile
-from quorumlog.storage.keyring import NO_KEYS, Keyring
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.catalogue.batch_file import BatchFile
+from quorumlog.storage.format.aborted import AbortedRanges, is_aborted
+from quorumlog.storage.format.keyring import NO_KEYS, Keyring
+from quorumlog.storage.format.offset_index import BatchRow
 
 _BYTES_AT_ONCE: Final = 1 << 20
 _ROWS_AT_ONCE: Final = 512

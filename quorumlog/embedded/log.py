@@ -24,7 +24,7 @@ from quorumlog.embedded import node
 from quorumlog.embedded.link import LocalLink
 from quorumlog.node.node import Node
 from quorumlog.proto.tasks import spawn
-from quorumlog.storage.files import leave_locks_to_parent
+from quorumlog.storage.disk.files import leave_locks_to_parent
 
 # There is no other node to fail over to, so a slow call waits for the disk.
 _ATTEMPT_TIMEOUT_MS = 30_000

@@ -17,7 +17,7 @@ from typing import Final
 
 from quorumlog.node.__main__ import main
 from quorumlog.proto.checksum import Buffer
-from quorumlog.storage.platform import PLATFORM
+from quorumlog.storage.disk.platform import PLATFORM
 from quorumlog.storage.store import Store
 from quorumlog.testing.disk import DiskFaults
 

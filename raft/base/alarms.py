@@ -9,10 +9,10 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from quorumlog.raft.base import errors
+from quorumlog.storage.disk.files import lacks_descriptors
 from quorumlog.storage.errors import Corrupt, NoSpace, Unreadable
-from quorumlog.storage.files import lacks_descriptors
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import Log
-from quorumlog.storage.quarantine import SealedFile
 
 logger = logging.getLogger(__name__)
 

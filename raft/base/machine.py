@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from quorumlog.storage.derived_files import Sealable
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
+from quorumlog.storage.lifecycle.derived_files import Sealable
 
 
 class Machine(Protocol):

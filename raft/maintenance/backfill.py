@@ -18,10 +18,10 @@ from quorumlog.proto.checksum import Buffer
 from quorumlog.proto.peer_pb2 import SegmentChunk
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.script_runner import Script, ScriptRunner, checked
-from quorumlog.storage.backfill import Backfill
-from quorumlog.storage.copy import Copy
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.lifecycle.quarantine import SealedFile
+from quorumlog.storage.repair.backfill import Backfill
+from quorumlog.storage.repair.copy import Copy
 
 logger = logging.getLogger(__name__)
 

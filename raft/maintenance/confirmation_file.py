@@ -30,9 +30,9 @@ from quorumlog.proto.peer_pb2 import Confirmed
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.confirmations import Confirmations
+from quorumlog.storage.disk.files import NO_SPACE_ERRORS, FileSystem, read_file, replace_file
+from quorumlog.storage.disk.stamp import NO_STAMP, Stamp
 from quorumlog.storage.errors import NoSpace, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, read_file, replace_file
-from quorumlog.storage.stamp import NO_STAMP, Stamp
 
 logger = logging.getLogger(__name__)
 

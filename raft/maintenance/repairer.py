@@ -26,11 +26,11 @@ from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.script_runner import Script, ScriptRunner, checked
 from quorumlog.storage.archive.archive import Archive
-from quorumlog.storage.check import FileCheck
-from quorumlog.storage.copy import Copy
 from quorumlog.storage.errors import Corrupt
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import Log
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.repair.check import FileCheck
+from quorumlog.storage.repair.copy import Copy
 
 logger = logging.getLogger(__name__)
 

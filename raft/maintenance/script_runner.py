@@ -18,10 +18,10 @@ from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.maintenance.fetch_window import CHUNKS_MAX, FetchWindow, Sent
 from quorumlog.raft.maintenance.segment_server import CHUNK_BYTES, STEP_COST, SUFFIXES
-from quorumlog.storage.check import FileCheck
-from quorumlog.storage.copy import Copy
 from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.lifecycle.quarantine import SealedFile
+from quorumlog.storage.repair.check import FileCheck
+from quorumlog.storage.repair.copy import Copy
 
 REPLY_S: Final = 5.0  # for one piece: the peer may have to verify 16 MiB for it
 FILE_BYTES_MAX: Final = 4 << 30  # no file of a segment is larger: a position is a u32

@@ -14,10 +14,10 @@ from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.base.status import ScrubStatus
 from quorumlog.raft.context import ReplicaContext
+from quorumlog.raft.maintenance.scrub import END, START, Scrub, ScrubPosition
 from quorumlog.raft.maintenance.segment_server import STEP_COST
-from quorumlog.storage.files import FileSystem, read_file, write_all
+from quorumlog.storage.disk.files import FileSystem, read_file, write_all
 from quorumlog.storage.format import SUM
-from quorumlog.storage.scrub import END, START, Scrub, ScrubPosition
 
 logger = logging.getLogger(__name__)
 

@@ -10,8 +10,8 @@ from typing import Final
 
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
-from quorumlog.storage.derived_files import Sealable
 from quorumlog.storage.errors import NoSpace
+from quorumlog.storage.lifecycle.derived_files import Sealable
 
 logger = logging.getLogger(__name__)
 

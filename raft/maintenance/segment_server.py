@@ -25,10 +25,10 @@ from quorumlog.proto.peer_pb2 import (
 )
 from quorumlog.raft.base.errors import fail
 from quorumlog.raft.context import ReplicaContext
-from quorumlog.storage.check import FileCheck
 from quorumlog.storage.errors import Corrupt, OutOfLog
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import Log
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.repair.check import FileCheck
 
 logger = logging.getLogger(__name__)
 

@@ -17,8 +17,8 @@ from quorumlog.storage.archive.request import RewriteRequest, outcome_to_json
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.archive.writer import mark_of
-from quorumlog.storage.files import OsFiles
-from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.disk.files import OsFiles
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 
 NICE: Final = 10
 _PAUSE_S: Final = 0.05  # shorter pauses are accumulated

@@ -9,22 +9,22 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from quorumlog.storage.archive.archived_topic import ArchivedTopic
-from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.archive.request import Outcome, RewriteRequest, RewriteResult
 from quorumlog.storage.archive.writer import name_files
 from quorumlog.storage.catalogue.archived import ArchiveCatalogue, FileSummary, TopicFiles, summary_of
-from quorumlog.storage.check import PIECE_BYTES, FileCheck, Source, Steps
-from quorumlog.storage.copy import Copy
+from quorumlog.storage.catalogue.archived_topic import ArchivedTopic
+from quorumlog.storage.catalogue.batch_file import BatchFile
+from quorumlog.storage.disk.files import NO_SPACE_ERRORS, File, OsFiles, opening_to_read
+from quorumlog.storage.disk.loader import Loader
+from quorumlog.storage.disk.procedure import DiskSteps
 from quorumlog.storage.errors import Corrupt, NoSpace, NotReplicated, StoreUnavailable, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS, File, OsFiles, opening_to_read
 from quorumlog.storage.format import new_archive_sum
-from quorumlog.storage.loader import Loader
-from quorumlog.storage.offset_index import BatchRow
-from quorumlog.storage.procedure import DiskSteps
-from quorumlog.storage.quarantine import Quarantine, SealedFile
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.tiering.remote_file import RemoteFile
+from quorumlog.storage.format.offset_index import BatchRow
+from quorumlog.storage.format.remote_file import RemoteFile
+from quorumlog.storage.lifecycle.quarantine import Quarantine, SealedFile
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.repair.check import PIECE_BYTES, FileCheck, Source, Steps
+from quorumlog.storage.repair.copy import Copy
 from quorumlog.storage.tiering.stub import Stub, open_archive_file
 
 OPEN_FILES: Final = 64  # maps and descriptors that are kept

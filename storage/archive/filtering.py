@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from quorumlog.proto.batch import BadBatch, BatchColumns, decode_checked_batch, with_records
 from quorumlog.storage.format import ROW_WITH_OFFSETS
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 
 
 def decode_unless_malformed(row: BatchRow, body: bytes) -> BatchColumns | None:

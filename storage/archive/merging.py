@@ -27,10 +27,10 @@ from quorumlog.proto.batch import (
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
-from quorumlog.storage.archive.batch_file import Batch
 from quorumlog.storage.archive.request import RewriteRequest
+from quorumlog.storage.catalogue.batch_file import Batch
 from quorumlog.storage.format import ROW_WITH_OFFSETS
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 
 MERGED_BYTES: Final = 64 * 1024  # before compression; reading one record reads all of it
 MERGED_RECORDS: Final = 512  # bounds the work of a split

@@ -6,10 +6,10 @@ import json
 from dataclasses import asdict, dataclass, field
 from typing import Any, TypeAlias
 
-from quorumlog.storage.aborted import AbortedRange, AbortedRanges
 from quorumlog.storage.errors import Corrupt, StorageError
-from quorumlog.storage.offset_index import BatchRow
-from quorumlog.storage.rewinds import rewound_ms
+from quorumlog.storage.format.aborted import AbortedRange, AbortedRanges
+from quorumlog.storage.format.offset_index import BatchRow
+from quorumlog.storage.format.rewinds import rewound_ms
 
 
 class RewriteFailed(StorageError):

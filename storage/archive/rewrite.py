@@ -17,19 +17,19 @@ from dataclasses import replace
 
 from quorumlog.proto.batch import ENCODING_KAFKA, BatchError, decode_checked_batch
 from quorumlog.proto.extras import MissingExtra
-from quorumlog.storage.archive.batch_file import Batch
 from quorumlog.storage.archive.filtering import decode_unless_malformed, filter_batch, without
 from quorumlog.storage.archive.merging import Merger, must_split, oldest, split
 from quorumlog.storage.archive.newest import NewestRecords
 from quorumlog.storage.archive.request import Outcome, RewriteFailed, RewriteRequest, RewriteResult
 from quorumlog.storage.archive.rewrite_check import RewriteCheck
 from quorumlog.storage.archive.source import OpenFiles, RefillSource, TopicSource
+from quorumlog.storage.archive.upload import Uploader
 from quorumlog.storage.archive.writer import FILE_BYTES, ArchiveWriter
+from quorumlog.storage.catalogue.batch_file import Batch
 from quorumlog.storage.errors import Corrupt, NoSpace, StorageError, StoreUnavailable
-from quorumlog.storage.keyring import Keyring
-from quorumlog.storage.offset_index import BatchRow
-from quorumlog.storage.rewinds import rewound
-from quorumlog.storage.tiering.upload import Uploader
+from quorumlog.storage.format.keyring import Keyring
+from quorumlog.storage.format.offset_index import BatchRow
+from quorumlog.storage.format.rewinds import rewound
 
 _LOOK_BYTES = 1 << 20  # between two checks of the free space
 

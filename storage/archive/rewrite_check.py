@@ -15,14 +15,14 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from quorumlog.proto.batch import ENCODING_MERGED, BatchColumns, decode_checked_batch
-from quorumlog.storage.archive.batch_file import Batch
 from quorumlog.storage.archive.filtering import decode_unless_malformed, within
 from quorumlog.storage.archive.merging import must_split, split
 from quorumlog.storage.archive.request import RewriteRequest, RewriteResult
 from quorumlog.storage.archive.source import TopicSource
+from quorumlog.storage.catalogue.batch_file import Batch
 from quorumlog.storage.errors import StorageError
-from quorumlog.storage.offset_index import BatchRow
-from quorumlog.storage.rewinds import rewound
+from quorumlog.storage.format.offset_index import BatchRow
+from quorumlog.storage.format.rewinds import rewound
 
 KEYS: Final = 100_000  # approximate sample size; never exceeded by much more than twofold
 _KEY_BYTES: Final = 64  # keys of this length or more are tracked by hash

@@ -9,17 +9,17 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from quorumlog.proto.batch import ENCODING_MERGED
-from quorumlog.storage.aborted import AbortedRanges, is_skipped
-from quorumlog.storage.archive.batch_file import Batch, BatchFile, check_body, runs
 from quorumlog.storage.archive.merging import split
 from quorumlog.storage.archive.request import RewriteFailed, RewriteRequest
-from quorumlog.storage.bucket import Bucket
+from quorumlog.storage.catalogue.batch_file import Batch, BatchFile, check_body, runs
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.keyring import NO_KEYS, Keyring
-from quorumlog.storage.offset_index import BatchRow
-from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.format.aborted import AbortedRanges, is_skipped
+from quorumlog.storage.format.keyring import NO_KEYS, Keyring
+from quorumlog.storage.format.offset_index import BatchRow
+from quorumlog.storage.format.remote_file import RemoteFile
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.tiering.bucket import Bucket
 from quorumlog.storage.tiering.download import download, spool
-from quorumlog.storage.tiering.remote_file import RemoteFile
 from quorumlog.storage.tiering.stub import open_archive_file
 
 Place: TypeAlias = tuple[int, str]  # a file: its base or content hash, and its suffix

@@ -8,8 +8,8 @@ from typing import Final
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.storage.archive.merging import first_append_time_ms
 from quorumlog.storage.archive.request import RewriteRequest
+from quorumlog.storage.disk.files import SYNC_BYTES, write_all
 from quorumlog.storage.errors import SyncFailed
-from quorumlog.storage.files import SYNC_BYTES, write_all
 from quorumlog.storage.format import (
     ARCHIVE_FOOTER,
     ARCHIVE_HEADER,
@@ -22,8 +22,8 @@ from quorumlog.storage.format import (
     VERSION,
     new_archive_sum,
 )
-from quorumlog.storage.offset_index import BatchRow, PartitionIndex, PartitionKey, encode_offset_index
-from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.format.offset_index import BatchRow, PartitionIndex, PartitionKey, encode_offset_index
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 
 FILE_BYTES: Final = 128 << 20
 FILE_BATCHES: Final = 400_000  # their rows take 32 MB of memory

@@ -11,13 +11,13 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
-from quorumlog.storage.archive.archived_topic import ArchivedTopic
-from quorumlog.storage.archive.batch_file import BatchFile
+from quorumlog.storage.catalogue.archived_topic import ArchivedTopic
+from quorumlog.storage.catalogue.batch_file import BatchFile
 from quorumlog.storage.catalogue.extents import STEP_EXTENTS, STEP_FILES, Extents
+from quorumlog.storage.disk.loader import Loader
 from quorumlog.storage.errors import Corrupt, NotReplicated, Unreadable
-from quorumlog.storage.loader import Loader
-from quorumlog.storage.offset_index import NO_TIMESTAMP
-from quorumlog.storage.tiering.remote_file import RemoteFile
+from quorumlog.storage.format.offset_index import NO_TIMESTAMP
+from quorumlog.storage.format.remote_file import RemoteFile
 
 
 class FileSummary(NamedTuple):

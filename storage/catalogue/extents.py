@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from itertools import compress
 from typing import Final
 
-from quorumlog.storage.offset_index import Span
+from quorumlog.storage.format.offset_index import Span
 
 # One step of loading the catalogue reads at most this much, which takes about 2 ms of CPU.
 STEP_FILES: Final = 32

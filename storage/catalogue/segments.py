@@ -9,10 +9,10 @@ from functools import partial
 from typing import NamedTuple
 
 from quorumlog.storage.catalogue.extents import STEP_EXTENTS, STEP_FILES, Extents
+from quorumlog.storage.disk.loader import Loader
 from quorumlog.storage.errors import Corrupt, Unreadable
-from quorumlog.storage.loader import Loader
-from quorumlog.storage.offset_index import PartitionKey
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
+from quorumlog.storage.format.offset_index import PartitionKey
+from quorumlog.storage.mapped_index import SealedOffsetIndex
 
 _NONE = Extents()
 

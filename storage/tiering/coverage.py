@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import zip_longest
 from typing import NamedTuple
 
-from quorumlog.storage.archive.batch_file import BatchFile
+from quorumlog.storage.catalogue.batch_file import BatchFile
 
 
 class Reach(NamedTuple):

@@ -7,14 +7,14 @@ from collections.abc import Iterable, Iterator
 from typing import cast
 
 from quorumlog.proto.checksum import crc32c
-from quorumlog.storage.archive.batch_file import BatchFile, read_checked, read_origin
-from quorumlog.storage.bucket import Bucket
+from quorumlog.storage.catalogue.batch_file import BatchFile, read_checked, read_origin
+from quorumlog.storage.disk.files import File, read_exactly, write_all
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.files import File, read_exactly, write_all
 from quorumlog.storage.format import ARCHIVE_FOOTER, ARCHIVE_FOOTER_BYTES, ARCHIVE_MAGIC
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.tiering.remote_file import RemoteFile
+from quorumlog.storage.format.remote_file import RemoteFile
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.tiering.bucket import Bucket
 
 
 def download(bucket: Bucket, remote: RemoteFile, piece: int) -> Iterator[bytes]:

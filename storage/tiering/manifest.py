@@ -14,10 +14,10 @@ from google.protobuf.message import DecodeError
 
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import crc32c, masked
-from quorumlog.storage.bucket import Bucket
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.format import BUCKET_MANIFEST_MAGIC, SUM
-from quorumlog.storage.tiering.remote_file import claims_of, prefix_of
+from quorumlog.storage.format.remote_file import claims_of, prefix_of
+from quorumlog.storage.tiering.bucket import Bucket
 
 _NAME: Final = re.compile(r"(?:[0-9a-f]{2})+/manifest-([0-9]{20})-[0-9a-f]+")
 

@@ -13,13 +13,13 @@ from google.protobuf.message import DecodeError
 
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import crc32c, masked
-from quorumlog.storage.archive.batch_file import BatchFile, Report, read_checked, read_origin
 from quorumlog.storage.catalogue.archived import FileSummary
+from quorumlog.storage.catalogue.batch_file import BatchFile, Report, read_checked, read_origin
+from quorumlog.storage.disk.files import File
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.files import File
 from quorumlog.storage.format import ARCHIVE_HEADER, ARCHIVE_HEADER_BYTES, STUB_MAGIC, SUM, VERSION
-from quorumlog.storage.quarantine import SealedFile
-from quorumlog.storage.tiering.remote_file import ObjectName, RemoteFile
+from quorumlog.storage.format.remote_file import ObjectName, RemoteFile
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 
 
 class Stub(NamedTuple):

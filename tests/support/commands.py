@@ -13,7 +13,7 @@ from quorumlog.proto import batch_pb2, entry_pb2
 from quorumlog.proto.batch import encode_values
 from quorumlog.proto.entry import command_fragment, entry_parts
 from quorumlog.storage.format import KIND_COMMANDS, KIND_MEMBERSHIP, KIND_NO_OP, STARTS_SEGMENT
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
 
 IDENTITY = LogIdentity(bytes(16), 0)

@@ -33,7 +33,7 @@ from quorumlog.raft.event_loop import LoopWatch
 from quorumlog.raft.membership import encode
 from quorumlog.raft.proposals import Outcome
 from quorumlog.storage.format import KIND_COMMANDS, KIND_MEMBERSHIP, KIND_NO_OP, STARTS_SEGMENT
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 from quorumlog.storage.log import Log
 
 _Waiting = tuple[Proposal, "asyncio.Future[Committed]"]

@@ -33,8 +33,8 @@ from functools import partial
 from pathlib import Path
 
 from quorumlog.proto.checksum import Buffer
-from quorumlog.storage.files import MAX_BUFFERS, DirectoryEntry, File, Lock, check_sync
-from quorumlog.storage.stamp import Stamp
+from quorumlog.storage.disk.files import MAX_BUFFERS, DirectoryEntry, File, Lock, check_sync
+from quorumlog.storage.disk.stamp import Stamp
 
 PAGE_BYTES = 4096
 SECTOR_BYTES = 512

@@ -1,4 +1,4 @@
-"""Copies the diagrams in the docstring of storage/format.py to docs/storage-format.md."""
+"""Copies the diagrams in the docstring of storage/format/__init__.py to docs/storage-format.md."""
 
 from __future__ import annotations
 

@@ -27,9 +27,9 @@ from quorumlog.node.cleaner.rewriter import Rewriter
 from quorumlog.storage.archive.request import Outcome, RewriteRequest
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
+from quorumlog.storage.disk.platform import Linux
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from quorumlog.storage.log import Log
-from quorumlog.storage.platform import Linux
-from quorumlog.storage.segment_directory import SegmentDirectory
 
 _STARTED: Final = (1, 100, 10_000)  # files
 _FILES: Final = 16_000

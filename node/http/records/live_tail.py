@@ -27,7 +27,7 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, decode_batch
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
-from quorumlog.storage.located import Located
+from quorumlog.storage.catalogue.located import Located
 
 MAX_TAILS: Final = 8  # per node
 MAX_PARTITIONS: Final = 16  # per tail: each needs its own task and reads

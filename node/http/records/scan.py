@@ -26,7 +26,7 @@ from quorumlog.node.raft_group.reader import Isolation, Selection, TopicPartitio
 from quorumlog.node.raft_group.yield_budget import TimedYieldBudget
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchColumns, BatchError, Record, decode_batch
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 
 SCAN_S: Final = 0.25
 _INLINE_BYTES: Final = 64 * 1024

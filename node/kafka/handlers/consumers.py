@@ -37,7 +37,7 @@ from quorumlog.node.service.group.requests import group_named, require_quota
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.offset_index import PartitionKey
+from quorumlog.storage.format.offset_index import PartitionKey
 
 ASSIGNORS: Final = {"uniform": "sticky", "range": "range"}  # Kafka's names, and the native ones
 # The interval of a member that waits for its first partitions. librdkafka also uses it as the timeout of

@@ -27,7 +27,7 @@ from quorumlog.node.service.group.classic.subscriptions import (
 )
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
-from quorumlog.storage.offset_index import PartitionKey
+from quorumlog.storage.format.offset_index import PartitionKey
 
 _NATIVE: Final = "quorumlog"
 _CLASSIC: Final = "classic"

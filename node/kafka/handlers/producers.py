@@ -13,7 +13,7 @@ from quorumlog.node.kafka.patterns import matching
 from quorumlog.node.machine.producer.kafka_transactions import TransactionalProducer
 from quorumlog.node.raft_group.yield_budget import YieldBudget, sliced
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.offset_index import PartitionKey
+from quorumlog.storage.format.offset_index import PartitionKey
 
 _ENDED: Final = {
     entry_pb2.OUTCOME_NONE: "Empty",

@@ -16,7 +16,7 @@ from quorumlog.node.machine.topics import Topics, unknown_id
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic, CompactionProgress
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED, ArchivedTopic, CompactionProgress
 
 MAX_FILES: Final = 65_536  # across all topics: 20 bytes each in every snapshot
 _FIELD_FEATURES: Final = {

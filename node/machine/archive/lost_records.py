@@ -9,7 +9,7 @@ from typing import Final
 from quorumlog.node.machine.part import Context, Part, Parts, Saved
 from quorumlog.node.machine.topics import Topics
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.offset_index import PartitionKey
+from quorumlog.storage.format.offset_index import PartitionKey
 from quorumlog.storage.tiering.coverage import joined
 
 MAX_RANGES: Final = 65_536  # adjacent ones count as one

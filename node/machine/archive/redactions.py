@@ -26,7 +26,7 @@ from quorumlog.node.machine.transaction_index import TransactionIndex
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
 
 MAX_OFFSETS: Final = 100_000  # pending redactions: 8 bytes each in every snapshot
 

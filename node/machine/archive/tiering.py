@@ -14,7 +14,7 @@ from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
 
 
 class Tiering(Part):

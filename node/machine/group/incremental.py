@@ -27,7 +27,7 @@ from quorumlog.node.machine.result import GroupConfigured, Refused
 from quorumlog.proto.entry_pb2 import GROUP_CLASSIC, ConsumerHeartbeat
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.offset_index import PartitionKey
+from quorumlog.storage.format.offset_index import PartitionKey
 
 JOINS, STOPS = 0, -2  # epochs; -1 leaves, whereas a static member that stops keeps its partitions
 HEARTBEATS: Final = 9  # per session timeout, as in Kafka

@@ -15,7 +15,7 @@ from typing import Final
 
 from quorumlog.node.machine.part import Context, Part, Parts
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.offset_index import PartitionKey
+from quorumlog.storage.format.offset_index import PartitionKey
 
 # Across all partitions: about 7 MB. Results depend on it, so a change needs a feature level.
 KEYS_MAX: Final = 65_536

@@ -16,7 +16,7 @@ from quorumlog.proto.batch import ParsedBatch
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ConsumeRecordsResponse, Record
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 
 # The most that a record and a header take in a response, beside their content.
 _RECORD_BYTES: Final = 48

@@ -16,9 +16,9 @@ from quorumlog.node.tiering.ledger import Cause, Ledger
 from quorumlog.node.tiering.ownership import Ownership
 from quorumlog.node.tiering.transfers import is_catching_up
 from quorumlog.proto.entry_pb2 import BucketManifest
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
+from quorumlog.storage.format.remote_file import ObjectName, prefix_of
 from quorumlog.storage.tiering.coverage import Reach, covered, uncovered
-from quorumlog.storage.tiering.remote_file import ObjectName, prefix_of
 from tests.unit.node.test_planner import MIB, RetentionLimits, archive_of, file_of, log_of, topic_of
 
 TIERED = TopicSettings(local_retention_ms=1)

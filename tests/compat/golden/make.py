@@ -16,7 +16,7 @@ from pathlib import Path
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.entry import SIZE_BYTES, command_fragment, entry_parts
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.disk.files import OsFiles
 from quorumlog.storage.format import (
     FRAME_HEADER_BYTES,
     KIND_COMMANDS,
@@ -24,9 +24,9 @@ from quorumlog.storage.format import (
     SEGMENT_HEADER_BYTES,
     STARTS_SEGMENT,
 )
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex, BatchRow
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
-from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
 
 IDENTITY = LogIdentity(bytes(range(16)), 0, bytes(range(16, 32)))
 OPTIONS = LogOptions(segment_bytes=16 * 1024, segment_entries=4, reserve_bytes=0)

@@ -14,8 +14,8 @@ from quorumlog.storage.archive.request import RewriteRequest, RewriteResult
 from quorumlog.storage.archive.rewrite import TopicRewriter
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.archive.writer import name_files
-from quorumlog.storage.files import OsFiles
-from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.disk.files import OsFiles
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from tests.compat.golden.make import TOPIC
 
 LOG = Path(__file__).parent / "version-2" / "group-0" / "log"

@@ -15,13 +15,13 @@ from quorumlog.node import verify
 from quorumlog.node.tiering import object_store
 from quorumlog.proto.batch import decode_batch
 from quorumlog.proto.entry import parse_entry
-from quorumlog.storage.archive.batch_file import BatchFile
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.catalogue.batch_file import BatchFile
+from quorumlog.storage.disk.files import OsFiles
 from quorumlog.storage.format import KIND_COMMANDS
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex
+from quorumlog.storage.format.remote_file import ObjectName
 from quorumlog.storage.log import Log
-from quorumlog.storage.offset_index import ActiveOffsetIndex
 from quorumlog.storage.tiering.manifest import index_of, read_manifest
-from quorumlog.storage.tiering.remote_file import ObjectName
 from tests.compat.golden import make, make_archive, make_cleaned, make_tiered, make_transactions
 from tests.compat.previous import records
 from tests.explore.model.store import URL, Store, StoreClient

@@ -8,7 +8,7 @@ from quorumlog.client import Client
 from quorumlog.node import verify
 from quorumlog.proto.entry_pb2 import StateSnapshot
 from quorumlog.proto.service_pb2 import StatusRequest
-from quorumlog.storage.snapshot import decode_snapshot
+from quorumlog.storage.format.snapshot import decode_snapshot
 from tests.compat.previous import records
 from tests.compat.previous.build import CHECKOUT, released_build
 from tests.compat.release.test_data import filled_node

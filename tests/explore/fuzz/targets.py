@@ -64,20 +64,20 @@ from quorumlog.storage.format import (
     SYNCED_SLOT,
     SYNCED_SLOT_POSITIONS,
 )
-from quorumlog.storage.frame import (
+from quorumlog.storage.format.frame import (
     BadFrame,
     Frame,
     count_frames,
     decode_frames,
     indexes_of_kind,
 )
+from quorumlog.storage.format.manifest import LogIdentity, Manifest
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex, BatchRow
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.snapshot import decode_snapshot, encode_snapshot
+from quorumlog.storage.format.watermark import ReadSlots, encode_slot
 from quorumlog.storage.index import Index
-from quorumlog.storage.manifest import LogIdentity, Manifest
-from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
-from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
-from quorumlog.storage.watermark import ReadSlots, encode_slot
+from quorumlog.storage.mapped_index import SealedOffsetIndex
 from tests.cluster.kafka import wire as kafka_wire
 from tests.cluster.kafka.test_versions import versions
 from tests.unit.storage.model import parse_frames

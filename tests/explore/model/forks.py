@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from quorumlog.node.tiering.inventory import locate
+from quorumlog.storage.format.remote_file import ObjectName
 from quorumlog.storage.tiering.coverage import uncovered
-from quorumlog.storage.tiering.remote_file import ObjectName
 from tests.explore.model.kafka import raft_group_of
 from tests.explore.model.oracle import DAY_MS
 

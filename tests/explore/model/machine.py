@@ -38,8 +38,8 @@ from quorumlog.node.raft_group.reader import Isolation
 from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.tiering import object_store, remote_cache
 from quorumlog.proto.token import Token
-from quorumlog.storage.keyring import Keyring
-from quorumlog.storage.tiering.remote_file import ObjectName
+from quorumlog.storage.format.keyring import Keyring
+from quorumlog.storage.format.remote_file import ObjectName
 from tests.explore.model.disk import KEYS, PLAIN, copies_in
 from tests.explore.model.forks import GRACE_MS, Snapshot, listed_objects, remote_offsets
 from tests.explore.model.kafka import (

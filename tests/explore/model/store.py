@@ -8,7 +8,7 @@ from io import BytesIO
 from itertools import count
 from types import SimpleNamespace
 
-from quorumlog.storage.bucket import Bucket
+from quorumlog.storage.tiering.bucket import Bucket
 
 URL = "s3://model"
 # The requests that fail. A "download" is the cleaner's, and a "read" is a consumer's.

@@ -17,8 +17,8 @@ from quorumlog.raft.loop_guard import blocking_allowed
 from quorumlog.storage.archive import source
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.tiering import remote_file
+from quorumlog.storage.format import remote_file
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from tests.explore.model.store import StoreClient
 
 EPOCH_S = 1_800_000_000

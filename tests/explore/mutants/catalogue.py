@@ -569,7 +569,7 @@ OURS: Final[Sequence[Mutant]] = (
     # Storage.
     Mutant(
         name="a-rename-without-its-directory",
-        path="storage/files.py",
+        path="storage/disk/files.py",
         function="replace_file",
         before="files.sync_directory(path.parent)",
         after="pass",
@@ -578,7 +578,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="damage-below-the-mark-is-cut",
-        path="storage/recovery.py",
+        path="storage/lifecycle/recovery.py",
         function="LastSegment._as_found",
         before="synced_end = self._slots.position",
         after="synced_end = 0",
@@ -608,7 +608,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-roll-that-does-not-say-that-the-segment-follows",
-        path="storage/active_segment.py",
+        path="storage/lifecycle/active_segment.py",
         function="ActiveSegment.finish",
         before="self.announce()",
         after="pass",
@@ -619,7 +619,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-recovered-tail-counts-as-durable",
-        path="storage/recovery.py",
+        path="storage/lifecycle/recovery.py",
         function="LastSegment._leave_to_disk",
         before="self._file.fsync()",
         after="return",
@@ -627,7 +627,7 @@ OURS: Final[Sequence[Mutant]] = (
         runs=Runs("lone-copies", 100),
         also=[
             Edit(
-                "storage/recovery.py",
+                "storage/lifecycle/recovery.py",
                 "LastSegment._record_durable",
                 "active.watermark.raise_to(active.store.end)",
                 "return",
@@ -645,7 +645,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-copied-file-passes-for-the-original",
-        path="storage/stamp.py",
+        path="storage/disk/stamp.py",
         function="Stamp.differs",
         before="self != other",
         after="False",
@@ -712,7 +712,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-start-builds-on-names-that-no-disk-has",
-        path="storage/opening.py",
+        path="storage/lifecycle/opening.py",
         function="_Opening.run",
         before="self._directory.sync()",
         after="pass",

@@ -9,8 +9,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from quorumlog.storage.check import without_slots
 from quorumlog.storage.index import Index
+from quorumlog.storage.repair.check import without_slots
 
 if TYPE_CHECKING:
     from tests.explore.simulation.cluster import Cluster

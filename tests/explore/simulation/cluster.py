@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from quorumlog.node.config.retention_limits import RetentionLimits
-from quorumlog.storage.keyring import NO_KEYS
+from quorumlog.storage.format.keyring import NO_KEYS
 from quorumlog.storage.log import Log, LogOptions
 from tests.explore.simulation.api import Calls
 from tests.explore.simulation.events import Events

@@ -37,8 +37,8 @@ from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.entry import parse_entry
 from quorumlog.proto.protocol import SOUGHT
 from quorumlog.storage.format import KIND_COMMANDS
-from quorumlog.storage.frame import Frame
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.frame import Frame
+from quorumlog.storage.format.offset_index import BatchRow
 from tests.explore.chaos.incremental_clients import GROUP as INCREMENTAL_GROUP
 from tests.explore.chaos.transaction_checker import TOPICS as KAFKA_TOPICS
 from tests.explore.simulation.groups import GROUPS, PROCESSORS, GroupHistory

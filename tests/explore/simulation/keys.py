@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.proto import service_pb2
 from quorumlog.proto.protocol import KEY_BYTES, NO_KEY
-from quorumlog.storage.keyring import Keyring
+from quorumlog.storage.format.keyring import Keyring
 from tests.explore.simulation.clients import Client
 from tests.explore.simulation.operations import AGAIN_S, CALL_S
 

@@ -40,7 +40,7 @@ from quorumlog.raft.consensus import Consensus
 from quorumlog.raft.hard_state import HardState
 from quorumlog.raft.replica import Replica
 from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 from quorumlog.storage.log import Log, LogIdentity
 from quorumlog.storage.offset_index_set import OffsetIndexSet
 from tests.explore.simulation.api import Channels

@@ -7,9 +7,9 @@ installs   a snapshot never replaces a log that holds the snapshot's last entry
 from __future__ import annotations
 
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
-from quorumlog.storage.installation import Installation
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.lifecycle.installation import Installation
 from quorumlog.storage.log import Log, PendingSync
-from quorumlog.storage.segment_header import SegmentHeader
 from tests.explore.simulation.events import get_running
 from tests.explore.simulation.node import Node
 

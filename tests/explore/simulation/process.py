@@ -33,13 +33,13 @@ from quorumlog.raft import consensus as consensus_module
 from quorumlog.raft import engine as engine_module
 from quorumlog.raft import event_loop, loop_guard
 from quorumlog.raft.network import transport as transport_module
-from quorumlog.storage import keyring
 from quorumlog.storage.archive.request import Outcome, RewriteRequest
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
-from quorumlog.storage.files import SYNC_CHECKS
+from quorumlog.storage.disk.files import SYNC_CHECKS
+from quorumlog.storage.format import keyring
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from quorumlog.storage.log import Log
-from quorumlog.storage.segment_directory import SegmentDirectory
 from tests.explore.simulation.events import Running, get_running
 from tests.explore.simulation.loop import SimulatedLoop
 from tests.explore.simulation.network import Acceptor, NodeLoop

@@ -20,10 +20,10 @@ from quorumlog.raft.base.errors import EXIT_BUG, NotProposed
 from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.proposals import Outcome
 from quorumlog.storage import format as layout
-from quorumlog.storage.derived_files import Sealable
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex
+from quorumlog.storage.lifecycle.derived_files import Sealable
 from quorumlog.storage.log import LogOptions
-from quorumlog.storage.offset_index import ActiveOffsetIndex
 from tests.explore.simulation import cluster as simulated
 from tests.explore.simulation import node as simulated_node
 from tests.explore.simulation.drops import plan_drops

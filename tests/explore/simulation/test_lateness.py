@@ -11,8 +11,8 @@ import pytest
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.raft.replica import Replica
 from quorumlog.raft.schedule import Part
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import LogOptions
-from quorumlog.storage.quarantine import SealedFile
 from tests.explore.simulation.history import Violation
 from tests.explore.simulation.script import Cluster, Node
 from tests.unit.raft.test_repair import is_whole, notice, spoil, up

@@ -21,7 +21,7 @@ from bench.aged_cluster import SETTINGS, aged_cluster
 from quorumlog.node.assembly import assemble
 from quorumlog.node.config import node_config
 from quorumlog.node.http.listener import HttpListener
-from quorumlog.storage.files import OsFile
+from quorumlog.storage.disk.files import OsFile
 from tests.system.aged.requests import requests, transact
 
 COUNTED = re.compile("storage/(view|catalogue|archive|sealed|derived)|node/cleaner/|aborted|transaction")

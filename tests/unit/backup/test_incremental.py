@@ -15,7 +15,7 @@ from quorumlog.node.raft_group import reader
 from quorumlog.node.raft_group.backup_leases import HOLD_S_MAX
 from quorumlog.proto.service_pb2 import LEASE_STEP_RENEW
 from quorumlog.storage.format import ARCHIVE_FOOTER, ARCHIVE_FOOTER_BYTES, OFFSET_INDEX_WITH_TIMESTAMPS
-from quorumlog.storage.sealed_offset_index import OffsetIndexHeader
+from quorumlog.storage.mapped_index import OffsetIndexHeader
 from tests.unit.backup.test_backup import back_up, content, fill, log, silent
 from tests.unit.backup.test_restorable import During, restored
 

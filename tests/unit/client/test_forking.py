@@ -230,7 +230,7 @@ print(forked(work, children))
 log.close()
 """,
     "a child keeps no lock of an embedded log, which would outlive a killed parent": """
-from quorumlog.storage.files import _LOCKS
+from quorumlog.storage.disk.files import _LOCKS
 log = quorumlog.open(path)
 (lock,) = _LOCKS
 print(forked(lambda: raises(log.list_topics) + len(lock._descriptors), children))

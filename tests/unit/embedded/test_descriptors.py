@@ -13,7 +13,7 @@ import pytest
 
 import quorumlog
 from quorumlog.client.base import errors
-from quorumlog.storage import descriptor_reserve
+from quorumlog.storage.disk import descriptor_reserve
 from tests.support.waiting import UNIT_S
 
 pytestmark = pytest.mark.slow

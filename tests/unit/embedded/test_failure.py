@@ -15,9 +15,9 @@ import pytest
 import quorumlog
 from quorumlog.client import LogFailed
 from quorumlog.raft.base.errors import Stopping
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.disk.files import OsFiles
+from quorumlog.storage.disk.platform import PLATFORM
 from quorumlog.storage.log import Log, LogIdentity
-from quorumlog.storage.platform import PLATFORM
 from tests.unit.embedded.conftest import Open
 from tests.unit.embedded.test_log import values
 

@@ -21,7 +21,7 @@ from quorumlog.client.base.errors import (
     QuorumlogError,
     WrongType,
 )
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.disk.files import OsFiles
 from tests.support.waiting import eventually
 from tests.unit.embedded.conftest import Open
 

@@ -11,7 +11,7 @@ from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import Refused, TopicArchived
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.archive.archived_topic import ArchivedTopic
+from quorumlog.storage.catalogue.archived_topic import ArchivedTopic
 from tests.support.commands import MachineOnLog, Operations, delete
 
 TOPIC = 1

@@ -5,7 +5,7 @@ from quorumlog.node.machine.machine import LogMachine
 from quorumlog.proto.entry import entry_parts
 from quorumlog.proto.entry_pb2 import EntryHeader
 from quorumlog.storage.format import KIND_COMMANDS
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 from tests.support.commands import create, machine_on_log
 
 

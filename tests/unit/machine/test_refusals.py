@@ -13,7 +13,7 @@ from quorumlog.node.machine.topics import KAFKA_CONFIGS_BYTES
 from quorumlog.proto import entry_pb2 as pb
 from quorumlog.proto.entry import UnknownEntry
 from quorumlog.proto.reason import Reason
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 from tests.support.commands import append, create, machine_on_log, open_producer, together, transaction
 from tests.unit.machine.test_groups import one
 

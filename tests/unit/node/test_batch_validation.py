@@ -17,7 +17,7 @@ from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.proto.wire.frames import Kind
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 from tests.support.local_node import error_info
 from tests.support.raw_wire import RawWire
 from tests.support.seeds import seed_for

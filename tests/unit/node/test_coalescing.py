@@ -23,7 +23,7 @@ from quorumlog.proto.batch_pb2 import BatchBody, RecordHeaders
 from quorumlog.proto.checksum import crc32c, key_id_of
 from quorumlog.proto.service_pb2 import ConsumeRequest
 from quorumlog.storage.archive.merging import MERGED_BYTES, MERGED_RECORDS
-from quorumlog.storage.offset_index import BatchRow, PackedRows
+from quorumlog.storage.format.offset_index import BatchRow, PackedRows
 from tests.cluster.kafka.test_fetch import consumed
 from tests.cluster.kafka.wire import Wire, batches_of
 from tests.support.keys import OLD, write_keys

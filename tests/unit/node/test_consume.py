@@ -15,7 +15,7 @@ from quorumlog.node.service import response_budget as outbound_module
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import decode_batch
 from quorumlog.proto.token import NO_TOKEN, Token
-from quorumlog.storage.files import OsFile
+from quorumlog.storage.disk.files import OsFile
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, until
 from tests.support.tokens import raft_index_of
 from tests.unit.node.conftest import StartNode

@@ -27,11 +27,11 @@ from quorumlog.node.config.data_directory import (
     why_copies_go_unnoticed,
 )
 from quorumlog.raft.maintenance import confirmation_file as recorder
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.disk.files import OsFiles
+from quorumlog.storage.disk.procedure import Procedure
+from quorumlog.storage.disk.stamp import NO_STAMP, Stamp, stamp_of
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import Log
-from quorumlog.storage.procedure import Procedure
-from quorumlog.storage.quarantine import SealedFile
-from quorumlog.storage.stamp import NO_STAMP, Stamp, stamp_of
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
 from tests.unit.storage.model import OPTIONS, fill
 
@@ -262,7 +262,7 @@ class TestStamps:
         os.close(descriptor)
 
     def test_a_file_system_that_may_invent_inodes_is_not_asked(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr("quorumlog.storage.stamp.FILE_SYSTEMS", {})
+        monkeypatch.setattr("quorumlog.storage.disk.stamp.FILE_SYSTEMS", {})
         assert "may not preserve inode numbers" in why_copies_go_unnoticed("/")
         descriptor = os.open("/", os.O_RDONLY)
         assert stamp_of(descriptor) == NO_STAMP

@@ -25,8 +25,8 @@ from quorumlog.node.security import key_monitor
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import decode_batch, encode_values
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
-from quorumlog.storage.keyring import NO_KEYS, BadKeys, Keyring
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.keyring import NO_KEYS, BadKeys, Keyring
+from quorumlog.storage.format.offset_index import BatchRow
 from tests.support.keys import NEW, OLD, files_with, id_of, write_keys
 from tests.support.local_node import LocalNode
 from tests.unit.node.conftest import StartNode

@@ -26,10 +26,10 @@ from quorumlog.node.machine import feature_level
 from quorumlog.node.raft_group import reader
 from quorumlog.proto import delays
 from quorumlog.proto.batch import ENCODING_COLUMNS, ENCODING_MERGED
-from quorumlog.storage.archive.batch_file import BatchFile
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.catalogue.batch_file import BatchFile
+from quorumlog.storage.disk.files import OsFiles
 from quorumlog.storage.format import ROW_ENCRYPTED
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 from tests.cluster.kafka.test_fetch import LARGEST, consumed
 from tests.cluster.kafka.test_fetch import found as found_at
 from tests.cluster.kafka.wire import Wire

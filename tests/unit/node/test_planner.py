@@ -12,7 +12,7 @@ from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.archive.redactions import RedactedRecords
 from quorumlog.node.machine.topics import TopicSettings
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.archive.archived_topic import NOT_ARCHIVED, ArchivedTopic
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED, ArchivedTopic
 
 MIB = 1 << 20
 COMPACT = TopicSettings(cleanup=entry_pb2.CLEANUP_COMPACT)

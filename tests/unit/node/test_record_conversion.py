@@ -12,7 +12,7 @@ from quorumlog.proto.batch import encode_values
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, ConsumeRecordsResponse
 from quorumlog.proto.records_pb2_grpc import RecordsStub
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 from tests.support.records import values, write
 from tests.support.work import counting
 

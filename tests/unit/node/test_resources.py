@@ -8,7 +8,7 @@ from quorumlog.node.config.resources import AMPLE, Resources, detect_resources
 from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, MIB
 from quorumlog.raft.config import IN_FLIGHT_BYTES, QUEUE_BYTES, RECENT_BYTES
 from quorumlog.raft.proposals import ProposalSet
-from quorumlog.storage.log_options import LogOptions
+from quorumlog.storage.lifecycle.log_options import LogOptions
 from tests.support.local_node import config_for
 
 V1 = "4:memory:/docker/1\n2:cpu,cpuacct:/docker/1\n1:name=systemd:/\n0::/"

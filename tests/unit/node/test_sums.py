@@ -10,7 +10,7 @@ import pytest
 from quorumlog.node.service import per_node
 from quorumlog.proto import service_pb2
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for
 
 

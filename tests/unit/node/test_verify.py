@@ -14,9 +14,9 @@ from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.verify import main
 from quorumlog.proto.entry_pb2 import StateSnapshot
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.disk.files import OsFiles
+from quorumlog.storage.format.snapshot import decode_snapshot, encode_snapshot
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
-from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
 from tests.support.commands import MachineOnLog, append, create
 
 OPTIONS = LogOptions(segment_bytes=1 << 20, segment_entries=5, reserve_bytes=0)

@@ -20,7 +20,7 @@ from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.codec import BadBody
 from quorumlog.proto.kafka import compression, records
 from quorumlog.proto.protocol import BATCH_BYTES_MAX, MIB
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 from tests.support.kafka_batches import kafka_batch, read_kafka
 
 CODECS = pytest.mark.parametrize("codec", range(5), ids=compression.NAMES)

@@ -21,7 +21,7 @@ from quorumlog.proto.peer_pb2 import AppendEntries, AppendReply, PeerMessage, Se
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 from quorumlog.storage.log import LogOptions
 from tests.explore.simulation.network import Conditions, message_in
 from tests.explore.simulation.script import Cluster, Node

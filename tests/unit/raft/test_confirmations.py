@@ -22,8 +22,8 @@ from quorumlog.raft.hard_state import HardState
 from quorumlog.raft.maintenance import confirmation_file as recorder
 from quorumlog.raft.maintenance.confirmations import Confirmations, Record, encode
 from quorumlog.raft.replica import Replica
+from quorumlog.storage.disk.stamp import Stamp
 from quorumlog.storage.log import LogOptions
-from quorumlog.storage.stamp import Stamp
 from tests.explore.simulation.node import GROUP
 from tests.explore.simulation.script import Cluster, Node
 from tests.support.simulated_disk import SimulatedDisk

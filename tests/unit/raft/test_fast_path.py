@@ -13,7 +13,7 @@ from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.durability import Durability
 from quorumlog.raft.leader import LAZY_PUSH_S
 from quorumlog.raft.proposals import CALM_COUNT
-from quorumlog.storage.frame import BadFrame
+from quorumlog.storage.format.frame import BadFrame
 from tests.explore.simulation.history import Violation
 from tests.explore.simulation.paths import CountedReplica
 from tests.explore.simulation.script import Cluster

@@ -10,7 +10,7 @@ import pytest
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.raft.base.errors import CorruptHardState
 from quorumlog.raft.hard_state import HardState
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.disk.files import OsFiles
 
 DIRECTORY = bytes(range(16))
 

@@ -6,7 +6,7 @@ import pytest
 
 from quorumlog.raft import log as recent_frames
 from quorumlog.storage.format import INDEX_HEADER_BYTES, INDEX_SLOT
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from tests.unit.raft.test_repair import (
     assert_equal_files,
     follower,

@@ -9,9 +9,9 @@ from quorumlog.proto.peer_pb2 import SEGMENT_STATE, SEGMENT_VIEW, FetchSegment
 from quorumlog.raft.maintenance import script_runner, segment_server
 from quorumlog.raft.maintenance.backfill import RETRY_S
 from quorumlog.raft.proposals import Outcome
-from quorumlog.storage.backfill import Backfill
-from quorumlog.storage.check import FileCheck
-from quorumlog.storage.copy import Copy
+from quorumlog.storage.repair.backfill import Backfill
+from quorumlog.storage.repair.check import FileCheck
+from quorumlog.storage.repair.copy import Copy
 from tests.explore.simulation.script import Cluster, Node
 from tests.unit.raft.test_membership import join
 from tests.unit.raft.test_snapshots import up, write

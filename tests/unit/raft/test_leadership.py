@@ -20,7 +20,7 @@ from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.read_index import ReadOutcome
 from quorumlog.raft.replica import Replica
 from quorumlog.raft.transfer import TransferOutcome
-from quorumlog.storage.frame import BadFrame
+from quorumlog.storage.format.frame import BadFrame
 from tests.explore.simulation.script import Cluster, Node
 
 

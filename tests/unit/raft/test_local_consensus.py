@@ -11,7 +11,7 @@ from quorumlog.node.machine.machine import LogMachine
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
 from quorumlog.raft.hard_state import HardState
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.disk.files import OsFiles
 from quorumlog.storage.log import Log, LogIdentity
 from tests.support.local_consensus import LocalConsensus
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from quorumlog.raft.log import Accepted, RaftLog, Rejected
 from quorumlog.storage import format as layout
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 
 
 class TermsOnly(RaftLog):

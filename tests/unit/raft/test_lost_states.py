@@ -14,8 +14,8 @@ from quorumlog.raft.maintenance.segment_server import ServedFile
 from quorumlog.raft.replica import Replica
 from quorumlog.storage.errors import SnapshotLost
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import LogOptions
-from quorumlog.storage.quarantine import SealedFile
 from tests.explore.simulation.node import GROUP
 from tests.explore.simulation.script import Cluster, Node
 from tests.support.simulated_disk import PowerCut

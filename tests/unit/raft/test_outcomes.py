@@ -19,7 +19,7 @@ from quorumlog.raft.consensus import Consensus
 from quorumlog.raft.hard_state import HardState
 from quorumlog.raft.proposals import Outcome
 from quorumlog.raft.read_index import Read
-from quorumlog.storage.files import OsFiles
+from quorumlog.storage.disk.files import OsFiles
 from quorumlog.storage.log import Log, LogIdentity
 
 IDENTITY = LogIdentity(b"sixteen bytes id")

@@ -8,8 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorumlog.raft.progress import WINDOW_BYTES_MAX, Progress, SnapshotProgress, State
-from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.snapshot import SnapshotFile
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.snapshot import SnapshotFile
 
 
 def test_it_begins_with_one_probe_at_the_end_of_the_log() -> None:

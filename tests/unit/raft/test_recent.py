@@ -11,7 +11,7 @@ from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.config import RECENT_BYTES
 from quorumlog.raft.log import REST_BYTES, RecentFrames, cost_of
 from quorumlog.storage.format import KIND_COMMANDS
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 from tests.explore.simulation.script import Cluster, Node
 
 _FILL = """
@@ -19,7 +19,7 @@ import gc, os, sys
 from quorumlog.raft.config import RECENT_BYTES
 from quorumlog.raft.log import RecentFrames
 from quorumlog.storage.format import KIND_COMMANDS
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 
 def resident():
     with open("/proc/self/statm") as file:

@@ -19,10 +19,10 @@ from quorumlog.raft.maintenance.repairer import RETRY_S
 from quorumlog.raft.maintenance.script_runner import REPLY_S
 from quorumlog.raft.maintenance.segment_server import CHUNK_BYTES
 from quorumlog.raft.replica import Replica
-from quorumlog.storage.copy import Copy
 from quorumlog.storage.errors import Corrupt
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import LogOptions
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.repair.copy import Copy
 from tests.explore.simulation.history import Violation
 from tests.explore.simulation.node import GROUP
 from tests.explore.simulation.script import Cluster, Node
@@ -73,7 +73,7 @@ def spoil(node: Node, file: SealedFile, *, position: int | None = None) -> None:
 
 def notice(node: Node) -> None:
     """Let the node meet its damage, as its scrub would."""
-    from quorumlog.storage.scrub import Scrub
+    from quorumlog.raft.maintenance.scrub import Scrub
 
     walk = Scrub(up(node).log)
     while not walk.is_done:

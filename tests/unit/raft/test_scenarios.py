@@ -16,7 +16,7 @@ from quorumlog.raft.base.status import Role
 from quorumlog.raft.progress import BATCH_BYTES_MAX, State
 from quorumlog.raft.replica import Replica
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
 from quorumlog.storage.log import LogOptions
 from tests.explore.simulation.script import Cluster, Faults, Node
 

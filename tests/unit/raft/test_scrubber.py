@@ -4,9 +4,9 @@ import pytest
 
 from quorumlog.raft.base.errors import EXIT_DAMAGED
 from quorumlog.raft.maintenance import scrubber
+from quorumlog.raft.maintenance.scrub import Scrub
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.quarantine import SealedFile
-from quorumlog.storage.scrub import Scrub
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from tests.explore.simulation.node import GROUP
 from tests.unit.raft.test_repair import grown, spoil, up
 

@@ -7,7 +7,7 @@ import pytest
 from quorumlog.raft.base.errors import NoSpace, OutcomeUnknown, StaleDirectory
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.hard_state import HardState
-from quorumlog.storage.procedure import Procedure
+from quorumlog.storage.disk.procedure import Procedure
 from tests.explore.simulation.node import GROUP
 from tests.explore.simulation.script import Cluster
 from tests.support.seeds import seed_for

@@ -16,7 +16,7 @@ from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.loop_guard import blocking_allowed
 from quorumlog.raft.progress import State
 from quorumlog.raft.replica import Replica
-from quorumlog.storage.frame import BadFrame
+from quorumlog.storage.format.frame import BadFrame
 from tests.explore.simulation.drops import start_at
 from tests.explore.simulation.network import Lost
 from tests.explore.simulation.script import Cluster, Node

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path
 
-from quorumlog.storage.files import FileSystem
+from quorumlog.storage.disk.files import FileSystem
 from quorumlog.storage.format import FRAME_HEADER_BYTES, KIND_COMMANDS, STARTS_SEGMENT
-from quorumlog.storage.frame import Frame, check_link, decode_frames
+from quorumlog.storage.format.frame import Frame, check_link, decode_frames
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex, BatchRow
+from quorumlog.storage.format.segment_header import SegmentHeader
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
-from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
-from quorumlog.storage.segment_header import SegmentHeader
 
 GROUP = Path("/node/group-0")
 IDENTITY = LogIdentity(b"sixteen bytes id", 0)

@@ -21,7 +21,6 @@ from quorumlog.proto.checksum import crc32c
 from quorumlog.storage.archive import filtering, rewrite_check, writer
 from quorumlog.storage.archive import source as archive_source
 from quorumlog.storage.archive.archive import Archive, archive_file
-from quorumlog.storage.archive.archived_topic import ArchivedTopic
 from quorumlog.storage.archive.newest import NewestRecords
 from quorumlog.storage.archive.request import (
     RewriteFailed,
@@ -34,12 +33,13 @@ from quorumlog.storage.archive.rewrite import TopicRewriter, rewrite_all
 from quorumlog.storage.archive.rewrite_check import RewriteMismatch
 from quorumlog.storage.archive.source import OpenFiles, TopicSource
 from quorumlog.storage.archive.writer import ArchiveWriter, name_files
+from quorumlog.storage.catalogue.archived_topic import ArchivedTopic
+from quorumlog.storage.disk.files import DirectoryEntry
 from quorumlog.storage.errors import Corrupt, NotReplicated
-from quorumlog.storage.files import DirectoryEntry
-from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex, BatchRow
+from quorumlog.storage.lifecycle.quarantine import Quarantine
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from quorumlog.storage.offset_index_set import OffsetIndexSet
-from quorumlog.storage.quarantine import Quarantine
-from quorumlog.storage.segment_directory import SegmentDirectory
 from tests.support.simulated_disk import SimulatedDisk
 
 TOPIC: Final = 3

@@ -14,14 +14,14 @@ from quorumlog.proto.checksum import crc32c
 from quorumlog.storage.archive.request import RewriteFailed
 from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
-from quorumlog.storage.bucket import Bucket, ObjectVersion
+from quorumlog.storage.archive.upload import Uploader
+from quorumlog.storage.disk.files import OsFiles
 from quorumlog.storage.errors import Corrupt, StoreUnavailable
-from quorumlog.storage.files import OsFiles
 from quorumlog.storage.format import ARCHIVE_HEADER_BYTES
-from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.format.remote_file import ObjectName, RemoteFile
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.tiering.bucket import Bucket, ObjectVersion
 from quorumlog.storage.tiering.download import download
-from quorumlog.storage.tiering.remote_file import ObjectName, RemoteFile
-from quorumlog.storage.tiering.upload import Uploader
 from tests.support.object_store import Seaweed
 from tests.unit.storage.test_archive import TOPIC, Shelf
 
@@ -123,7 +123,7 @@ def test_rejected_credentials_are_reloaded_unless_they_are_recent(store, bucket,
     store.responses += [error(403, "AccessDenied"), (200, b"content")]
     bucket.prepare()
     with monkeypatch.context() as patch:
-        patch.setattr("quorumlog.storage.bucket._RELOAD_S", reload_s)
+        patch.setattr("quorumlog.storage.tiering.bucket._RELOAD_S", reload_s)
         patch.setenv("AWS_ACCESS_KEY_ID", "renewed")
         with pytest.raises(StoreUnavailable):
             bucket.read("name")

@@ -11,11 +11,11 @@ from quorumlog.proto.batch import encode_values
 from quorumlog.storage.archive.archive import no_archive
 from quorumlog.storage.catalogue import segments
 from quorumlog.storage.catalogue.extents import Extents
+from quorumlog.storage.disk.loader import CacheMiss
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.loader import CacheMiss
-from quorumlog.storage.offset_index import ANY_TIMESTAMP, ActiveOffsetIndex, BatchRow, Span
+from quorumlog.storage.format.offset_index import ANY_TIMESTAMP, ActiveOffsetIndex, BatchRow, Span
+from quorumlog.storage.mapped_index import SealedOffsetIndex
 from quorumlog.storage.offset_index_set import OffsetIndexSet
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
 
 class History:

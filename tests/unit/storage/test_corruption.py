@@ -11,12 +11,12 @@ import pytest
 
 from quorumlog.storage.errors import CannotOpen, Corrupt, OutOfLog, SyncFailed
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, STARTS_SEGMENT
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
+from quorumlog.storage.format.manifest import Manifest
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.lifecycle.quarantine import MAX_CORRUPTIONS
+from quorumlog.storage.lifecycle.recovery import LastSegment, Recovery
 from quorumlog.storage.log import Log, LogOptions
-from quorumlog.storage.manifest import Manifest
-from quorumlog.storage.quarantine import MAX_CORRUPTIONS
-from quorumlog.storage.recovery import LastSegment, Recovery
-from quorumlog.storage.segment_header import SegmentHeader
 from tests.support.simulated_disk import SimulatedDisk
 from tests.unit.storage.model import (
     GROUP,

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from quorumlog.storage.disk.files import OsFiles, replace_file, write_all
 from quorumlog.storage.errors import Locked, SyncFailed
-from quorumlog.storage.files import OsFiles, replace_file, write_all
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
 from tests.unit.storage.model import fill
 

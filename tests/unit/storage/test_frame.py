@@ -15,7 +15,7 @@ from quorumlog.storage.format import (
     KIND_NO_OP,
     MAX_PAYLOAD_BYTES,
 )
-from quorumlog.storage.frame import (
+from quorumlog.storage.format.frame import (
     BadFrame,
     Frame,
     count_frames,

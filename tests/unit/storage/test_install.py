@@ -11,11 +11,11 @@ import pytest
 from quorumlog.proto.checksum import crc32c, masked
 from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed, UnknownVersion
 from quorumlog.storage.format import MANIFEST, SUM
-from quorumlog.storage.installation import Installation, temporary_name
+from quorumlog.storage.format.manifest import Manifest
+from quorumlog.storage.format.snapshot import decode_snapshot, encode_snapshot
+from quorumlog.storage.lifecycle.installation import Installation, temporary_name
 from quorumlog.storage.log import Log
-from quorumlog.storage.manifest import Manifest
 from quorumlog.storage.segment import file_name
-from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
 from tests.unit.storage.model import (
     GROUP,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from quorumlog.storage.offset_index import ActiveOffsetIndex
-from quorumlog.storage.sealed_segments import SegmentSizes
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex
+from quorumlog.storage.lifecycle.sealed_segments import SegmentSizes
 from tests.support.simulated_disk import SimulatedDisk
 from tests.unit.storage.model import TOPIC, Model
 

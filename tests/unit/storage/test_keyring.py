@@ -10,11 +10,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorumlog.proto.batch import encode_values
-from quorumlog.storage import keyring
-from quorumlog.storage.archive.batch_file import check_body
+from quorumlog.storage.catalogue.batch_file import check_body
 from quorumlog.storage.errors import KeyMissing, NotAuthentic
-from quorumlog.storage.keyring import NO_KEYS, BadKeys, Keyring
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format import keyring
+from quorumlog.storage.format.keyring import NO_KEYS, BadKeys, Keyring
+from quorumlog.storage.format.offset_index import BatchRow
 
 KEY = bytes(range(32))
 KEY_ID = 0xA7BDEF39  # stored batches have it: the fingerprint must never change

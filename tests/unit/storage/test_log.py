@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from quorumlog.storage.errors import Corrupt, Locked, OutOfLog, UnknownVersion, WrongIdentity
 from quorumlog.storage.format import KIND_MEMBERSHIP, KIND_NO_OP, STARTS_SEGMENT, first_chain
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
+from quorumlog.storage.format.manifest import Manifest
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
-from quorumlog.storage.manifest import Manifest
 from quorumlog.storage.segment import file_name
 from tests.support.simulated_disk import SimulatedDisk
 from tests.unit.storage.model import (
@@ -334,7 +334,7 @@ def test_a_newer_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
             open_log(disk)
         monkeypatch.undo()
     with monkeypatch.context() as context:
-        context.setattr("quorumlog.storage.manifest.MANIFEST_VERSION", 9)
+        context.setattr("quorumlog.storage.format.manifest.MANIFEST_VERSION", 9)
         newer = Manifest.initial(IDENTITY).encode(IDENTITY)
     disk.names[GROUP / "manifest"].write(newer, 0)
     with pytest.raises(UnknownVersion):

@@ -8,8 +8,8 @@ import re
 import pytest
 
 from quorumlog.storage.errors import Corrupt
+from quorumlog.storage.format.watermark import encode_slot
 from quorumlog.storage.log import Log
-from quorumlog.storage.watermark import encode_slot
 from tests.support.simulated_disk import SimulatedDisk
 from tests.unit.storage.model import GROUP, Model, fill, open_log
 from tests.unit.storage.test_crashes import SCRIPTS, Script, run

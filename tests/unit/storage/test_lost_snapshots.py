@@ -7,11 +7,11 @@ import random
 
 import pytest
 
+from quorumlog.storage.disk.procedure import Procedure
 from quorumlog.storage.errors import SnapshotLost
+from quorumlog.storage.format.snapshot import encode_snapshot
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import Log
-from quorumlog.storage.procedure import Procedure
-from quorumlog.storage.quarantine import SealedFile
-from quorumlog.storage.snapshot import encode_snapshot
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
 from tests.unit.storage.model import Model, contents, open_log, same, snapshot_of
 

@@ -10,14 +10,14 @@ import pytest
 
 from quorumlog.raft.cluster_clock import ClusterClock
 from quorumlog.raft.maintenance.retention import Retention
-from quorumlog.storage.archive.archived_topic import ArchivedTopic
-from quorumlog.storage.derived_files import DerivedFiles
+from quorumlog.raft.maintenance.scrub import Scrub
+from quorumlog.storage.catalogue.archived_topic import ArchivedTopic
 from quorumlog.storage.errors import NotReplicated
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex
+from quorumlog.storage.lifecycle.derived_files import DerivedFiles
+from quorumlog.storage.lifecycle.quarantine import SealedFile
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from quorumlog.storage.log import Log
-from quorumlog.storage.offset_index import ActiveOffsetIndex
-from quorumlog.storage.quarantine import SealedFile
-from quorumlog.storage.scrub import Scrub
-from quorumlog.storage.segment_directory import SegmentDirectory
 from tests.support.simulated_disk import SimulatedDisk
 from tests.unit.storage.model import GROUP, TOPIC, Model
 

@@ -21,13 +21,13 @@ from quorumlog.proto.batch import (
     encode_batch,
 )
 from quorumlog.proto.checksum import key_id_of
-from quorumlog.storage.archive.batch_file import Batch
 from quorumlog.storage.archive.merging import MERGED_BYTES, Merger, split
 from quorumlog.storage.archive.request import RewriteResult
 from quorumlog.storage.archive.rewrite_check import RewriteMismatch
 from quorumlog.storage.archive.source import OpenFiles, TopicSource
-from quorumlog.storage.keyring import Keyring
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.catalogue.batch_file import Batch
+from quorumlog.storage.format.keyring import Keyring
+from quorumlog.storage.format.offset_index import BatchRow
 from tests.unit.storage.test_archive import TOPIC, Shelf
 
 KEY = bytes(range(32))

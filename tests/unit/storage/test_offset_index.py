@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from quorumlog.proto.batch import encode_values
 from quorumlog.storage.archive.archive import no_archive
 from quorumlog.storage.errors import Corrupt, UnknownVersion
-from quorumlog.storage.offset_index import ActiveOffsetIndex, BatchRow
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex, BatchRow
+from quorumlog.storage.mapped_index import SealedOffsetIndex
 from quorumlog.storage.offset_index_set import OPEN_OFFSET_INDEXES, OffsetIndexSet
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
 
 
 def row(base_offset: int, span: int = 1, *, time: int = 0, size: int = 100, index: int = 1) -> BatchRow:
@@ -119,7 +119,7 @@ def test_every_flipped_bit_of_a_file_is_noticed() -> None:
 
 def test_a_newer_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as context:
-        context.setattr("quorumlog.storage.offset_index.VERSION", 2)
+        context.setattr("quorumlog.storage.format.offset_index.VERSION", 2)
         data = offset_index_with([1]).to_bytes(2)
     with pytest.raises(UnknownVersion, match="expected 1, got 2"):
         SealedOffsetIndex(memoryview(data), "view")

@@ -11,8 +11,8 @@ import pytest
 from quorumlog.proto.batch import encode_values
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.format import OFFSET_INDEX_ROW, OFFSET_INDEX_WITH_HOLES
-from quorumlog.storage.offset_index import BatchRow, PartitionIndex, encode_offset_index
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
+from quorumlog.storage.format.offset_index import BatchRow, PartitionIndex, encode_offset_index
+from quorumlog.storage.mapped_index import SealedOffsetIndex
 
 ROWS = 7
 
@@ -29,8 +29,8 @@ def questions_to(offset_index: SealedOffsetIndex) -> list[Callable[[], object]]:
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("flags", [0, OFFSET_INDEX_WITH_HOLES], ids=["segment", "archive"])
 def test_each_answer_is_right_or_reported_as_corruption(flags: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorumlog.storage.sealed_offset_index._BLOCK_ROWS", 2)
-    monkeypatch.setattr("quorumlog.storage.sealed_offset_index._BLOCK_BYTES", 2 * OFFSET_INDEX_ROW.size)
+    monkeypatch.setattr("quorumlog.storage.mapped_index._BLOCK_ROWS", 2)
+    monkeypatch.setattr("quorumlog.storage.mapped_index._BLOCK_BYTES", 2 * OFFSET_INDEX_ROW.size)
     header, _ = encode_values([b"value"], 1)
     rows = b"".join(
         OFFSET_INDEX_ROW.pack(*BatchRow.of(header, 1 + n, n, 100 + n, 10 * n)) for n in range(ROWS)

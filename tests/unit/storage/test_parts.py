@@ -10,14 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorumlog.storage.disk.files import OsFiles, read_file, replace_file, write_all
 from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed, UnknownVersion
-from quorumlog.storage.files import OsFiles, read_file, replace_file, write_all
+from quorumlog.storage.format.manifest import Manifest
+from quorumlog.storage.format.snapshot import decode_snapshot, encode_snapshot
+from quorumlog.storage.format.watermark import ReadSlots, Watermark
 from quorumlog.storage.index import Index
-from quorumlog.storage.manifest import Manifest
-from quorumlog.storage.scan import WINDOW_BYTES, count_nonzero_tail
-from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
+from quorumlog.storage.lifecycle.scan import WINDOW_BYTES, count_nonzero_tail
 from quorumlog.storage.store import Store
-from quorumlog.storage.watermark import ReadSlots, Watermark
 from tests.support.simulated_disk import SimulatedDisk
 from tests.unit.storage.model import IDENTITY
 
@@ -184,7 +184,7 @@ def test_a_snapshot_of_another_segment_or_version_is_refused(monkeypatch: pytest
     with pytest.raises(Corrupt, match="snapshot index"):
         decode_snapshot(encode_snapshot(5, b""), 6, "s")
     with monkeypatch.context() as context:
-        context.setattr("quorumlog.storage.snapshot.VERSION", 2)
+        context.setattr("quorumlog.storage.format.snapshot.VERSION", 2)
         newer = encode_snapshot(5, b"")
     with pytest.raises(UnknownVersion, match="expected 1, got 2"):
         decode_snapshot(newer, 5, "s")

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.storage.files import OsFile, OsFiles
-from quorumlog.storage.platform import Linux, PlainPosix, Platform, has_linux_calls
+from quorumlog.storage.disk.files import OsFile, OsFiles
+from quorumlog.storage.disk.platform import Linux, PlainPosix, Platform, has_linux_calls
 from tests.unit.storage.model import Model
 
 PLAIN = Path(__file__).parents[2] / "support" / "plain_posix"
@@ -156,7 +156,7 @@ def test_a_log_does_all_that_it_does_on_a_simulated_disk(
 _PROGRAM = """
 import sys
 import quorumlog, quorumlog.testing.plugin
-from quorumlog.storage.platform import PLATFORM, PlainPosix
+from quorumlog.storage.disk.platform import PLATFORM, PlainPosix
 assert isinstance(PLATFORM, PlainPosix), PLATFORM
 for _ in range(2):
     with quorumlog.open(sys.argv[1], settings={"log.segment_entries": 4}) as log:

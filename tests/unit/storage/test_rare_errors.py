@@ -9,11 +9,13 @@ from types import SimpleNamespace
 import pytest
 
 from quorumlog.proto.batch import Record
-from quorumlog.storage import copy, descriptor_reserve, stamp
-from quorumlog.storage.archive.batch_file import check_body, read_origin, runs
-from quorumlog.storage.check import LogCheck, Neighbours, Source
+from quorumlog.storage.catalogue.batch_file import check_body, read_origin, runs
+from quorumlog.storage.disk import descriptor_reserve, stamp
+from quorumlog.storage.disk.files import OsFiles, read_exactly
+from quorumlog.storage.disk.loader import CacheMiss, Loader
+from quorumlog.storage.disk.memory_file import MemoryFile
+from quorumlog.storage.disk.procedure import Procedure
 from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed, Unreadable
-from quorumlog.storage.files import OsFiles, read_exactly
 from quorumlog.storage.format import (
     ARCHIVE_FOOTER_BYTES,
     ARCHIVE_HEADER_BYTES,
@@ -23,12 +25,11 @@ from quorumlog.storage.format import (
     STUB_MAGIC,
     SYNCED_SLOT_POSITIONS,
 )
-from quorumlog.storage.loader import CacheMiss, Loader
+from quorumlog.storage.lifecycle.quarantine import Quarantine, SealedFile
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from quorumlog.storage.log import Log
-from quorumlog.storage.memory_file import MemoryFile
-from quorumlog.storage.procedure import Procedure
-from quorumlog.storage.quarantine import Quarantine, SealedFile
-from quorumlog.storage.segment_directory import SegmentDirectory
+from quorumlog.storage.repair import copy
+from quorumlog.storage.repair.check import LogCheck, Neighbours, Source
 from tests.support.simulated_disk import SimulatedDisk
 from tests.unit.storage.model import GROUP, IDENTITY, OPTIONS, Model, open_log, row_of
 from tests.unit.storage.test_archive import TOPIC, Shelf

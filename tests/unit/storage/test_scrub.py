@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.storage.check import FRAME_COST, PIECE_BYTES, PIECE_COST, FileCheck, Neighbours
-from quorumlog.storage.copy import Copy
+from quorumlog.raft.maintenance.scrub import Scrub
+from quorumlog.storage.disk.procedure import Procedure
 from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SyncFailed
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES
-from quorumlog.storage.frame import Frame
+from quorumlog.storage.format.frame import Frame
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import Log, LogOptions
-from quorumlog.storage.procedure import Procedure
-from quorumlog.storage.quarantine import SealedFile
-from quorumlog.storage.scrub import Scrub
-from quorumlog.storage.segment_header import SegmentHeader
+from quorumlog.storage.repair.check import FRAME_COST, PIECE_BYTES, PIECE_COST, FileCheck, Neighbours
+from quorumlog.storage.repair.copy import Copy
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
 from tests.unit.storage.model import GROUP, IDENTITY, Model, contents, fill, open_log, same
 from tests.unit.storage.test_corruption import path, three_segments

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from quorumlog.storage.format.manifest import LogIdentity
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.lifecycle.spare import LOG_NAME, Spare
 from quorumlog.storage.log import LogOptions
-from quorumlog.storage.manifest import LogIdentity
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.spare import LOG_NAME, Spare
 from tests.support.simulated_disk import SimulatedDisk
 
 IDENTITY = LogIdentity(b"c" * 16, 0)

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from quorumlog.storage.disk.files import OsFile
 from quorumlog.storage.errors import OutOfLog, SyncFailed
-from quorumlog.storage.files import OsFile
 from quorumlog.storage.log import Log, LogOptions
 from tests.unit.storage.model import IDENTITY, fill, next_frame, offset_index_of, payload_of, snapshot_of
 

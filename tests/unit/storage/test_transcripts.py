@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from quorumlog.storage.disk.procedure import Procedure
 from quorumlog.storage.errors import Corrupt, StorageError
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import Log, LogOptions
-from quorumlog.storage.procedure import Procedure
-from quorumlog.storage.quarantine import SealedFile
 from tests.support.simulated_disk import PowerCut, SimulatedDisk, Step
 from tests.support.transcript import check_transcript, described, short
 from tests.unit.storage.model import GROUP, Model, contents, header_of, open_log, snapshot_of

@@ -28,7 +28,7 @@ from quorumlog.proto.delays import PARTITIONS, lane_of, stay_ms, topic_of
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.errors import Corrupt, NotReplicated
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 
 logger = logging.getLogger(__name__)
 pb = service_pb2

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 
 # Raft index and time of each rewind; both ascend. A rewind is the first entry of its segment.
 Rewinds: TypeAlias = Sequence[tuple[int, int]]

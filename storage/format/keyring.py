@@ -23,7 +23,7 @@ from quorumlog.proto.extras import require
 from quorumlog.proto.protocol import KEY_BYTES
 from quorumlog.storage.errors import KeyMissing, NotAuthentic
 from quorumlog.storage.format import ROW_ENCRYPTED
-from quorumlog.storage.offset_index import BatchRow
+from quorumlog.storage.format.offset_index import BatchRow
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM

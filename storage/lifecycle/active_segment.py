@@ -7,15 +7,15 @@ from functools import partial
 from pathlib import Path
 
 from quorumlog.proto.checksum import Buffer
+from quorumlog.storage.disk.procedure import DiskSteps
 from quorumlog.storage.errors import SyncFailed
 from quorumlog.storage.format import FRAME_HEADER_BYTES, STARTS_SEGMENT
-from quorumlog.storage.frame import BadFrame, Frame, check_link
+from quorumlog.storage.format.frame import BadFrame, Frame, check_link
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.watermark import Watermark
 from quorumlog.storage.index import Index
-from quorumlog.storage.procedure import DiskSteps
 from quorumlog.storage.segment import Segment
-from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.store import Store
-from quorumlog.storage.watermark import Watermark
 
 
 class ActiveSegment(Segment):

@@ -15,9 +15,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from quorumlog.storage.files import NO_DESCRIPTOR_ERRORS, DirectoryEntry, File, OsFile, OsFiles
+from quorumlog.storage.disk.files import NO_DESCRIPTOR_ERRORS, DirectoryEntry, File, OsFile, OsFiles
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.storage.descriptor_reserve")  # stable in log output
 
 # Covers the next segment, a seal, a vote and a few reads at once, and the caches at their smallest.
 SPARES: Final = 24

@@ -11,19 +11,19 @@ from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 
-from quorumlog.storage.active_segment import ActiveSegment
+from quorumlog.storage.disk.files import NO_SPACE_ERRORS, FileSystem, Lock, read_file, replace_file
 from quorumlog.storage.errors import Corrupt, Locked, NoSpace, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS, FileSystem, Lock, read_file, replace_file
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
-from quorumlog.storage.installation import finish_install
-from quorumlog.storage.log_options import LogOptions
-from quorumlog.storage.manifest import NAME as MANIFEST_NAME
-from quorumlog.storage.manifest import LogIdentity, Manifest
-from quorumlog.storage.recovery import LastSegment, Recovery, announce_last
+from quorumlog.storage.format.manifest import NAME as MANIFEST_NAME
+from quorumlog.storage.format.manifest import LogIdentity, Manifest
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.lifecycle.active_segment import ActiveSegment
+from quorumlog.storage.lifecycle.installation import finish_install
+from quorumlog.storage.lifecycle.log_options import LogOptions
+from quorumlog.storage.lifecycle.recovery import LastSegment, Recovery, announce_last
+from quorumlog.storage.lifecycle.segment_directory import Listing, SegmentDirectory
+from quorumlog.storage.lifecycle.spare import LOG_NAME, write_first_page
 from quorumlog.storage.segment import file_name
-from quorumlog.storage.segment_directory import Listing, SegmentDirectory
-from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.spare import LOG_NAME, write_first_page
 
 LOCK_NAME = "lock"
 

@@ -14,7 +14,8 @@ import struct
 from threading import Lock
 
 from quorumlog.proto.checksum import crc32c, crc32c_of_bytes, masked
-from quorumlog.storage.files import File, write_all
+from quorumlog.storage.disk.files import File, write_all
+from quorumlog.storage.disk.stamp import NO_STAMP, STAMP_BYTES, Stamp
 from quorumlog.storage.format import (
     CLOSED,
     FOLLOWED,
@@ -24,7 +25,6 @@ from quorumlog.storage.format import (
     SYNCED_SLOT,
     SYNCED_SLOT_POSITIONS,
 )
-from quorumlog.storage.stamp import NO_STAMP, STAMP_BYTES, Stamp
 
 _BASE = struct.Struct("<Q")
 

@@ -7,8 +7,8 @@ from itertools import chain, groupby, repeat
 from operator import itemgetter
 from typing import TypeAlias, overload
 
-from quorumlog.storage.archive.batch_file import BatchFile
-from quorumlog.storage.offset_index import BatchRow, PackedRows
+from quorumlog.storage.catalogue.batch_file import BatchFile
+from quorumlog.storage.format.offset_index import BatchRow, PackedRows
 
 Holder: TypeAlias = int | BatchFile  # a segment, by its base, or an archive file
 Located: TypeAlias = tuple[Holder, BatchRow]

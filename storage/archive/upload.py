@@ -8,15 +8,14 @@ from dataclasses import replace
 
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import crc32c
-from quorumlog.storage.archive.batch_file import BatchFile
 from quorumlog.storage.archive.request import RewriteRequest, RewriteResult
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.catalogue.archived import summary_of
+from quorumlog.storage.catalogue.batch_file import BatchFile
+from quorumlog.storage.disk.files import write_all
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.files import write_all
-from quorumlog.storage.format import ARCHIVE_FOOTER_BYTES, new_archive_sum
-from quorumlog.storage.tiering import remote_file
-from quorumlog.storage.tiering.remote_file import ObjectName
+from quorumlog.storage.format import ARCHIVE_FOOTER_BYTES, new_archive_sum, remote_file
+from quorumlog.storage.format.remote_file import ObjectName
 from quorumlog.storage.tiering.stub import encode_stub
 
 

@@ -7,20 +7,20 @@ from collections.abc import Callable, Mapping
 from threading import Lock
 
 from quorumlog.proto.invariants import checked
-from quorumlog.storage.active_segment import ActiveSegment
+from quorumlog.storage.disk.files import File, write_all
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.files import File, write_all
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
+from quorumlog.storage.format.manifest import LogIdentity
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.watermark import Watermark
 from quorumlog.storage.index import Index
-from quorumlog.storage.log_options import LogOptions
-from quorumlog.storage.manifest import LogIdentity
-from quorumlog.storage.quarantine import Quarantine
-from quorumlog.storage.scan import scan
+from quorumlog.storage.lifecycle.active_segment import ActiveSegment
+from quorumlog.storage.lifecycle.log_options import LogOptions
+from quorumlog.storage.lifecycle.quarantine import Quarantine
+from quorumlog.storage.lifecycle.scan import scan
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from quorumlog.storage.segment import Segment, file_name
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.store import Store
-from quorumlog.storage.watermark import Watermark
 
 
 class SealedSegments:

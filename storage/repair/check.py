@@ -17,8 +17,9 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from quorumlog.proto.checksum import crc32c
+from quorumlog.storage.disk.files import File
+from quorumlog.storage.disk.stamp import STAMP_BYTES
 from quorumlog.storage.errors import CannotOpen, Corrupt
-from quorumlog.storage.files import File
 from quorumlog.storage.format import (
     FRAME_HEADER_BYTES,
     INDEX_HEADER_BYTES,
@@ -34,13 +35,12 @@ from quorumlog.storage.format import (
     SYNCED_SLOT,
     SYNCED_SLOT_POSITIONS,
 )
-from quorumlog.storage.frame import BadFrame, FrameHeader, check_link, parse_header
+from quorumlog.storage.format.frame import BadFrame, FrameHeader, check_link, parse_header
+from quorumlog.storage.format.manifest import LogIdentity
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.snapshot import SnapshotHeader
 from quorumlog.storage.index import Index
-from quorumlog.storage.manifest import LogIdentity
-from quorumlog.storage.sealed_offset_index import OffsetIndexHeader
-from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.snapshot import SnapshotHeader
-from quorumlog.storage.stamp import STAMP_BYTES
+from quorumlog.storage.mapped_index import OffsetIndexHeader
 
 PIECE_BYTES = 256 * 1024  # read at once
 # The fixed cost of a frame, in bytes: 10 us of Python take as long as reading this much.

@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from threading import Lock
 
+from quorumlog.storage.disk.files import NO_SPACE_ERRORS, opening_to_read
 from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS, opening_to_read
-from quorumlog.storage.offset_index import ActiveOffsetIndex
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.snapshot import SnapshotFile, decode_snapshot, encode_snapshot
+from quorumlog.storage.format.offset_index import ActiveOffsetIndex
+from quorumlog.storage.format.snapshot import SnapshotFile, decode_snapshot, encode_snapshot
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.mapped_index import SealedOffsetIndex
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from quorumlog.storage.check import FRAME_COST, FileCheck, LogCheck, Steps
 from quorumlog.storage.errors import Corrupt, OutOfLog, Unreadable
+from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log_reader import LogReader
-from quorumlog.storage.quarantine import SealedFile
+from quorumlog.storage.repair.check import FRAME_COST, FileCheck, LogCheck, Steps
 
 
 class ScrubPosition(NamedTuple):

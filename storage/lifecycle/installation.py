@@ -12,15 +12,15 @@ power loss never leaves a mix of the old and the new log:
 
 from __future__ import annotations
 
+from quorumlog.storage.disk.files import NO_SPACE_ERRORS, File, replace_file, write_all
 from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS, File, replace_file, write_all
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES
-from quorumlog.storage.manifest import NAME as MANIFEST_NAME
-from quorumlog.storage.manifest import LogIdentity, Manifest
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.segment_header import SegmentHeader
-from quorumlog.storage.snapshot import decode_snapshot, encode_snapshot
-from quorumlog.storage.spare import Spare, SpareFiles
+from quorumlog.storage.format.manifest import NAME as MANIFEST_NAME
+from quorumlog.storage.format.manifest import LogIdentity, Manifest
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.snapshot import decode_snapshot, encode_snapshot
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.lifecycle.spare import Spare, SpareFiles
 
 PREFIX = "install"  # of the temporary names
 SUFFIXES = ("state", "log", "index")

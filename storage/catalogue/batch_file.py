@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final, TypeAlias, TypeVar, cast
 
 from quorumlog.proto.checksum import crc32c, masked
+from quorumlog.storage.disk.files import File, FileSystem, read_exactly
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.files import File, FileSystem, read_exactly
 from quorumlog.storage.format import (
     ARCHIVE_FOOTER,
     ARCHIVE_FOOTER_BYTES,
@@ -18,8 +18,8 @@ from quorumlog.storage.format import (
     SUM,
     VERSION,
 )
-from quorumlog.storage.offset_index import BatchRow
-from quorumlog.storage.sealed_offset_index import SealedOffsetIndex
+from quorumlog.storage.format.offset_index import BatchRow
+from quorumlog.storage.mapped_index import SealedOffsetIndex
 
 Batch: TypeAlias = tuple[BatchRow, bytes]  # a row and its body
 Report = Callable[[Corrupt], None]

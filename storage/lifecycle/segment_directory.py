@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from quorumlog.storage.files import FileSystem, replace_file
+from quorumlog.storage.disk.files import FileSystem, replace_file
 from quorumlog.storage.segment import file_name
 
 _NAME = re.compile(r"([0-9]{20})\.(log|index|view|state|data)")

@@ -22,9 +22,9 @@ from typing import Protocol
 from weakref import WeakSet
 
 from quorumlog.proto.checksum import Buffer
+from quorumlog.storage.disk.platform import PLATFORM, Platform
+from quorumlog.storage.disk.stamp import NO_STAMP, Stamp, inode_at, stamp_of
 from quorumlog.storage.errors import Corrupt, Locked, SyncFailed, Unreadable
-from quorumlog.storage.platform import PLATFORM, Platform
-from quorumlog.storage.stamp import NO_STAMP, Stamp, inode_at, stamp_of
 
 # The limit for one pwritev on Linux and macOS (UIO_MAXIOV).
 MAX_BUFFERS = 1024

@@ -9,8 +9,9 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from quorumlog.proto.checksum import Buffer, crc32c, masked
+from quorumlog.storage.disk.files import File, read_exactly
+from quorumlog.storage.disk.loader import Loader
 from quorumlog.storage.errors import Corrupt, UnknownVersion
-from quorumlog.storage.files import File, read_exactly
 from quorumlog.storage.format import (
     OFFSET_INDEX_DIRECTORY,
     OFFSET_INDEX_HEADER,
@@ -25,8 +26,7 @@ from quorumlog.storage.format import (
     SUM,
     VERSION,
 )
-from quorumlog.storage.loader import Loader
-from quorumlog.storage.offset_index import ANY_TIMESTAMP, BatchRow, PartitionIndex, PartitionKey, Span
+from quorumlog.storage.format.offset_index import ANY_TIMESTAMP, BatchRow, PartitionIndex, PartitionKey, Span
 
 _BLOCK_ROWS = 128  # of a mapped file, that share a checksum in memory
 _BLOCK_BYTES = _BLOCK_ROWS * OFFSET_INDEX_ROW.size

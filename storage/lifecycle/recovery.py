@@ -12,20 +12,20 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from quorumlog.storage.active_segment import ActiveSegment
+from quorumlog.storage.disk.files import File
 from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
-from quorumlog.storage.files import File
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SYNCED_SLOT_POSITIONS
-from quorumlog.storage.frame import BadFrame, parse_header
+from quorumlog.storage.format.frame import BadFrame, parse_header
+from quorumlog.storage.format.manifest import LogIdentity
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.watermark import ReadSlots, Watermark, decode_stamp
 from quorumlog.storage.index import Index
-from quorumlog.storage.log_options import LogOptions
-from quorumlog.storage.manifest import LogIdentity
-from quorumlog.storage.scan import ScanResult, count_nonzero_tail, scan
+from quorumlog.storage.lifecycle.active_segment import ActiveSegment
+from quorumlog.storage.lifecycle.log_options import LogOptions
+from quorumlog.storage.lifecycle.scan import ScanResult, count_nonzero_tail, scan
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from quorumlog.storage.segment import file_name
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.segment_header import SegmentHeader
 from quorumlog.storage.store import Store
-from quorumlog.storage.watermark import ReadSlots, Watermark, decode_stamp
 
 
 @dataclass(slots=True)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from quorumlog.proto.checksum import crc32c, masked
+from quorumlog.storage.disk.files import File
 from quorumlog.storage.errors import Corrupt, UnknownVersion
-from quorumlog.storage.files import File
 from quorumlog.storage.format import SNAPSHOT_HEADER, SNAPSHOT_HEADER_BYTES, SNAPSHOT_MAGIC, SUM, VERSION
 
 

@@ -9,7 +9,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from quorumlog.storage.check import (
+from quorumlog.storage.format import SEGMENT_HEADER_BYTES
+from quorumlog.storage.format.manifest import LogIdentity, Manifest
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.lifecycle.quarantine import SealedFile
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.repair.check import (
     PIECE_BYTES,
     FileCheck,
     LogCheck,
@@ -18,12 +23,7 @@ from quorumlog.storage.check import (
     check_offset_index,
     check_snapshot,
 )
-from quorumlog.storage.copy import Copy
-from quorumlog.storage.format import SEGMENT_HEADER_BYTES
-from quorumlog.storage.manifest import LogIdentity, Manifest
-from quorumlog.storage.quarantine import SealedFile
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.segment_header import SegmentHeader
+from quorumlog.storage.repair.copy import Copy
 
 
 class _LogCopy(Copy):

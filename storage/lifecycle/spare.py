@@ -5,17 +5,17 @@ from __future__ import annotations
 from dataclasses import dataclass
 from threading import Lock
 
-from quorumlog.storage.active_segment import ActiveSegment
+from quorumlog.storage.disk.files import NO_SPACE_ERRORS, File, write_all
 from quorumlog.storage.errors import NoSpace, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS, File, write_all
 from quorumlog.storage.format import SEGMENT_HEADER_BYTES, STAMP_POSITION
+from quorumlog.storage.format.manifest import LogIdentity
+from quorumlog.storage.format.segment_header import SegmentHeader
+from quorumlog.storage.format.watermark import Watermark, encode_stamp
 from quorumlog.storage.index import Index
-from quorumlog.storage.log_options import LogOptions
-from quorumlog.storage.manifest import LogIdentity
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.segment_header import SegmentHeader
+from quorumlog.storage.lifecycle.active_segment import ActiveSegment
+from quorumlog.storage.lifecycle.log_options import LogOptions
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from quorumlog.storage.store import Store
-from quorumlog.storage.watermark import Watermark, encode_stamp
 
 PREFIX = "next"  # of the names of a spare that waits for a roll
 LOG_NAME = f"{PREFIX}.log.tmp"

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from quorumlog.proto.checksum import crc32c
+from quorumlog.storage.disk.files import File
 from quorumlog.storage.errors import Corrupt
-from quorumlog.storage.files import File
 from quorumlog.storage.format import FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, STARTS_SEGMENT
-from quorumlog.storage.frame import BadFrame, FrameHeader, check_link, parse_header
-from quorumlog.storage.segment_header import SegmentHeader
+from quorumlog.storage.format.frame import BadFrame, FrameHeader, check_link, parse_header
+from quorumlog.storage.format.segment_header import SegmentHeader
 
 # Large enough to amortize system calls, and small enough to be negligible in a node's memory.
 WINDOW_BYTES = 1024 * 1024

@@ -13,7 +13,7 @@ from quorumlog.storage.format import (
     SUM,
     VERSION,
 )
-from quorumlog.storage.manifest import LogIdentity
+from quorumlog.storage.format.manifest import LogIdentity
 
 
 @dataclass(frozen=True, slots=True)

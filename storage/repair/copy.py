@@ -7,11 +7,11 @@ corrupt file or the good one. Opening a log deletes leftover temporary files.
 from __future__ import annotations
 
 from quorumlog.proto.checksum import Buffer
+from quorumlog.storage.disk.files import NO_SPACE_ERRORS, SYNC_BYTES, File, write_all
 from quorumlog.storage.errors import NoSpace, SyncFailed
-from quorumlog.storage.files import NO_SPACE_ERRORS, SYNC_BYTES, File, write_all
-from quorumlog.storage.quarantine import SealedFile
-from quorumlog.storage.segment_directory import SegmentDirectory
-from quorumlog.storage.watermark import write_stamp
+from quorumlog.storage.format.watermark import write_stamp
+from quorumlog.storage.lifecycle.quarantine import SealedFile
+from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 
 
 class Copy:

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from quorumlog.proto.batch import ENCODING_KAFKA
 from quorumlog.storage.format import ROW_MARKER
-from quorumlog.storage.offset_index import NO_TIMESTAMP, BatchRow
+from quorumlog.storage.format.offset_index import NO_TIMESTAMP, BatchRow
 
 
 class AbortedRange(NamedTuple):
