@@ -14,6 +14,7 @@ from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from typing import TYPE_CHECKING
 
+from quorumlog.node.base.threads import finish_in_thread
 from quorumlog.node.config.data_directory import NodeDirectory, open_directory, why_copies_go_unnoticed
 from quorumlog.node.config.node_config import Config, ConfigError
 from quorumlog.node.config.parse import Address
@@ -28,7 +29,6 @@ from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.services import Services
-from quorumlog.node.threads import finish_in_thread
 from quorumlog.raft.config import RaftConfig
 from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.disk.files import locked_directory

@@ -21,8 +21,8 @@ from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.reachability import watch_names
 from quorumlog.node.peers.router import Router
 from quorumlog.node.peers.status import StatusCollector
-from quorumlog.node.raft_group.lookups import keep_catalogue_loaded
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.reading.lookups import keep_catalogue_loaded
 from quorumlog.node.security.key_monitor import KeyMonitor
 from quorumlog.node.service.services import Services
 from quorumlog.proto.tasks import NodeDuty

@@ -12,7 +12,8 @@ The follower collects the chunks in memory, verifies the checksum, and then:
     otherwise                                            replaces its log and its state machine
 
 An installation continues after a leader change, because a snapshot covers only committed entries. Meanwhile
-the node votes, but does not append entries or campaign. storage/lifecycle/installation.py has the disk operations.
+the node votes, but does not append entries or campaign. storage/lifecycle/installation.py has the disk
+operations.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ PACKAGES: Final = (
 )
 TASKS: Final = "proto/tasks.py"
 FEATURES: Final = "proto/features.py"
-CONVERSIONS: Final = "node/raft_group/conversion_budget.py"
+CONVERSIONS: Final = "node/base/conversion_budget.py"
 FORKING: Final = "quorumlog/client/base/forking.py"
 # They check the limits of a request before they parse it.
 PARSERS: Final = ("node/service/call.py", "node/service/appending/produce.py")
@@ -42,9 +42,9 @@ _CONVERTERS: Final = frozenset(
 )
 _BUDGET: Final = re.compile(r"permit\.(spend|run)|permit: Permit|\.allowance\b")
 UNBUDGETED: Final = {
-    "node/raft_group/reader.py:_merged": "merging small batches costs less than sending each",
-    "node/raft_group/reader.py:_redact": "only a batch with a redacted record, until it is rewritten",
-    "node/raft_group/reader.py:_trim": "only the first batch of a partition's backup",
+    "node/reading/reader.py:_merged": "merging small batches costs less than sending each",
+    "node/reading/reader.py:_redact": "only a batch with a redacted record, until it is rewritten",
+    "node/reading/reader.py:_trim": "only the first batch of a partition's backup",
     "node/security/audit_topic.py:_write_batch": "the node's own events, one small batch at a time",
     "node/service/group/queue/dead_letters.py:_append": "one record",
 }

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from quorumlog.node.cleaner import planner
+from quorumlog.node.cleaner import planner, transfers
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import Facts
 from quorumlog.node.cleaner.plan import Plan, Rewrite
@@ -21,7 +21,6 @@ from quorumlog.node.cleaner.survey import Survey
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.tiering import transfers
 from quorumlog.node.tiering.custody import Custody
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature

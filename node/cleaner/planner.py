@@ -21,12 +21,11 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from quorumlog.node.cleaner import compaction_steps, layout
+from quorumlog.node.cleaner import compaction_steps, layout, transfers
 from quorumlog.node.cleaner.facts import Facts, Segment, TopicFacts
 from quorumlog.node.cleaner.layout import LoggedRecords, highest
 from quorumlog.node.cleaner.plan import Compaction, Drop, Plan, Rewrite
 from quorumlog.node.machine.transaction_index import MAX_RANGES
-from quorumlog.node.tiering import transfers
 from quorumlog.proto.features import ADVICE, Feature
 
 LEAST_PART: Final = 100  # trim only when at least 1% of a partition goes, or each pass would add an entry

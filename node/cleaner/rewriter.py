@@ -18,6 +18,9 @@ from functools import partial
 from itertools import count
 from typing import Final, TypeAlias
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import allows_merging
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.cleaner import rewrite_process
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import File, TopicFacts
@@ -25,9 +28,6 @@ from quorumlog.node.cleaner.layout import highest, unchanged
 from quorumlog.node.cleaner.plan import Compaction, Layout, Piece, Rewrite
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import allows_merging
-from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.raft.base.errors import NotConfirmed

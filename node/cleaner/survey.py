@@ -14,17 +14,17 @@ from functools import partial
 from itertools import pairwise, takewhile, zip_longest
 from typing import Final, TypeAlias
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.yield_budget import YieldBudget, yield_now
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import Backlog, Facts, File, LocalWindow, Run, Segment, TopicFacts, Usage
 from quorumlog.node.cleaner.layout import highest
+from quorumlog.node.cleaner.local_window import local_window, object_bytes_for
 from quorumlog.node.cleaner.record_counts import CountedRange
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.topics import UNLIMITED, Topic, TopicSettings
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.yield_budget import YieldBudget, yield_now
-from quorumlog.node.tiering.local_window import local_window, object_bytes_for
+from quorumlog.node.reading.reader import TopicPartition
 from quorumlog.proto.features import Feature
 from quorumlog.storage.archive.archive import Differences, archive_file
 from quorumlog.storage.catalogue.archived import FileSummary, TopicFiles

@@ -9,10 +9,10 @@ from typing import Any
 
 import grpc
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.peers.forwarding import CALLER, decode_caller
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import Access
 from quorumlog.node.security.grants import Grants
 

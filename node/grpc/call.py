@@ -9,13 +9,13 @@ from typing import Final, TypeAlias, cast
 
 import grpc
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.auth import current_access
 from quorumlog.node.grpc.intake import Intake
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request, note_message
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.peers.forwarding import NO_FORWARD, OWNER, Metadata
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import ANYONE, Caller, CallerGone, without_margin
 from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.response_budget import ResponseBudget, ResponseSlot

@@ -7,8 +7,8 @@ from typing import Any, Final, TypeAlias
 
 import grpc
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.call import Context, GrpcCall
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.refusal_table import drop_frames
 from quorumlog.node.service.runner import CallRunner

@@ -20,9 +20,9 @@ from typing import Final
 
 import grpc
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.request_budget import SMALL_BYTES, Awaiting, Charge, RequestBudget
 from quorumlog.node.config.memory_sizes import MemorySizes
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.request_budget import SMALL_BYTES, Awaiting, Charge, RequestBudget
 from quorumlog.node.service.call_charges import CallCharges
 from quorumlog.proto.methods import Method
 

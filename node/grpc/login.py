@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any
 
 import grpc
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.grpc.auth import Continuation, set_access
 from quorumlog.node.grpc.listener import open_login_port
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import Access
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.logins import Logins

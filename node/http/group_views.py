@@ -9,15 +9,15 @@ from typing import Any, Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import partitions_without_lag
+from quorumlog.node.base.yield_budget import paced
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
 from quorumlog.node.http.history.history import History, lags_of
 from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER, HttpCall
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import partitions_without_lag
-from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.services import Services
 from quorumlog.proto import entry_pb2, service_pb2

@@ -8,7 +8,7 @@ from typing import Final
 
 from starlette.requests import Request
 
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.proto.reason import Reason
 
 ROWS_MAX: Final = 500  # per response

@@ -10,16 +10,16 @@ from typing import Any, Final, NamedTuple
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import queue_id_of
+from quorumlog.node.base.yield_budget import paced
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
 from quorumlog.node.http.history.history import History
 from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER, HttpCall
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import queue_id_of
-from quorumlog.node.raft_group.yield_budget import paced
+from quorumlog.node.reading.reader import TopicPartition
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.topics import TopicService
 from quorumlog.proto.tasks import spawn

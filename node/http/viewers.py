@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.grants import Grant
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import PERMISSIONS, Access
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.tls import CertificateParser

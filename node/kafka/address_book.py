@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from quorumlog.node import threads
+from quorumlog.node.base import threads
 from quorumlog.proto.tasks import spawn
 from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.disk.files import OsFiles, read_file, replace_file

@@ -8,9 +8,9 @@ from functools import partial
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from quorumlog.node.raft_group.conversion_budget import Permit
-from quorumlog.node.raft_group.decoding import HEADER_US, RECORD_US, parse_batch, total_us
-from quorumlog.node.raft_group.reader import Batches, Selection
+from quorumlog.node.base.conversion_budget import Permit
+from quorumlog.node.base.decoding import HEADER_US, RECORD_US, parse_batch, total_us
+from quorumlog.node.reading.reader import Batches, Selection
 from quorumlog.proto.batch import (
     ENCODING_KAFKA,
     ENCODING_MERGED,

@@ -10,15 +10,15 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.node_config import KafkaConfig
 from quorumlog.node.config.parse import BadValue, parse_address
 from quorumlog.node.kafka.address_book import AddressBook
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.freshness import LINEARIZABLE_READ
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.reading.freshness import LINEARIZABLE_READ
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.features import Feature

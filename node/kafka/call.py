@@ -9,6 +9,9 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import queue_id_of
+from quorumlog.node.base.yield_budget import TurnAllowance
 from quorumlog.node.config.node_config import Config, KafkaConfig
 from quorumlog.node.kafka.brokers import Brokers, ClusterView
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
@@ -22,10 +25,7 @@ from quorumlog.node.kafka.unserved import UnservedLog
 from quorumlog.node.machine.producer.producers import why_bad_name, why_not_owner
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Isolation, TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import queue_id_of
-from quorumlog.node.raft_group.yield_budget import TurnAllowance
+from quorumlog.node.reading.reader import Isolation, TopicPartition
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services

@@ -22,6 +22,8 @@ from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.request_budget import SMALL_BYTES, Awaiting, Charge
 from quorumlog.node.kafka.apis import (
     API_VERSIONS,
     APIS,
@@ -44,9 +46,7 @@ from quorumlog.node.kafka.quota_mute import QuotaMute
 from quorumlog.node.kafka.request_order import RequestOrder
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
-from quorumlog.node.raft_group.reader import Isolation
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.request_budget import SMALL_BYTES, Awaiting, Charge
+from quorumlog.node.reading.reader import Isolation
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseSlot
 from quorumlog.node.service.throttle import ASKING

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.kafka.codec.errors import ErrorCode, KafkaError
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reserved_topics import queue_id_of
 
 PATTERN_LENGTH_MAX: Final = 4_096
 _CACHED_MAX: Final = 256  # patterns

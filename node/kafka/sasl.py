@@ -7,7 +7,7 @@ import re
 import secrets
 from typing import Final
 
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.security.access import Principal
 from quorumlog.node.security.logins import Challenge, Logins
 from quorumlog.proto.login import scram

@@ -15,11 +15,11 @@ from functools import partial
 from heapq import heappop, heappush
 from typing import Final, NamedTuple
 
+from quorumlog.node.base.decoding import longest_us, usual_us
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
-from quorumlog.node.raft_group.decoding import longest_us, usual_us
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, TopicPartition
-from quorumlog.node.raft_group.yield_budget import yield_now
+from quorumlog.node.reading.reader import MAX_BYTES, Isolation, TopicPartition
 from quorumlog.proto.batch import ENCODING_COLUMNS, BatchError, decode_checked_batch
 from quorumlog.storage.format.offset_index import NO_TIMESTAMP, BatchRow, Span
 

@@ -3,7 +3,7 @@
     livez    ping         the process responds
     readyz   serving      the node has started, and is not stopping
              leader       it knows the leader
-             caught_up    it is ready to serve reads: see raft_group/read_readiness.py
+             caught_up    it is ready to serve reads: see reading/read_readiness.py
              member       it is a voter
              disk_space   its disk is not full
              data_intact  none of its files is corrupt
@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
-from quorumlog.node.raft_group.read_readiness import ReadReadiness
+from quorumlog.node.reading.read_readiness import ReadReadiness
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.consensus import Consensus
 

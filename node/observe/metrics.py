@@ -19,12 +19,12 @@ from prometheus_client import ProcessCollector, generate_latest
 from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
 
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.observe.families import Labels, counter, gauge, histogram
 from quorumlog.node.observe.work_metrics import WorkMetrics
 from quorumlog.node.peers.status import StatusCollector, lag_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.security.tls import Certificates
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.runner import CallMetrics

@@ -11,12 +11,12 @@ from typing import Final
 
 from prometheus_client.core import Metric
 
+from quorumlog.node.base.reserved_topics import has_topics, partitions_without_lag
+from quorumlog.node.base.yield_budget import sliced, yield_now
 from quorumlog.node.machine.capacity import tables
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.observe.families import Labels, counter, gauge
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reserved_topics import has_topics, partitions_without_lag
-from quorumlog.node.raft_group.yield_budget import sliced, yield_now
 from quorumlog.node.service.authorization import sees_all_topics
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.services import Services

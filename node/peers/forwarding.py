@@ -6,9 +6,9 @@ from typing import Final, TypeAlias
 
 import grpc
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.logs.request import current_metadata
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call
 from quorumlog.proto import error_details
 from quorumlog.proto.identity import Identity

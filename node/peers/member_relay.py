@@ -12,10 +12,10 @@ from contextlib import contextmanager
 
 import grpc
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.forwarding import forwarded, leader_refusal
 from quorumlog.node.peers.router import UnaryCallable
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call, Handler, StreamCall, parse
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method

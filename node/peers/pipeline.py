@@ -20,10 +20,10 @@ from typing import Final
 
 import grpc
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.logs.request import current_ids
 from quorumlog.node.peers.forwarding import encode_caller, outcome_unknown
 from quorumlog.node.peers.relay import StreamCallable
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call
 from quorumlog.proto.forwarding_pb2 import ForwardedCall, ForwardedCalls, ForwardedOutcome, ForwardedOutcomes
 from quorumlog.proto.methods import Method

@@ -15,11 +15,11 @@ from typing import Final, TypeAlias
 
 from google.protobuf.message import DecodeError
 
+from quorumlog.node.base.refusal import Refusal, shutting_down
+from quorumlog.node.base.request_budget import Charge, RequestBudget
+from quorumlog.node.base.signal import Signal
 from quorumlog.node.logs.request import begin_forwarded_request, note_message
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.raft_group.refusal import Refusal, shutting_down
-from quorumlog.node.raft_group.request_budget import Charge, RequestBudget
-from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.call import ANYONE, Caller, StreamCall, without_margin
 from quorumlog.node.service.refusal_table import failure_for
 from quorumlog.node.service.runner import CallRunner

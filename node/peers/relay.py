@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, TypeAlias
 
 import grpc
 
+from quorumlog.node.base.leadership import not_leader
+from quorumlog.node.base.refusal import Refusal, shutting_down
 from quorumlog.node.peers.forwarding import forwarded, leader_refusal, no_response_refusal
-from quorumlog.node.raft_group.leadership import not_leader
-from quorumlog.node.raft_group.refusal import Refusal, shutting_down
 from quorumlog.node.service.call import StreamCall
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn

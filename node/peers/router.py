@@ -17,14 +17,14 @@ from typing import TypeAlias
 
 import grpc
 
+from quorumlog.node.base.leadership import Leadership, depends_on_state, not_leader
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.signal import Signal
 from quorumlog.node.peers.channels import ChannelLease, Channels
 from quorumlog.node.peers.forwarding import forwarded, leader_refusal, no_response_refusal
 from quorumlog.node.peers.pipeline import Pipeline
 from quorumlog.node.peers.relay import Relays
-from quorumlog.node.raft_group.leadership import Leadership, depends_on_state, not_leader
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.call import Apply, Call, StreamCall
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason

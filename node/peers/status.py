@@ -10,11 +10,11 @@ from importlib import metadata
 
 import grpc
 
+from quorumlog.node.base.session_tokens import RAFT_GROUP
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.router import UnaryCallable
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.session_tokens import RAFT_GROUP
 from quorumlog.node.service.cluster import sorted_members
 from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.proto import entry_pb2, service_pb2

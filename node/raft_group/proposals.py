@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.result import OperationResult, Refused
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.entry import command_fragment
 from quorumlog.raft.base.proposal import Committed, Proposal

@@ -17,9 +17,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NoReturn
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.grants import Grant
 from quorumlog.node.logs.audit import audit
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.grants import Grants
 from quorumlog.proto.identity import ADMIN, CONSUME, Identity
 from quorumlog.proto.methods import Method, Permission, Scope

@@ -18,10 +18,10 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from quorumlog.node.base.reserved_topics import is_user_topic
 from quorumlog.node.logs import audit
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reserved_topics import is_user_topic
 from quorumlog.node.security.access import Access, Principal
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.service.call import Call

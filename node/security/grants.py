@@ -17,10 +17,10 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.grants import BadTable, Grant, GrantTable, granted, load, pattern
 from quorumlog.node.config.node_config import ConfigError
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.identity import AUDIT, AUDIT_TOPIC, PRODUCE, Identity
 from quorumlog.proto.reason import Reason

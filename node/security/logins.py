@@ -24,8 +24,8 @@ from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 from urllib.parse import unquote
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.logs.audit import audit
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
 from quorumlog.proto import entry_pb2

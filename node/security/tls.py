@@ -22,9 +22,9 @@ import grpc
 from cryptography import x509
 from cryptography.x509.oid import NameOID
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.node_config import ConfigError, TlsConfig
 from quorumlog.node.logs.audit import audit
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.access import Principal
 from quorumlog.proto.identity import BadIdentity, Identity, identify
 from quorumlog.proto.key_types import why_unusable

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import time
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.config.grants import GrantTable, granted, why_allowed
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.result import AccessChanged
-from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session_tokens import token_at
+from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.proto import entry_pb2
 from quorumlog.proto import service_pb2 as pb

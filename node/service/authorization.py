@@ -8,15 +8,15 @@ from itertools import filterfalse
 
 from google.protobuf.message import Message
 
+from quorumlog.node.base.conversion_budget import Permit
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import is_user_topic, queue_id_of
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.conversion_budget import Permit
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
 from quorumlog.node.service.batch_contents import BatchContents, EncodedBatch
 from quorumlog.node.service.call import Caller
 from quorumlog.proto import entry_pb2, service_pb2

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 from operator import add
 from typing import Final, Protocol
 
-from quorumlog.node.raft_group.conversion_budget import Permit
-from quorumlog.node.raft_group.decoding import HEADER_US, parse_batch
+from quorumlog.node.base.conversion_budget import Permit
+from quorumlog.node.base.decoding import HEADER_US, parse_batch
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import BadBatch, BatchTooLarge, ParsedBatch
 

@@ -12,9 +12,9 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.config.grants import Grant
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.identity import Identity
 from quorumlog.proto.methods import Method

@@ -12,9 +12,9 @@ import logging
 from collections.abc import Coroutine
 from typing import Any, Final
 
+from quorumlog.node.base.refusal import Refusal, require
 from quorumlog.node.raft_group.proposals import PROPOSAL_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal, require
 from quorumlog.node.raft_group.stopwatch import monotonic_ms
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature

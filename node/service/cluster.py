@@ -11,13 +11,13 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
+from quorumlog.node.base.leadership import Leadership
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.base.signal import Signal
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.config.parse import BadValue, parse_address, parse_name
-from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session_tokens import token_at
-from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.group.queue.inspection import QueueInspection

@@ -15,8 +15,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from quorumlog.node.raft_group.freshness import why_no_reads
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.reading.freshness import why_no_reads
 from quorumlog.raft.base.alarms import Alarm
 
 READS: Final = ("", "quorumlog.v1.Log")

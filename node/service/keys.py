@@ -12,10 +12,10 @@ import logging
 import re
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.cluster import StatusSource

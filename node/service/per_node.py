@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Final
 
 from quorumlog.node.logs.output import recent
-from quorumlog.node.raft_group.freshness import LINEARIZABLE_READ, WAIT_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Reader
+from quorumlog.node.reading.freshness import LINEARIZABLE_READ, WAIT_S
+from quorumlog.node.reading.reader import Reader
 from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.proto import service_pb2
 from quorumlog.proto.checksum import crc32c

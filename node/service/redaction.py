@@ -11,10 +11,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from quorumlog.node.base.decoding import total_us, usual_us
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.transaction_index import TransactionIndex
-from quorumlog.node.raft_group.decoding import total_us, usual_us
-from quorumlog.node.raft_group.reader import Batches, Isolation, Reader, Selection, TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.reading.reader import Batches, Isolation, Reader, Selection, TopicPartition
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason

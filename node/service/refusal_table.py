@@ -10,8 +10,8 @@ import logging
 from dataclasses import replace
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import batch, service_pb2
 from quorumlog.proto.reason import LOST_UNTIL, Reason
 from quorumlog.raft.base import errors as raft_errors

@@ -17,8 +17,8 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.signal import Signal
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.signal import Signal
 from quorumlog.proto.reason import Reason
 
 logger = logging.getLogger(__name__)

@@ -10,10 +10,10 @@ from collections import Counter, defaultdict
 from time import perf_counter
 from typing import Protocol
 
+from quorumlog.node.base.refusal import Refusal, shutting_down
+from quorumlog.node.base.session_tokens import check_cluster_id
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal, shutting_down
-from quorumlog.node.raft_group.session_tokens import check_cluster_id
 from quorumlog.node.service.call import Call, Handler
 from quorumlog.node.service.external import ExternalView
 from quorumlog.node.service.refusal_table import refused_for

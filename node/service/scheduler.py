@@ -19,7 +19,7 @@ from collections.abc import Callable, Hashable
 from functools import cached_property, partial
 from typing import Final, NamedTuple
 
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.service.call import Call
 from quorumlog.proto.protocol import RETRY_AFTER_MS
 from quorumlog.proto.reason import Reason

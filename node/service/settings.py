@@ -8,16 +8,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal, require
+from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.config.node_config import Config, ShownSetting
 from quorumlog.node.config.parse import BadValue, duration_text, size_text
 from quorumlog.node.config.settings import SETTINGS
 from quorumlog.node.machine.bucket import BUCKET
 from quorumlog.node.machine.settings import LIMIT_FEATURES
-from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal, require
-from quorumlog.node.raft_group.session_tokens import token_at
+from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.clock_monitor import rewind

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable, Iterator
 from fnmatch import fnmatchcase
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.settings import Quota
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.identity import AUDITOR
 from quorumlog.proto.protocol import RETRY_AFTER_MS
 from quorumlog.proto.reason import Reason

@@ -10,9 +10,9 @@ from typing import Final
 
 from google.protobuf.message import Message
 
+from quorumlog.node.base.refusal import Refusal, require
 from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal, require
 from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.tiering.bucket_check import OtherBucket

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import is_user_topic, queue_id_of
+from quorumlog.node.base.session_tokens import RAFT_GROUP, token_at
+from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.result import TopicCreated, TopicDeleted
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, check_name, unknown_partition
-from quorumlog.node.raft_group.freshness import COMMITTED_READ, WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import is_user_topic, queue_id_of
-from quorumlog.node.raft_group.session_tokens import RAFT_GROUP, token_at
-from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.reading.freshness import COMMITTED_READ, WAIT_S
+from quorumlog.node.reading.reader import TopicPartition
 from quorumlog.node.service.authorization import require_changeable, require_topic
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.redaction import offsets_to_redact

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
+from quorumlog.node.base.leadership import Leadership
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.result import LevelSet
-from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.cluster import StatusSource
 from quorumlog.proto import entry_pb2, service_pb2

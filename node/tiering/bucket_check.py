@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from quorumlog.node import threads
+from quorumlog.node.base import threads
 from quorumlog.node.machine.leader_epochs import RESTORE_INDEX_GAP
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.storage.errors import StoreUnavailable

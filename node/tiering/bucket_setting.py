@@ -9,11 +9,11 @@ import secrets
 from functools import partial
 from typing import Final
 
-from quorumlog.node import threads
+from quorumlog.node.base import threads
+from quorumlog.node.base.refusal import Refusal, require
 from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.machine.bucket import BUCKET
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal, require
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason

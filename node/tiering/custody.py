@@ -12,7 +12,8 @@ from typing import Any, Final
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.tiering import keeper, object_store
+from quorumlog.node.reading import object_store
+from quorumlog.node.tiering import keeper
 from quorumlog.node.tiering.inventory import Inventory, Located, locate, take_inventory
 from quorumlog.node.tiering.keeper import ManifestKeeper
 from quorumlog.node.tiering.ledger import Cause

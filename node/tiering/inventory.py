@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence, Set
 from functools import partial
 from typing import NamedTuple
 
-from quorumlog.node import threads
+from quorumlog.node.base import threads
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup

@@ -17,13 +17,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from quorumlog.node import threads
+from quorumlog.node.base import threads
+from quorumlog.node.base.signal import Signal
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.snapshot import SnapshotCapture
 from quorumlog.node.raft_group.proposals import PROPOSAL_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.tiering.bucket_check import check_bucket
 from quorumlog.node.tiering.ledger import Ledger
 from quorumlog.node.tiering.ownership import Ownership

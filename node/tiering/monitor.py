@@ -11,16 +11,16 @@ from functools import partial
 from itertools import pairwise
 from typing import Final
 
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.cleaner.cleaner import Cleaner
+from quorumlog.node.cleaner.local_window import local_window, object_bytes_for
 from quorumlog.node.config.node_config import LogConfig
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.yield_budget import yield_now
+from quorumlog.node.reading.object_store import Damage
 from quorumlog.node.tiering import keeper
 from quorumlog.node.tiering.bucket_check import check_bucket
 from quorumlog.node.tiering.inventory import locate
-from quorumlog.node.tiering.local_window import local_window, object_bytes_for
-from quorumlog.node.tiering.object_store import Damage
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED

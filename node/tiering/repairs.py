@@ -16,7 +16,7 @@ from functools import partial
 from itertools import zip_longest
 from typing import NamedTuple
 
-from quorumlog.node import threads
+from quorumlog.node.base import threads
 from quorumlog.node.cleaner import layout
 from quorumlog.node.cleaner.facts import Facts
 from quorumlog.node.cleaner.plan import Refill, Rewrite

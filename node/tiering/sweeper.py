@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
 from typing import Final
 
-from quorumlog.node import threads
+from quorumlog.node.base import threads
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.tiering import keeper
 from quorumlog.node.tiering.inventory import Lists

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.request_budget import RequestBudget
 from quorumlog.node.config.node_config import Config, Endpoint
 from quorumlog.node.peers.status import StatusCollector
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.request_budget import RequestBudget
 from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.service.call import ANYONE, Caller

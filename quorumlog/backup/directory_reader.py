@@ -20,12 +20,12 @@ from typing import Final
 
 from quorumlog.backup.index import BackupError, BackupTopic
 from quorumlog.backup.restorer import Inherited, InheritedTopic
+from quorumlog.node.base.encryption import Encryption
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.data_directory import ADOPTED, Identity, identity_of
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.machine import LogMachine
-from quorumlog.node.raft_group.encryption import Encryption
-from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Reader, TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.reading.reader import MAX_BYTES, Isolation, Reader, TopicPartition
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.storage.archive.merging import MERGED_RECORDS
 from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED

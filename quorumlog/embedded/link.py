@@ -14,8 +14,8 @@ from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Leader, Link, ProduceStream, Response, lost, refusal
 from quorumlog.client.grpc.methods import CALLS, STREAMS
 from quorumlog.embedded.listener import Cluster, LocalCall, LocalListener
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.signal import Signal
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.signal import Signal
 from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import BY_PATH, Method

@@ -10,14 +10,14 @@ from typing import Final
 
 from grpc_health.v1 import health_pb2
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.signal import Signal
 from quorumlog.node.config.parse import Address
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.node import Listener
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.call import ANYONE, parse, without_margin
 from quorumlog.node.service.health import ABILITIES, READS
 from quorumlog.node.service.runner import CallRunner

@@ -24,6 +24,7 @@ from typing import Final
 from quorumlog.client.base import errors
 from quorumlog.embedded.listener import LocalListener
 from quorumlog.node.assembly import assemble, make_consensus
+from quorumlog.node.base.threads import finish_in_thread
 from quorumlog.node.config import node_config
 from quorumlog.node.config.data_directory import DirectoryRefused, NodeDirectory, identity_of
 from quorumlog.node.config.node_config import Config, ConfigError
@@ -31,7 +32,6 @@ from quorumlog.node.config.parse import Address
 from quorumlog.node.machine.feature_level import UnknownEntry
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.node import Node
-from quorumlog.node.threads import finish_in_thread
 from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.errors import EXIT_DAMAGED, EXIT_TOO_OLD, CorruptHardState
 from quorumlog.raft.consensus import Consensus

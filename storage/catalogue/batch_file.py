@@ -38,7 +38,7 @@ class BatchFile:
         self, name: str, file: File, offset_index: SealedOffsetIndex, origin: tuple[int, int] = (0, 0)
     ) -> None:
         self.name = name
-        self.origin = origin  # of an archive file: topic id, and what it replaces; see format.py
+        self.origin = origin  # of an archive file: topic id, and what it replaces; see storage/format
         self.offset_index = offset_index
         self._file = file
 

@@ -1,4 +1,4 @@
-"""Frame: the encoding of one entry in segment files and between peers. See format.py for the layout.
+"""Frame: the encoding of one entry in segment files and between peers. __init__.py has the layout.
 
 The leader builds a frame once, and followers append the bytes they received, so it is identical everywhere.
 Its payload may consist of several parts, which are written consecutively and never concatenated in memory.

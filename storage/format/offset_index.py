@@ -64,7 +64,7 @@ class BatchRow(NamedTuple):
     sequence: int
     encoding: int
     codec: int
-    flags: int = 0  # see format.py
+    flags: int = 0  # see __init__.py
 
     @classmethod
     def of(

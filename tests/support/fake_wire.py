@@ -8,8 +8,8 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from quorumlog.local.addresses import free_ports
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.request_budget import RequestBudget
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.request_budget import RequestBudget
 from quorumlog.node.service.call import ANYONE, Call, Caller, CallerGone, Handler, StreamCall
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.runner import CallRunner

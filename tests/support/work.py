@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from types import FrameType
 from unittest.mock import patch
 
-from quorumlog.node.raft_group import conversion_budget
+from quorumlog.node.base import conversion_budget
 
 
 @dataclass

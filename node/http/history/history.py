@@ -9,6 +9,8 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterable
 from typing import Any
 
+from quorumlog.node.base.reserved_topics import visible_lag
+from quorumlog.node.base.yield_budget import paced
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.http.history.events import Events
 from quorumlog.node.http.history.samplers import (
@@ -25,8 +27,6 @@ from quorumlog.node.machine.group.groups import LEVEL_3_GROUPS
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reserved_topics import visible_lag
-from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.supervisor import Kept
 

@@ -8,13 +8,13 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, NamedTuple
 
+from quorumlog.node.base.reserved_topics import queue_id_of
+from quorumlog.node.base.yield_budget import paced
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.http.history.events import Events
 from quorumlog.node.http.history.series import Series
 from quorumlog.node.machine.topics import Topic, Topics
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reserved_topics import queue_id_of
-from quorumlog.node.raft_group.yield_budget import paced
 from quorumlog.node.service.group.queue.inspection import QueueTotals
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.histogram import Histogram

@@ -17,11 +17,11 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import Final
 
+from quorumlog.node.base.decoding import usual_us
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.http.records.record_json import Json, record_preview
-from quorumlog.node.raft_group.decoding import usual_us
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Isolation, TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.reading.reader import Isolation, TopicPartition
 from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, decode_batch

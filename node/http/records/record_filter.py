@@ -16,7 +16,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.proto.batch import Record
 from quorumlog.proto.reason import Reason
 

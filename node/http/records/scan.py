@@ -17,13 +17,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from quorumlog.node.base.conversion_budget import ConversionQueue
+from quorumlog.node.base.decoding import usual_us
+from quorumlog.node.base.yield_budget import TimedYieldBudget
 from quorumlog.node.http.records.record_filter import RecordFilter
 from quorumlog.node.http.records.record_json import origin_of
-from quorumlog.node.raft_group.conversion_budget import ConversionQueue
-from quorumlog.node.raft_group.decoding import usual_us
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Isolation, Selection, TopicPartition
-from quorumlog.node.raft_group.yield_budget import TimedYieldBudget
+from quorumlog.node.reading.reader import Isolation, Selection, TopicPartition
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchColumns, BatchError, Record, decode_batch
 from quorumlog.storage.format.offset_index import BatchRow

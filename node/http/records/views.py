@@ -8,6 +8,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
 from quorumlog.node.http.records.live_tail import EVENT_RECORDS, LiveTails
@@ -16,8 +17,7 @@ from quorumlog.node.http.records.record_json import record_detail, record_previe
 from quorumlog.node.http.records.scan import PartitionCursor, Scan
 from quorumlog.node.http.viewers import HttpCall
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.reading.reader import TopicPartition
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.services import Services
 from quorumlog.node.service.throttle import ASKING, READING

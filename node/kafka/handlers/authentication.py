@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import ErrorCode
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.reason import Reason
 
 

@@ -6,12 +6,12 @@ import asyncio
 import shutil
 from typing import Final
 
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import CLUSTER
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import admission, outcome
-from quorumlog.node.raft_group.reader import TopicPartition
-from quorumlog.node.raft_group.yield_budget import yield_now
+from quorumlog.node.reading.reader import TopicPartition
 
 _METADATA_TOPIC: Final = "__cluster_metadata"  # Kafka's name for the Raft log
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import ADMIN, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
@@ -25,7 +26,6 @@ from quorumlog.node.kafka.topic_configs import (
     configs_of,
     items,
 )
-from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.proto import service_pb2
 from quorumlog.proto.kafka.validation import BATCH_BYTES
 from quorumlog.proto.methods import Method

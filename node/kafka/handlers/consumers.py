@@ -11,6 +11,9 @@ import uuid
 from collections.abc import Iterable
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import queue_id_of
+from quorumlog.node.base.yield_budget import sliced, yield_now
 from quorumlog.node.kafka.brokers import topic_id_of
 from quorumlog.node.kafka.call import HEARTBEATS_US, KafkaCall
 from quorumlog.node.kafka.codec.errors import GROUPS, ErrorCode, KafkaError
@@ -30,9 +33,6 @@ from quorumlog.node.machine.group.incremental import (
 )
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import queue_id_of
-from quorumlog.node.raft_group.yield_budget import sliced, yield_now
 from quorumlog.node.service.group.requests import group_named, require_quota
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature

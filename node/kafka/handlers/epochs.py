@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from functools import partial
 
+from quorumlog.node.base.decoding import longest_us, usual_us
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, outcome
-from quorumlog.node.raft_group.decoding import longest_us, usual_us
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Isolation, TopicPartition
-from quorumlog.node.raft_group.yield_budget import yield_now
+from quorumlog.node.reading.reader import Isolation, TopicPartition
 from quorumlog.proto.batch import ENCODING_MERGED, decode_checked_batch
 from quorumlog.storage.archive.merging import parts_of
 

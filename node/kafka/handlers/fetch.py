@@ -10,6 +10,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
+from quorumlog.node.base.leadership import depends_on_state
+from quorumlog.node.base.refusal import Refusal, shutting_down
+from quorumlog.node.base.yield_budget import YieldBudget, yield_now
 from quorumlog.node.kafka import batches
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec import writer
@@ -19,14 +22,11 @@ from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.machine.topics import MAX_PARTITIONS
-from quorumlog.node.raft_group.freshness import why_no_reads
-from quorumlog.node.raft_group.leadership import depends_on_state
-from quorumlog.node.raft_group.reader import MAX_BYTES, Isolation, Selection, TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal, shutting_down
-from quorumlog.node.raft_group.yield_budget import YieldBudget, yield_now
+from quorumlog.node.reading.freshness import why_no_reads
+from quorumlog.node.reading.reader import MAX_BYTES, Isolation, Selection, TopicPartition
+from quorumlog.node.reading.remote_cache import Download, StillDownloading
 from quorumlog.node.service.fetch import MAX_WAIT_S
 from quorumlog.node.service.throttle import READING
-from quorumlog.node.tiering.remote_cache import Download, StillDownloading
 from quorumlog.proto.batch import BatchError
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.raft.base.status import Role

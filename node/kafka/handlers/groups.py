@@ -9,6 +9,7 @@ from collections import defaultdict
 from functools import cache
 from typing import Final
 
+from quorumlog.node.base.yield_budget import sliced
 from quorumlog.node.kafka.call import NOT_REQUESTED, KafkaCall
 from quorumlog.node.kafka.codec.errors import GROUPS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
@@ -18,7 +19,6 @@ from quorumlog.node.kafka.handlers.membership import coordinating
 from quorumlog.node.kafka.handlers.metadata import group_operations
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.incremental import STOPS
-from quorumlog.node.raft_group.yield_budget import sliced
 from quorumlog.node.service.group.classic.rebalance import ClassicMember, Rebalancer, State
 from quorumlog.node.service.group.classic.subscriptions import (
     CONSUMER,

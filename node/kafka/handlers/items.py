@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from quorumlog.node.base.leadership import depends_on_state
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import CLUSTER, PARTITIONS, Area, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.raft_group.leadership import depends_on_state
-from quorumlog.node.raft_group.reader import TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.reading.reader import TopicPartition
 from quorumlog.raft.base.errors import NotConfirmed
 
 _ITEM_US = 20

@@ -7,6 +7,8 @@ import uuid
 from functools import lru_cache
 from typing import Any, Final
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.yield_budget import sliced
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import GROUPS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
@@ -16,8 +18,6 @@ from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.yield_budget import sliced
 from quorumlog.node.service.group.classic.manager import ClassicManager
 from quorumlog.node.service.group.classic.rebalance import ClassicMember, GroupError, JoinResult, Rebalancer
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics

@@ -6,16 +6,16 @@ import struct
 from functools import lru_cache
 from typing import Any, Final
 
+from quorumlog.node.base.leadership import depends_on_state
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import is_audit_topic
+from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.kafka.brokers import ClusterView, topic_id_of
 from quorumlog.node.kafka.call import NOT_REQUESTED, KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields, fields_of
 from quorumlog.node.kafka.codec.writer import encode, encode_around
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
-from quorumlog.node.raft_group.leadership import depends_on_state
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import is_audit_topic
-from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.call import Caller
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import GROUPS, PARTITIONS, Area, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
@@ -23,7 +24,6 @@ from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
 from quorumlog.node.machine.group.offsets import MAX_METADATA_BYTES
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_all, propose_one
-from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, subscribed_topics
 from quorumlog.node.service.group.requests import offsets_of
 from quorumlog.proto import entry_pb2, service_pb2

@@ -11,6 +11,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, TypeAlias, TypeGuard
 
+from quorumlog.node.base.leadership import depends_on_state, not_leader
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.kafka.brokers import Broker
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec import writer
@@ -19,10 +22,7 @@ from quorumlog.node.kafka.codec.reader import BadRequest
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.machine.result import Appended, Refused
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
-from quorumlog.node.raft_group.leadership import depends_on_state, not_leader
 from quorumlog.node.raft_group.proposals import results_of
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.appending.append_request import (
     AppendRequest,
     MissingKeys,

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from quorumlog.node.base.yield_budget import YieldBudget, sliced
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import PARTITIONS, TRANSACTIONS, ErrorCode, KafkaError
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition, outcome
 from quorumlog.node.kafka.patterns import matching
 from quorumlog.node.machine.producer.kafka_transactions import TransactionalProducer
-from quorumlog.node.raft_group.yield_budget import YieldBudget, sliced
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.format.offset_index import PartitionKey
 

@@ -6,6 +6,8 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.kafka.brokers import topic_id_of
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import ADMIN, PARTITIONS, ErrorCode, KafkaError
@@ -14,8 +16,6 @@ from quorumlog.node.kafka.handlers.configs import config_entries, given_configs
 from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition, outcome
 from quorumlog.node.kafka.topic_configs import POLICY, changes_for, configs_of
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.yield_budget import yield_now
 from quorumlog.node.service.authorization import hiding_names
 from quorumlog.node.service.topics import check_creation
 from quorumlog.proto import service_pb2

@@ -9,6 +9,8 @@ from __future__ import annotations
 import logging
 from typing import Final
 
+from quorumlog.node.base.leadership import not_leader
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import (
     CLUSTER,
@@ -30,9 +32,7 @@ from quorumlog.node.kafka.handlers.membership import (
 from quorumlog.node.kafka.handlers.offsets import Commit, commit_offsets, commits_of, group_for_offsets
 from quorumlog.node.machine.group.groups import MAX_NAME_BYTES
 from quorumlog.node.machine.result import ProducerOpened, Refused
-from quorumlog.node.raft_group.leadership import not_leader
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.session_tokens import RAFT_GROUP, token_at
+from quorumlog.node.base.yield_budget import sliced
 from quorumlog.node.machine.producer.kafka_transactions import TransactionalProducer
 from quorumlog.node.machine.result import ProducerOpened
-from quorumlog.node.raft_group.freshness import WAIT_S
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session_tokens import RAFT_GROUP, token_at
-from quorumlog.node.raft_group.yield_budget import sliced
+from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.service.authorization import audit_request
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.proto import entry_pb2, service_pb2

@@ -6,15 +6,15 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.group.settled import Settled
 from quorumlog.node.machine.producer.producer import RECENT_BATCHES
 from quorumlog.node.machine.result import NO_OFFSET, Appended, Transacted
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session_tokens import token_at
-from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.authorization import hiding_names, require_topic
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.node.service.group.expiry import UNUSED_NAME_MS
 from quorumlog.proto import entry_pb2

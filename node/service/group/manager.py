@@ -8,15 +8,15 @@ import logging
 from collections.abc import Sequence
 from typing import Final, Protocol
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import queue_id_of
+from quorumlog.node.base.signal import Signal
+from quorumlog.node.base.yield_budget import sliced, yield_now
 from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import queue_id_of
-from quorumlog.node.raft_group.signal import Signal
-from quorumlog.node.raft_group.yield_budget import sliced, yield_now
+from quorumlog.node.reading.reader import TopicPartition
 from quorumlog.node.service.group.coordinator import MOVES_MAX, Coordinator, LeaseClock
 from quorumlog.node.service.group.expiry import expired, unused_names
 from quorumlog.node.service.group.queue.manager import QueueManager

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.service.group.coordinator import GIVE_BACK_S
 from quorumlog.node.service.group.manager import GroupManager
 from quorumlog.node.service.group.requests import offsets_of

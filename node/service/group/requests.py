@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.result import GroupCreated
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.authorization import require_changeable
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.throttle import lowest_limit

@@ -7,24 +7,24 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from functools import cache, partial
 from typing import Any, Final
 
-from quorumlog.node.machine.group.group import Group
-from quorumlog.node.machine.group.job_acks import JOB_EVENTS
-from quorumlog.node.machine.group.ownership import NO_ONE, Ownership
-from quorumlog.node.machine.part import STAMP_BITS
-from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.freshness import WAIT_S
-from quorumlog.node.raft_group.proposals import propose_all, propose_one
-from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import (
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import (
     has_topics,
     partitions_without_lag,
     queue_id_of,
     unsubscribed_jobs,
     visible_lag,
 )
-from quorumlog.node.raft_group.session_tokens import token_at
-from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.base.yield_budget import YieldBudget
+from quorumlog.node.machine.group.group import Group
+from quorumlog.node.machine.group.job_acks import JOB_EVENTS
+from quorumlog.node.machine.group.ownership import NO_ONE, Ownership
+from quorumlog.node.machine.part import STAMP_BITS
+from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.proposals import propose_all, propose_one
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.service.authorization import hiding_names, require_queue_topics, sees_topic
 from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.group.requests import group_named, offsets_of, settings_of

@@ -8,15 +8,15 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final, Protocol
 
+from quorumlog.node.base.leadership import not_leader
+from quorumlog.node.base.refusal import Refusal, shutting_down
+from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.base.signal import Signal
 from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.memberships import unknown_member
 from quorumlog.node.machine.result import MemberJoined, Refused
-from quorumlog.node.raft_group.leadership import not_leader
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_all, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal, shutting_down
-from quorumlog.node.raft_group.session_tokens import token_at
-from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.authorization import require_queue_topics, trusted_subscription
 from quorumlog.node.service.call import StreamCall, WriteRouter, handles, parse
 from quorumlog.node.service.group.manager import GroupManager, group_of

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from quorumlog.node.raft_group.decoding import total_us
-from quorumlog.node.raft_group.freshness import LINEARIZABLE_READ, WAIT_S
+from quorumlog.node.base.decoding import total_us
+from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import DEFAULT_BYTES, Selection, TopicPartition
-from quorumlog.node.raft_group.session_tokens import token_at
-from quorumlog.node.raft_group.yield_budget import yield_now
+from quorumlog.node.reading.freshness import LINEARIZABLE_READ, WAIT_S
+from quorumlog.node.reading.reader import DEFAULT_BYTES, Selection, TopicPartition
 from quorumlog.node.service.authorization import is_restricted_in, require_job_topics, require_topic
 from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.node.service.fetch import MAX_WAIT_S, STALE_STREAM_S, FetchService

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from quorumlog.node.base.conversion_budget import Permit
+from quorumlog.node.base.decoding import COPIED_BYTES_PER_US, HEADER_US, RECORD_US
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.conversion_budget import Permit
-from quorumlog.node.raft_group.decoding import COPIED_BYTES_PER_US, HEADER_US, RECORD_US
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.batch_contents import BatchContents
 from quorumlog.proto import batch_pb2

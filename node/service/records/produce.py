@@ -11,15 +11,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from quorumlog.node.base.conversion_budget import Permit
+from quorumlog.node.base.leadership import Leadership
+from quorumlog.node.base.refusal import Refusal, shutting_down
+from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.config.node_config import Limits
 from quorumlog.node.machine.result import NO_OFFSET, Appended
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.conversion_budget import Permit
-from quorumlog.node.raft_group.leadership import Leadership
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal, shutting_down
-from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.service.appending.append_request import AppendRequest, writable_topic
 from quorumlog.node.service.appending.produce import ProduceService
 from quorumlog.node.service.appending.producers import ProducerService

@@ -14,11 +14,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.session_tokens import check_cluster_id
 from quorumlog.node.machine.producer.producer import Producer
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session_tokens import check_cluster_id
 from quorumlog.node.service.appending.append_request import AppendRequest
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import crc32c

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorumlog.node.raft_group.reader import MAX_BATCHES
+from quorumlog.node.reading.reader import MAX_BATCHES
 from tests.cluster.kafka.transactional import Transactional
 from tests.cluster.kafka.wire import Wire, batch, batches_of
 

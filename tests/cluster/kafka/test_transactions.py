@@ -8,7 +8,7 @@ from kio.schema.errors import ErrorCode
 from quorumlog.client import Client
 from quorumlog.client.base import errors
 from quorumlog.local.addresses import free_ports
-from quorumlog.node.raft_group.reader import MAX_BATCHES
+from quorumlog.node.reading.reader import MAX_BATCHES
 from tests.cluster.kafka.transactional import TRANSACTIONAL, Transactional, read
 from tests.cluster.kafka.wire import (
     LATEST,

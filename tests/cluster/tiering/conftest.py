@@ -9,7 +9,8 @@ import pytest
 
 import quorumlog
 from quorumlog.node.cleaner import cleaner
-from quorumlog.node.tiering import keeper, monitor, object_store, remote_cache, sweeper
+from quorumlog.node.reading import object_store, remote_cache
+from quorumlog.node.tiering import keeper, monitor, sweeper
 from quorumlog.raft.maintenance import archive_keeper, retention
 from tests.support.object_store import FaultyRelay
 from tests.support.waiting import UNIT_S

@@ -6,8 +6,9 @@ from contextlib import suppress
 import pytest
 
 from quorumlog.node.cleaner import rewrite_process
-from quorumlog.node.raft_group.reader import Isolation
-from quorumlog.node.tiering import custody, remote_cache
+from quorumlog.node.reading import remote_cache
+from quorumlog.node.reading.reader import Isolation
+from quorumlog.node.tiering import custody
 from quorumlog.storage.errors import Corrupt, StoreUnavailable
 from tests.cluster.tiering.conftest import NO_GRACE, until, value_of
 
@@ -161,7 +162,7 @@ async def test_remote_reads_take_no_space_on_a_full_disk(tiered, monkeypatch):
 @pytest.mark.sample(8)
 async def test_the_cache_is_bounded_and_forgets_a_replaced_file(tiered, monkeypatch):
     monkeypatch.setattr(remote_cache, "CACHE_BYTES", 200_000)
-    monkeypatch.setattr("quorumlog.node.tiering.transfers.STEP_BYTES", 70_000)
+    monkeypatch.setattr("quorumlog.node.cleaner.transfers.STEP_BYTES", 70_000)
     await tiered.begin(partitions=1, count=150)
     cache, sizes = tiered.group.reader.remote, []
     async with tiered.log.consumer("events", end="latest") as consumer:

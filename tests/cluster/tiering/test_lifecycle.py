@@ -15,7 +15,8 @@ from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import InvalidRequest, Unsupported
-from quorumlog.node.tiering import sweeper, transfers
+from quorumlog.node.cleaner import transfers
+from quorumlog.node.tiering import sweeper
 from tests.cluster.tiering.conftest import Tiered, until
 from tests.support.keys import NEW, OLD, id_of, write_keys
 from tests.unit.backup.test_backup import back_up, silent

@@ -9,12 +9,12 @@ import pytest
 
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import LocalWindow
+from quorumlog.node.cleaner.transfers import is_catching_up
 from quorumlog.node.machine.archive.redactions import RedactedRecords
 from quorumlog.node.machine.topics import TopicSettings
 from quorumlog.node.tiering.inventory import Lists
 from quorumlog.node.tiering.ledger import Cause, Ledger
 from quorumlog.node.tiering.ownership import Ownership
-from quorumlog.node.tiering.transfers import is_catching_up
 from quorumlog.proto.entry_pb2 import BucketManifest
 from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.format.remote_file import ObjectName, prefix_of

@@ -12,7 +12,7 @@ import pytest
 
 import quorumlog
 from quorumlog.node import verify
-from quorumlog.node.tiering import object_store
+from quorumlog.node.reading import object_store
 from quorumlog.proto.batch import decode_batch
 from quorumlog.proto.entry import parse_entry
 from quorumlog.storage.catalogue.batch_file import BatchFile

@@ -7,7 +7,7 @@ from kafka.record import MemoryRecords
 from quorumlog.node.kafka.batches import Framing, framed, framing_us
 from quorumlog.node.machine.producer.kafka_transactions import EXHAUSTED_EPOCH
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
-from quorumlog.node.raft_group.reader import TopicPartition
+from quorumlog.node.reading.reader import TopicPartition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.kafka import records

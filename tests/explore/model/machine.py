@@ -33,10 +33,10 @@ from quorumlog.backup.target import open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import InvalidRequest, OffsetOutOfRange, ProducerRecord, QuorumlogError
 from quorumlog.node import assembly
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.cleaner import planner
-from quorumlog.node.raft_group.reader import Isolation
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.tiering import object_store, remote_cache
+from quorumlog.node.reading import object_store, remote_cache
+from quorumlog.node.reading.reader import Isolation
 from quorumlog.proto.token import Token
 from quorumlog.storage.format.keyring import Keyring
 from quorumlog.storage.format.remote_file import ObjectName

@@ -8,9 +8,10 @@ from contextlib import ExitStack
 from functools import partial
 from unittest.mock import patch
 
-from quorumlog.node import threads
+from quorumlog.node.base import threads
 from quorumlog.node.cleaner import compaction_steps, planner, rewrite_process
-from quorumlog.node.tiering import bucket_setting, keeper, monitor, object_store, sweeper
+from quorumlog.node.reading import object_store
+from quorumlog.node.tiering import bucket_setting, keeper, monitor, sweeper
 from quorumlog.proto.deadline import Deadline
 from quorumlog.raft import consensus, engine
 from quorumlog.raft.loop_guard import blocking_allowed

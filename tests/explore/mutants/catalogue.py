@@ -457,7 +457,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="a-session-read-does-not-wait",
-        path="node/raft_group/freshness.py",
+        path="node/reading/freshness.py",
         function="Freshness._applied",
         before="self._consensus.applied_index >= index",
         after="True",
@@ -509,7 +509,7 @@ OURS: Final[Sequence[Mutant]] = (
     ),
     Mutant(
         name="an-unknown-topic-of-a-node-that-lags",
-        path="node/raft_group/freshness.py",
+        path="node/reading/freshness.py",
         function="Freshness.find",
         before="await self._confirmed(0, deadline)",
         after="pass",

@@ -18,7 +18,7 @@ from unittest.mock import patch
 from quorumlog.client.base.errors import NotCaughtUp, OffsetOutOfRange, QuorumlogError, TopicExists
 from quorumlog.node.cleaner import cleaner, compaction_steps, planner
 from quorumlog.node.config.retention_limits import RetentionLimits
-from quorumlog.node.raft_group import reader
+from quorumlog.node.reading import reader
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.raft import proposals, snapshot
 from quorumlog.raft.config import DAY_S

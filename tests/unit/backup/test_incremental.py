@@ -11,8 +11,8 @@ from quorumlog.backup.cluster_reader import ClusterReader
 from quorumlog.backup.index import BackupFile
 from quorumlog.backup.maker import TURNS, BackupMaker, Rotation
 from quorumlog.backup.target import DirectoryTarget
-from quorumlog.node.raft_group import reader
 from quorumlog.node.raft_group.backup_leases import HOLD_S_MAX
+from quorumlog.node.reading import reader
 from quorumlog.proto.service_pb2 import LEASE_STEP_RENEW
 from quorumlog.storage.format import ARCHIVE_FOOTER, ARCHIVE_FOOTER_BYTES, OFFSET_INDEX_WITH_TIMESTAMPS
 from quorumlog.storage.mapped_index import OffsetIndexHeader

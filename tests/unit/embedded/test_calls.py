@@ -20,8 +20,8 @@ from quorumlog.client.base.errors import (
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.embedded.link import LocalLink
 from quorumlog.embedded.listener import LocalListener
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.parse import Address
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.call import Call, StreamCall
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method

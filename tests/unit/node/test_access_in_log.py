@@ -14,11 +14,11 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from quorumlog.client import AsyncClient, InvalidRequest, PermissionDenied
 from quorumlog.client.base.access import Grant, Rights
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.grants import EVERYTHING, pattern
 from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER, Viewers
 from quorumlog.node.logs import audit as audit_module
 from quorumlog.node.logs.audit import audit, write_audit_to
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security.grants import Grants
 from quorumlog.proto.identity import Identity
 from tests.support.certificates import TestAuthority

@@ -14,10 +14,10 @@ import grpc
 import pytest
 
 from quorumlog.client import AsyncClient
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.logs import audit as audit_module
 from quorumlog.node.logs.audit import audit, write_audit_to
 from quorumlog.node.logs.request import begin_request, record_with_ids
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security import audit_topic
 from quorumlog.node.security.audit_topic import AuditorCall
 from quorumlog.proto import service_pb2 as pb

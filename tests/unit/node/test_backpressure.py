@@ -9,8 +9,8 @@ import grpc
 import pytest
 
 from quorumlog.local.addresses import free_ports
-from quorumlog.node.raft_group import request_budget
-from quorumlog.node.raft_group.request_budget import SMALL_BYTES, Charge
+from quorumlog.node.base import request_budget
+from quorumlog.node.base.request_budget import SMALL_BYTES, Charge
 from quorumlog.proto import records_pb2, service_pb2
 from quorumlog.proto.methods import Method, Streaming
 from quorumlog.proto.protocol import MIB

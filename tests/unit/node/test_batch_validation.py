@@ -7,9 +7,9 @@ import grpc
 import pytest
 
 from quorumlog.client import AsyncClient
+from quorumlog.node.base.conversion_budget import Permit
+from quorumlog.node.base.yield_budget import SLICE_US
 from quorumlog.node.kafka.batches import _translated
-from quorumlog.node.raft_group.conversion_budget import Permit
-from quorumlog.node.raft_group.yield_budget import SLICE_US
 from quorumlog.proto import batch_pb2, codec
 from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.batch import BadBatch, ParsedBatch, decode_batch, with_records

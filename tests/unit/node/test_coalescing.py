@@ -8,8 +8,8 @@ import pytest
 
 from quorumlog.client import AsyncClient, DataDamaged, UnreadableBatch
 from quorumlog.local.addresses import free_addresses
-from quorumlog.node.raft_group import reader
-from quorumlog.node.raft_group.coalescing import read_merged, small_runs
+from quorumlog.node.reading import reader
+from quorumlog.node.reading.coalescing import read_merged, small_runs
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import (
     ENCODING_KAFKA,

@@ -9,8 +9,8 @@ from typing import Any
 import grpc
 import pytest
 
-from quorumlog.node.raft_group import reader as reading_module
-from quorumlog.node.raft_group.tails import Tails
+from quorumlog.node.reading import reader as reading_module
+from quorumlog.node.reading.tails import Tails
 from quorumlog.node.service import response_budget as outbound_module
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import decode_batch

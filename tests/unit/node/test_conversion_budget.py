@@ -8,8 +8,8 @@ from unittest.mock import patch
 
 import pytest
 
-from quorumlog.node.raft_group.conversion_budget import INLINE_US, SHORT_US, TINY_US, ConversionBudget
-from quorumlog.node.raft_group.yield_budget import TurnAllowance
+from quorumlog.node.base.conversion_budget import INLINE_US, SHORT_US, TINY_US, ConversionBudget
+from quorumlog.node.base.yield_budget import TurnAllowance
 from tools.lint import unbudgeted_conversions
 
 LONG_US = SHORT_US + 1

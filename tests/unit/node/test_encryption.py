@@ -15,12 +15,12 @@ from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
 from quorumlog.client import AsyncClient, GuardFailed, InvalidRequest, ProducerRecord, UnknownOption
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.cleaner import cleaner
 from quorumlog.node.config import key_source
 from quorumlog.node.config.key_source import KeyCommand, KeyFile
 from quorumlog.node.machine.guard.recent_keys import key_hash
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security import key_monitor
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import decode_batch, encode_values

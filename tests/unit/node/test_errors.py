@@ -8,9 +8,9 @@ import logging
 import grpc
 import pytest
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.proto import batch
 from quorumlog.proto.reason import Reason

@@ -23,7 +23,7 @@ from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner
 from quorumlog.node.http.records import scan
 from quorumlog.node.machine import feature_level
-from quorumlog.node.raft_group import reader
+from quorumlog.node.reading import reader
 from quorumlog.proto import delays
 from quorumlog.proto.batch import ENCODING_COLUMNS, ENCODING_MERGED
 from quorumlog.storage.catalogue.batch_file import BatchFile

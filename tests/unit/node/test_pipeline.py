@@ -8,10 +8,10 @@ import dataclasses
 import grpc
 import pytest
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.forwarding import ForwardingListener
 from quorumlog.node.logs.request import current_ids
 from quorumlog.node.peers import pipeline as pipeline_module
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.forwarding_pb2 import ForwardedCall, ForwardedCalls, ForwardedOutcome, ForwardedOutcomes
 from quorumlog.proto.methods import Method
 from quorumlog.proto.pipeline import CALLS_MAX, MESSAGE_BYTES_MAX, PIPELINE, WINDOW

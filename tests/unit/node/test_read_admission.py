@@ -3,7 +3,7 @@
 import pytest
 from google.protobuf import descriptor_pool, message_factory
 
-from quorumlog.node.raft_group.session_tokens import token_at
+from quorumlog.node.base.session_tokens import token_at
 from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.methods import Method
 from quorumlog.proto.wire.frames import Kind

@@ -8,7 +8,7 @@ import selectors
 
 import pytest
 
-from quorumlog.node.raft_group.read_readiness import ReadReadiness
+from quorumlog.node.reading.read_readiness import ReadReadiness
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.raft.base.supervisor import Supervisor
 

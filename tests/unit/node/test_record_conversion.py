@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from quorumlog.node.raft_group.conversion_budget import ConversionBudget
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.base.conversion_budget import ConversionBudget
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.service.records.unpacking import Page, Unpacker
 from quorumlog.proto.batch import encode_values
 from quorumlog.proto.reason import Reason

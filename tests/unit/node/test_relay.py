@@ -7,7 +7,7 @@ import itertools
 
 import pytest
 
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.service.call import ANYONE
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorumlog.node.raft_group.request_budget import (
+from quorumlog.node.base.request_budget import (
     IDLE_S,
     SMALL_BYTES,
     STALLED_S,

@@ -11,8 +11,8 @@ from typing import Any
 import grpc
 import pytest
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.listener import close_connection
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service import response_budget as module
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.proto import service_pb2

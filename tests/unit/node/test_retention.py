@@ -12,7 +12,7 @@ from quorumlog.client.base.errors import OffsetOutOfRange
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.fetching.locator import Locator
 from quorumlog.client.consumer.starts import StartAt
-from quorumlog.node.raft_group.reader import Reader
+from quorumlog.node.reading.reader import Reader
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.entry import command_fragment
 from quorumlog.proto.token import NO_TOKEN, Token

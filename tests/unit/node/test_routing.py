@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import grpc
 import pytest
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.call import GrpcCall
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Busy, NotLeader, OutcomeUnknown

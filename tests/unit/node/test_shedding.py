@@ -7,7 +7,7 @@ import grpc
 import pytest
 
 from quorumlog.client import AsyncClient
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.proto import records_pb2, records_pb2_grpc, service_pb2
 from quorumlog.proto.methods import Method

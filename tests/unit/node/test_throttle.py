@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.settings import Quota
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.node.service.throttle import ASKING, READING, WRITING, Throttle

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorumlog.node.machine.part import Parts
 from quorumlog.node.machine.topics import Topics
-from quorumlog.node.raft_group.traffic import Traffic
+from quorumlog.node.reading.traffic import Traffic
 
 
 def test_what_was_appended_is_counted_by_topic_until_the_topic_is_deleted() -> None:

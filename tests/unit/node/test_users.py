@@ -24,8 +24,8 @@ from quorumlog.client import (
 )
 from quorumlog.client.grpc.credentials import login_metadata
 from quorumlog.node import sockets
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.node_config import ConfigError
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.node.security import logins as logins_module
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.logins import OF_ADDRESS, OF_USER, LoginRateLimiter, Logins

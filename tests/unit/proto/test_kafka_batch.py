@@ -7,7 +7,7 @@ import cramjam
 import pytest
 import zstandard
 
-from quorumlog.node.raft_group.conversion import as_columnar
+from quorumlog.node.reading.conversion import as_columnar
 from quorumlog.proto.batch import (
     BadBatch,
     ParsedBatch,

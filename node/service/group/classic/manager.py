@@ -7,15 +7,15 @@ import logging
 from functools import partial
 from typing import Final
 
+from quorumlog.node.base.leadership import not_leader
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.signal import Signal
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.memberships import MAX_ALL_JOINS, MAX_MEMBERS
 from quorumlog.node.machine.result import table_full
 from quorumlog.node.machine.topics import Topics
-from quorumlog.node.raft_group.leadership import not_leader
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.signal import Signal
 from quorumlog.node.service.group.classic.rebalance import GroupError, Rebalancer, State
 from quorumlog.node.service.group.classic.subscriptions import CONSUMER, assigned_partitions
 from quorumlog.node.service.group.coordinator import LeaseClock

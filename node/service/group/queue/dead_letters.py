@@ -9,13 +9,13 @@ import asyncio
 from dataclasses import replace
 from typing import Final
 
+from quorumlog.node.base.decoding import longest_us, parse_batch
+from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.decoding import longest_us, parse_batch
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Isolation, TopicPartition
-from quorumlog.node.raft_group.yield_budget import yield_now
+from quorumlog.node.reading.reader import Isolation, TopicPartition
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import (

@@ -10,10 +10,10 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Final
 
+from quorumlog.node.base.decoding import longest_us, parse_batch
 from quorumlog.node.machine.group.settled import Settled
-from quorumlog.node.raft_group.decoding import longest_us, parse_batch
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import Isolation, Selection, TopicPartition
+from quorumlog.node.reading.reader import Isolation, Selection, TopicPartition
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import check_batch
 from quorumlog.proto.delays import PREFIX

@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 from typing import Final, NamedTuple
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import unsubscribed_jobs
+from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import unsubscribed_jobs
-from quorumlog.node.raft_group.session_tokens import token_at
-from quorumlog.node.raft_group.yield_budget import YieldBudget
 from quorumlog.node.service.authorization import sees_topic
 from quorumlog.node.service.call import Call, Caller, WriteRouter, handles, parse
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher

@@ -13,12 +13,12 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import DEFAULT_BYTES, Isolation, TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session_tokens import token_at
+from quorumlog.node.reading.reader import DEFAULT_BYTES, Isolation, TopicPartition
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher

@@ -11,14 +11,14 @@ from dataclasses import replace
 from itertools import groupby, islice
 from typing import Any, Final, Protocol
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.signal import Signal
+from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.machine.group.settled import Failure, Settled
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.reader import TopicPartition
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.signal import Signal
-from quorumlog.node.raft_group.yield_budget import YieldBudget
+from quorumlog.node.reading.reader import TopicPartition
 from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget

@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, Final
 
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.settled import Run, runs_of
 from quorumlog.node.machine.topics import unknown_id, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session_tokens import token_at
 from quorumlog.node.service.authorization import hiding_names, require_topic
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget

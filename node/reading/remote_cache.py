@@ -16,7 +16,7 @@ from copy import copy
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias, cast
 
-from quorumlog.node.tiering.object_store import REQUESTS_MAX, ObjectStore
+from quorumlog.node.reading.object_store import REQUESTS_MAX, ObjectStore
 from quorumlog.storage.catalogue.batch_file import BatchFile
 from quorumlog.storage.catalogue.located import Located
 from quorumlog.storage.disk.files import File

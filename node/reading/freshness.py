@@ -7,10 +7,10 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
-from quorumlog.node.raft_group.leadership import depends_on_state
-from quorumlog.node.raft_group.read_readiness import ReadReadiness
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.session_tokens import raft_index_after
+from quorumlog.node.base.leadership import depends_on_state
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.session_tokens import raft_index_after
+from quorumlog.node.reading.read_readiness import ReadReadiness
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.protocol import STALENESS_MS

@@ -6,8 +6,8 @@ from collections.abc import Collection
 from functools import lru_cache
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.machine import LogMachine
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto.encode import varint
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.token import BadToken, Token

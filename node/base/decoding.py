@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from quorumlog.node.raft_group.conversion_budget import INLINE_US, TINY_US, Permit
+from quorumlog.node.base.conversion_budget import INLINE_US, TINY_US, Permit
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import ENCODING_KAFKA, BadBatch, ParsedBatch
 from quorumlog.proto.kafka.records import is_compressed

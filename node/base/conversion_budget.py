@@ -19,7 +19,7 @@ from collections.abc import Callable
 from concurrent.futures import Executor
 from typing import Final, TypeVar
 
-from quorumlog.node.raft_group.yield_budget import TurnAllowance, yield_now
+from quorumlog.node.base.yield_budget import TurnAllowance, yield_now
 
 _T = TypeVar("_T")
 

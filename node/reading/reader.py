@@ -21,19 +21,19 @@ from enum import Enum
 from functools import partial
 from typing import TypeAlias, TypeVar
 
+from quorumlog.node.base.conversion_budget import ConversionBudget
+from quorumlog.node.base.decoding import usual_us
+from quorumlog.node.base.encryption import Encryption
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.reserved_topics import allows_merging
+from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.topics import Partition, Topic, check_name, unknown_partition
-from quorumlog.node.raft_group.coalescing import read_merged, small_runs
-from quorumlog.node.raft_group.conversion import as_columnar, as_produced, can_run_inline
-from quorumlog.node.raft_group.conversion_budget import ConversionBudget
-from quorumlog.node.raft_group.decoding import usual_us
-from quorumlog.node.raft_group.encryption import Encryption
-from quorumlog.node.raft_group.refusal import Refusal
-from quorumlog.node.raft_group.reserved_topics import allows_merging
-from quorumlog.node.raft_group.session_tokens import token_at
-from quorumlog.node.raft_group.traffic import TopicTraffic, Traffic
-from quorumlog.node.tiering.object_store import ObjectStore
-from quorumlog.node.tiering.remote_cache import RemoteCache, StillDownloading
+from quorumlog.node.reading.coalescing import read_merged, small_runs
+from quorumlog.node.reading.conversion import as_columnar, as_produced, can_run_inline
+from quorumlog.node.reading.object_store import ObjectStore
+from quorumlog.node.reading.remote_cache import RemoteCache, StillDownloading
+from quorumlog.node.reading.traffic import TopicTraffic, Traffic
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import ENCODING_KAFKA, ENCODING_MERGED, BatchError, decode_checked_batch
 from quorumlog.proto.encode import varint

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, TypeVar
 
-from quorumlog.node import threads
+from quorumlog.node.base import threads
 from quorumlog.node.machine.archive.tiering import Tiering
 from quorumlog.proto.tasks import spawn
 from quorumlog.storage.errors import Corrupt, ObjectLost, StoreUnavailable

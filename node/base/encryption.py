@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.guard.recent_keys import key_hash
 from quorumlog.node.machine.machine import LogMachine
-from quorumlog.node.raft_group.refusal import Refusal
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.reason import Reason

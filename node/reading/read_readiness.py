@@ -14,7 +14,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from quorumlog.node.raft_group.signal import Signal
+from quorumlog.node.base.signal import Signal
 from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.raft.base.supervisor import Kept

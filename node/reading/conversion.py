@@ -11,8 +11,8 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from typing import Final, TypeAlias
 
-from quorumlog.node.raft_group.decoding import total_us
-from quorumlog.node.raft_group.yield_budget import TurnAllowance
+from quorumlog.node.base.decoding import total_us
+from quorumlog.node.base.yield_budget import TurnAllowance
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import (
     ENCODING_COLUMNS,

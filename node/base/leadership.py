@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorumlog.node.raft_group.refusal import Refusal
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import NotConfirmed, NotLeader
 from quorumlog.raft.base.status import Role

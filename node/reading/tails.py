@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
 
-from quorumlog.node.raft_group.signal import Serve, Signal
+from quorumlog.node.base.signal import Serve, Signal
 from quorumlog.storage.format.offset_index import PartitionKey
 
 

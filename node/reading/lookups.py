@@ -9,11 +9,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from quorumlog.node.raft_group.conversion import AppendTimes
-from quorumlog.node.raft_group.decoding import usual_us
-from quorumlog.node.raft_group.reader import Reader, TopicPartition
-from quorumlog.node.raft_group.yield_budget import yield_now
-from quorumlog.node.tiering.remote_cache import RemoteBatchFile
+from quorumlog.node.base.decoding import usual_us
+from quorumlog.node.base.yield_budget import yield_now
+from quorumlog.node.reading.conversion import AppendTimes
+from quorumlog.node.reading.reader import Reader, TopicPartition
+from quorumlog.node.reading.remote_cache import RemoteBatchFile
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.storage.archive.merging import first_append_time_ms

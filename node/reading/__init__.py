@@ -1,0 +1,21 @@
+"""The read path: from a topic and an offset to the bytes of a response. It is the same on every replica.
+
+When a read may start:
+
+    freshness.py       what makes a follower read fresh: session tokens, the read index, bounded staleness
+    read_readiness.py  whether this node is up to date enough to serve reads at all
+    tails.py           readers that wait at the end of a partition
+
+What it returns:
+
+    reader.py          finds the batches, through storage/offset_index_set.py, and reads them
+    coalescing.py      reads a run of small batches as one
+    conversion.py      converts batches for readers that need another form
+    lookups.py         offsets by time, and the sizes of partitions
+    traffic.py         counts each topic's traffic
+
+Records in tiered storage:
+
+    object_store.py    downloads pieces of remote files, and records failures
+    remote_cache.py    serves readers from those pieces
+"""
