@@ -43,7 +43,7 @@ from quorumlog.storage.lifecycle.opening import LOCK_NAME
 from quorumlog.storage.lifecycle.quarantine import Quarantine
 from quorumlog.storage.lifecycle.scan import Window, count_nonzero_tail, scan
 from quorumlog.storage.lifecycle.segment_directory import Listing, SegmentDirectory
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 from quorumlog.storage.offset_index_set import OffsetIndexSet
 from quorumlog.storage.repair.check import (
     LogCheck,
@@ -101,7 +101,7 @@ class _NoOffsetIndexes:
     bases = ()
     archive = no_archive()
 
-    def open_offset_index(self, base: int) -> SealedOffsetIndex:
+    def open_offset_index(self, base: int) -> MappedIndex:
         raise AssertionError("replaying the log for verification must not read offset indexes")
 
 

@@ -26,7 +26,7 @@ from quorumlog.storage.lifecycle.quarantine import Quarantine, SealedFile
 from quorumlog.storage.lifecycle.recovery import Recovery
 from quorumlog.storage.lifecycle.sealed_segments import SealedSegments, SegmentSizes
 from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 from quorumlog.storage.offset_index_set import OffsetIndexSet
 from quorumlog.storage.repair.check import (
     FileCheck,
@@ -255,7 +255,7 @@ class LogReader:
         self._quarantine.check(base, "log")
         return segment.store.file.pread_cached(size, position)
 
-    def open_offset_index(self, base: int) -> SealedOffsetIndex:
+    def open_offset_index(self, base: int) -> MappedIndex:
         """Map a sealed segment's offset index. Raises Corrupt, or OutOfLog if it was dropped."""
         self._quarantine.check(base, "view")
         try:

@@ -1,4 +1,4 @@
-"""SealedOffsetIndex: reads and verifies an offset index in a memory-mapped file."""
+"""MappedIndex: reads and verifies an offset index in a memory-mapped file."""
 
 from __future__ import annotations
 
@@ -146,7 +146,7 @@ def _require(holds: bool, name: str, position: int, reason: str) -> None:
         raise Corrupt(name, position, None, reason)
 
 
-class SealedOffsetIndex:
+class MappedIndex:
     """The memory-mapped offset index of a sealed segment. Checksums are verified before content is used.
 
     The header and partition list are verified once and copied to memory, so later disk corruption cannot make

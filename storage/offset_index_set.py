@@ -35,7 +35,7 @@ from quorumlog.storage.format.offset_index import (
     body_bytes_of,
 )
 from quorumlog.storage.format.rewinds import Rewinds, rewound, rewound_ms
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 
 OPEN_OFFSET_INDEXES = 64  # maps that are kept, for consumers that lag
 _READS_MAX = 16  # a selection ends after this many disk reads: about 8 cold offset indexes
@@ -52,7 +52,7 @@ class OffsetIndexSource(Protocol):
     def archive(self) -> Archive:
         """The archive files, which hold the older records of some topics."""
 
-    def open_offset_index(self, base: int) -> SealedOffsetIndex:
+    def open_offset_index(self, base: int) -> MappedIndex:
         """Map a sealed segment's offset index. Raises Corrupt."""
 
 
@@ -69,7 +69,7 @@ class OffsetIndexSet:
         self.rewinds: Rewinds = ()  # owned by the state machine
         self._source = source
         self._in_memory: dict[int, ActiveOffsetIndex] = {}  # by base, ascending; the last one is the active
-        self._open: OrderedDict[int, SealedOffsetIndex] = OrderedDict()
+        self._open: OrderedDict[int, MappedIndex] = OrderedDict()
         self._repairs = 0  # part of a read's key, so that a file opened before its repair is not cached
         self.loader = source.archive.loader
         self.catalogue = SegmentCatalogue(source.open_offset_index, self.loader)
@@ -401,9 +401,7 @@ class OffsetIndexSet:
         self.catalogue.load(self._source.bases, self._sealed_count(), is_enough)
         return self.catalogue.extents(key)
 
-    def _offset_index_at(
-        self, key: PartitionKey, offset: int
-    ) -> ActiveOffsetIndex | SealedOffsetIndex | None:
+    def _offset_index_at(self, key: PartitionKey, offset: int) -> ActiveOffsetIndex | MappedIndex | None:
         if self.is_archived(*key, offset) and (file := self.archive.file_at(*key, offset)):
             return file.offset_index
         offset_index = self._segment_at(key, offset)
@@ -411,9 +409,9 @@ class OffsetIndexSet:
             self._check_joined(*key, offset)
         return offset_index
 
-    def _segment_at(self, key: PartitionKey, offset: int) -> ActiveOffsetIndex | SealedOffsetIndex | None:
+    def _segment_at(self, key: PartitionKey, offset: int) -> ActiveOffsetIndex | MappedIndex | None:
         """Return the offset index of the first segment with records of a partition at or after an offset."""
-        found: ActiveOffsetIndex | SealedOffsetIndex | None = None
+        found: ActiveOffsetIndex | MappedIndex | None = None
         for offset_index in reversed(self._in_memory.values()):
             first = offset_index.first_offset(*key) or 0
             if (offset_index.next_offset(*key) or 0) > max(first, offset):
@@ -426,7 +424,7 @@ class OffsetIndexSet:
             self._require_segments(0, (found or self.active).base)
         return found
 
-    def _offset_index(self, base: int) -> SealedOffsetIndex:
+    def _offset_index(self, base: int) -> MappedIndex:
         offset_index = self._open.get(base)
         if offset_index is None:
             read = partial(self._source.open_offset_index, base)

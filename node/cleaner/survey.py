@@ -32,7 +32,7 @@ from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.catalogue.segments import SegmentTimes
 from quorumlog.storage.errors import Corrupt, StorageError
 from quorumlog.storage.format.rewinds import rewound_ms
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 
 # Limits on `Facts.oldest_segments`, besides planner.STEP_BYTES. A run takes 150 bytes of memory.
 OLDEST_SEGMENTS: Final = 256
@@ -131,7 +131,7 @@ class Survey:
         if redactions.deleted_before and redactions.deleted_ms <= deleted_before_ms:
             yield redactions.deleted_before
 
-    def _times(self, offset_index: SealedOffsetIndex | FileSummary | SegmentTimes) -> tuple[int, int]:
+    def _times(self, offset_index: MappedIndex | FileSummary | SegmentTimes) -> tuple[int, int]:
         """Return a file's first and last append time, corrected for later rewinds of the cluster's clock."""
         first_ms, last_ms, index = (
             offset_index.first_append_time_ms,
@@ -189,11 +189,11 @@ class Survey:
             offset_index.is_before_snapshot,
         )
 
-    async def _offset_index(self, base: int) -> SealedOffsetIndex | None:
+    async def _offset_index(self, base: int) -> MappedIndex | None:
         """Open a segment's offset index without evicting others from the cache. Raises Corrupt."""
         log = self._log
 
-        def lookup() -> SealedOffsetIndex | None:
+        def lookup() -> MappedIndex | None:
             if base < log.first_index or not log.has_offset_index(base):
                 return None
             return log.offset_indexes.loader.load(("survey", base), partial(log.open_offset_index, base))

@@ -26,7 +26,7 @@ from quorumlog.storage.format import ARCHIVE_FOOTER_BYTES, ARCHIVE_HEADER_BYTES
 from quorumlog.storage.format.offset_index import PartitionKey
 from quorumlog.storage.format.remote_file import BLOCK_BYTES, RemoteFile
 from quorumlog.storage.log import Log
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 from quorumlog.storage.tiering.download import spool
 
 CACHE_BYTES: Final = 256 << 20  # an eighth of it while it would take over half of the free disk space
@@ -59,7 +59,7 @@ class RemoteBatchFile(BatchFile):
     def __init__(self, url: str, remote: RemoteFile, index: File) -> None:
         """Wrap the downloaded piece `index`. Raises Corrupt."""
         data = index.map(index.size())[:-ARCHIVE_FOOTER_BYTES]
-        super().__init__(url, index, SealedOffsetIndex(data, url, None, (index, 0)))
+        super().__init__(url, index, MappedIndex(data, url, None, (index, 0)))
         self.remote = remote
         self._blocks: Mapping[int, File] = {}
 

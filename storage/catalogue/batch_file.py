@@ -19,7 +19,7 @@ from quorumlog.storage.format import (
     VERSION,
 )
 from quorumlog.storage.format.offset_index import BatchRow
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 
 Batch: TypeAlias = tuple[BatchRow, bytes]  # a row and its body
 Report = Callable[[Corrupt], None]
@@ -35,7 +35,7 @@ class BatchFile:
     __slots__ = ("_file", "name", "offset_index", "origin")
 
     def __init__(
-        self, name: str, file: File, offset_index: SealedOffsetIndex, origin: tuple[int, int] = (0, 0)
+        self, name: str, file: File, offset_index: MappedIndex, origin: tuple[int, int] = (0, 0)
     ) -> None:
         self.name = name
         self.origin = origin  # of an archive file: topic id, and what it replaces; see storage/format
@@ -53,7 +53,7 @@ class BatchFile:
         origin, size = read_origin(file, name, ARCHIVE_MAGIC), file.size()
         end = size - ARCHIVE_FOOTER_BYTES
         (position,) = ARCHIVE_FOOTER.unpack(read_checked(file, name, end, ARCHIVE_FOOTER.size))
-        offset_index = SealedOffsetIndex(file.map(size)[position:end], name, report, (file, position))
+        offset_index = MappedIndex(file.map(size)[position:end], name, report, (file, position))
         return cls(name, file, offset_index, origin)
 
     @classmethod
@@ -64,7 +64,7 @@ class BatchFile:
         return cls(
             log.name,
             files.open(log, writable=False),
-            SealedOffsetIndex(mapped.map(mapped.size()), offset_index.name),
+            MappedIndex(mapped.map(mapped.size()), offset_index.name),
         )
 
     @property

@@ -12,7 +12,7 @@ from quorumlog.storage.catalogue.extents import STEP_EXTENTS, STEP_FILES, Extent
 from quorumlog.storage.disk.loader import Loader
 from quorumlog.storage.errors import Corrupt, Unreadable
 from quorumlog.storage.format.offset_index import PartitionKey
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 
 _NONE = Extents()
 
@@ -33,7 +33,7 @@ class _Summary(NamedTuple):
 class SegmentCatalogue:
     """An in-memory map of which offsets of each partition are in which sealed segment, loaded lazily."""
 
-    def __init__(self, open_offset_index: Callable[[int], SealedOffsetIndex], loader: Loader) -> None:
+    def __init__(self, open_offset_index: Callable[[int], MappedIndex], loader: Loader) -> None:
         self.times: dict[int, SegmentTimes] = {}  # by base
         self.holes: dict[int, Corrupt] = {}  # by base
         self._open_offset_index = open_offset_index

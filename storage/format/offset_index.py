@@ -4,7 +4,7 @@ It has a row of metadata for every batch and a row number for every offset, so f
 reads at computed positions. A row holds the whole batch header, so only the body is read from the segment.
 
 The active segment's index, ActiveOffsetIndex, grows in memory and is used by one thread. When the segment is
-sealed, the index is written to a file, which SealedOffsetIndex memory-maps for use by any thread.
+sealed, the index is written to a file, which MappedIndex memory-maps for use by any thread.
 """
 
 from __future__ import annotations

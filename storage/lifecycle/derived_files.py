@@ -11,7 +11,7 @@ from quorumlog.storage.errors import Corrupt, NoSpace, SyncFailed
 from quorumlog.storage.format.offset_index import ActiveOffsetIndex
 from quorumlog.storage.format.snapshot import SnapshotFile, decode_snapshot, encode_snapshot
 from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ class DerivedFiles:
                 raise NoSpace(f"cannot write the .{suffix} file of segment {base}: {error}") from error
             raise SyncFailed(f"cannot write the .{suffix} file of segment {base}: {error}") from error
 
-    def open_offset_index(self, base: int, report: Callable[[Corrupt], None]) -> SealedOffsetIndex:
+    def open_offset_index(self, base: int, report: Callable[[Corrupt], None]) -> MappedIndex:
         """Map an offset index. Corruption found in it later goes to `report`. Raises Corrupt."""
         path = self._directory.file(base, "view")
         try:
@@ -94,7 +94,7 @@ class DerivedFiles:
                 data = file.map(size) if size else memoryview(b"")
         except FileNotFoundError as error:
             raise Corrupt(path.name, 0, None, "the file is missing") from error
-        return SealedOffsetIndex(data, path.name, report, (file, 0))
+        return MappedIndex(data, path.name, report, (file, 0))
 
     def usable_snapshots(self, bases: tuple[int, ...]) -> list[int]:
         """Return the indexes at which replay can start from a snapshot, newest first.

@@ -13,7 +13,7 @@ from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.format import ARCHIVE_FOOTER, ARCHIVE_FOOTER_BYTES, ARCHIVE_MAGIC
 from quorumlog.storage.format.remote_file import RemoteFile
 from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 from quorumlog.storage.tiering.bucket import Bucket
 
 
@@ -34,7 +34,7 @@ def open_object(bucket: Bucket, name: str, size: int) -> BatchFile:
     origin, end = read_origin(file, url, ARCHIVE_MAGIC), size - ARCHIVE_FOOTER_BYTES
     (position,) = ARCHIVE_FOOTER.unpack(read_checked(file, url, end, ARCHIVE_FOOTER.size))
     index = memoryview(read_exactly(file, url, position, end - position))
-    return BatchFile(url, file, SealedOffsetIndex(index, url), origin)
+    return BatchFile(url, file, MappedIndex(index, url), origin)
 
 
 class _Object:

@@ -77,7 +77,7 @@ from quorumlog.storage.format.segment_header import SegmentHeader
 from quorumlog.storage.format.snapshot import decode_snapshot, encode_snapshot
 from quorumlog.storage.format.watermark import ReadSlots, encode_slot
 from quorumlog.storage.index import Index
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 from tests.cluster.kafka import wire as kafka_wire
 from tests.cluster.kafka.test_versions import versions
 from tests.unit.storage.model import parse_frames
@@ -308,7 +308,7 @@ def _check_sent_batch(raw: bytes) -> object:
 
 
 def _decode_view(raw: bytes) -> object:
-    offset_index = SealedOffsetIndex(memoryview(raw), "fuzzed.view")
+    offset_index = MappedIndex(memoryview(raw), "fuzzed.view")
     found: list[object] = []
     for (topic_id, partition), next_offset in list(offset_index.partitions())[:50]:
         first = offset_index.first_offset(topic_id, partition)

@@ -14,7 +14,7 @@ from quorumlog.storage.catalogue.extents import Extents
 from quorumlog.storage.disk.loader import CacheMiss
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.format.offset_index import ANY_TIMESTAMP, ActiveOffsetIndex, BatchRow, Span
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 from quorumlog.storage.offset_index_set import OffsetIndexSet
 
 
@@ -31,7 +31,7 @@ class History:
             self.offset_indexes.active.ensure(1, partition)
 
     def open_offset_index(self, base):
-        return SealedOffsetIndex(memoryview(self.files[base]), f"{base}.view")
+        return MappedIndex(memoryview(self.files[base]), f"{base}.view")
 
     def append(self, partition):
         self.time_ms += self.random.randrange(3)

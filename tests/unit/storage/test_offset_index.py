@@ -10,7 +10,7 @@ from quorumlog.proto.batch import encode_values
 from quorumlog.storage.archive.archive import no_archive
 from quorumlog.storage.errors import Corrupt, UnknownVersion
 from quorumlog.storage.format.offset_index import ActiveOffsetIndex, BatchRow
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 from quorumlog.storage.offset_index_set import OPEN_OFFSET_INDEXES, OffsetIndexSet
 
 
@@ -29,8 +29,8 @@ def offset_index_with(
     return offset_index
 
 
-def both(offset_index: ActiveOffsetIndex) -> list[ActiveOffsetIndex | SealedOffsetIndex]:
-    return [offset_index, SealedOffsetIndex(memoryview(offset_index.to_bytes(1000)), "view")]
+def both(offset_index: ActiveOffsetIndex) -> list[ActiveOffsetIndex | MappedIndex]:
+    return [offset_index, MappedIndex(memoryview(offset_index.to_bytes(1000)), "view")]
 
 
 @given(st.lists(st.integers(1, 9), max_size=20), st.integers(0, 1000), st.integers(1, 500), st.integers(1, 5))
@@ -62,7 +62,7 @@ def test_all_partitions_that_exist_are_in_the_file_ascending() -> None:
         active.ensure(topic, partition, offset)
     active.ensure(9, 0, 100)  # known already
     active.add(9, 0, row(8, 3, time=20))
-    sealed = SealedOffsetIndex(memoryview(active.to_bytes(9)), "view")
+    sealed = MappedIndex(memoryview(active.to_bytes(9)), "view")
     assert list(sealed.partitions()) == [((2, 7), 0), ((9, 0), 11), ((9, 1), 4)]
     assert dict(active.partitions()) == dict(sealed.partitions())
     assert (sealed.base, sealed.next_base) == (5, 9)
@@ -114,7 +114,7 @@ def test_every_flipped_bit_of_a_file_is_noticed() -> None:
             bad = bytearray(good)
             bad[position] ^= 1 << bit
             with pytest.raises(Corrupt):
-                SealedOffsetIndex(memoryview(bad), "view").rows(1, 0, 0, 1, 1)
+                MappedIndex(memoryview(bad), "view").rows(1, 0, 0, 1, 1)
 
 
 def test_a_newer_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -122,7 +122,7 @@ def test_a_newer_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
         context.setattr("quorumlog.storage.format.offset_index.VERSION", 2)
         data = offset_index_with([1]).to_bytes(2)
     with pytest.raises(UnknownVersion, match="expected 1, got 2"):
-        SealedOffsetIndex(memoryview(data), "view")
+        MappedIndex(memoryview(data), "view")
 
 
 class Source:
@@ -139,9 +139,9 @@ class Source:
         self.opened = 0
         self.archive = no_archive()
 
-    def open_offset_index(self, base: int) -> SealedOffsetIndex:
+    def open_offset_index(self, base: int) -> MappedIndex:
         self.opened += 1
-        return SealedOffsetIndex(memoryview(self.files[base]), f"{base}.view")
+        return MappedIndex(memoryview(self.files[base]), f"{base}.view")
 
 
 def segments(counts: list[int], time: int = 100) -> list[ActiveOffsetIndex]:

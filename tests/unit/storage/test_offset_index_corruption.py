@@ -12,12 +12,12 @@ from quorumlog.proto.batch import encode_values
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.format import OFFSET_INDEX_ROW, OFFSET_INDEX_WITH_HOLES
 from quorumlog.storage.format.offset_index import BatchRow, PartitionIndex, encode_offset_index
-from quorumlog.storage.mapped_index import SealedOffsetIndex
+from quorumlog.storage.mapped_index import MappedIndex
 
 ROWS = 7
 
 
-def questions_to(offset_index: SealedOffsetIndex) -> list[Callable[[], object]]:
+def questions_to(offset_index: MappedIndex) -> list[Callable[[], object]]:
     return [
         lambda: list(offset_index.ends()),
         partial(offset_index.next_offset, 1, 0),
@@ -38,7 +38,7 @@ def test_each_answer_is_right_or_reported_as_corruption(flags: int, monkeypatch:
     tables = PartitionIndex(0, bytearray(rows), None if flags else array("I", range(ROWS)))
     data = bytearray(encode_offset_index((1, 9), (100, 100 + ROWS), flags, [((1, 0), ROWS, tables)]))
     reported: list[Corrupt] = []
-    questions = questions_to(SealedOffsetIndex(memoryview(data), "name", reported.append))
+    questions = questions_to(MappedIndex(memoryview(data), "name", reported.append))
     answers = [ask() for ask in questions]
     for bit in range(8 * len(data)):
         data[bit // 8] ^= 1 << bit % 8
@@ -56,7 +56,7 @@ def test_an_offset_without_a_batch_in_a_segment_is_corruption() -> None:
     tables = PartitionIndex(0, bytearray(rows), array("I", [0, 0, 1]))
     data = encode_offset_index((1, 9), (100, 100), 0, [((1, 0), 3, tables)])
     reported: list[Corrupt] = []
-    offset_index = SealedOffsetIndex(memoryview(data), "name", reported.append)
+    offset_index = MappedIndex(memoryview(data), "name", reported.append)
     assert [row.base_offset for row in offset_index.rows(1, 0, 2, 1, 1)] == [2]
     with pytest.raises(Corrupt) as raised:
         offset_index.rows(1, 0, 1, 1, 1)
