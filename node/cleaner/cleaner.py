@@ -8,11 +8,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 from quorumlog.node.cleaner import planner, transfers
+from quorumlog.node.cleaner.bucket_custody import BucketCustody
 from quorumlog.node.cleaner.cleaner_stats import CleanerStats
 from quorumlog.node.cleaner.facts import Facts
 from quorumlog.node.cleaner.plan import Plan, Rewrite
@@ -21,7 +22,6 @@ from quorumlog.node.cleaner.survey import Survey
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.tiering.custody import Custody
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.tasks import NodeDuty, Supervised
@@ -42,24 +42,27 @@ _PARTITIONS_MAX: Final = 4_096  # in one entry
 PERIOD_S: Final = 3_600.0  # about 35 full steps at the default rate
 _GAP_S: Final = 20.0  # the most that counts between two samples: the process may have been suspended
 
+CustodyT = TypeVar("CustodyT", bound=BucketCustody)
 
-class Cleaner:
+
+class Cleaner(Generic[CustodyT]):
     """Runs retention, compaction and redaction on the leader, and raises an alarm if they are blocked."""
 
-    def __init__(self, raft_group: RaftGroup, config: Config) -> None:
+    def __init__(self, raft_group: RaftGroup, config: Config, new_custody: Callable[[], CustodyT]) -> None:
         self.stats = CleanerStats()
         self._raft_group = raft_group
         self._config = config
-        self._term: _Term | None = None
+        self._new_custody = new_custody
+        self._term: _Term[CustodyT] | None = None
 
     @property
-    def custody(self) -> Custody | None:
+    def custody(self) -> CustodyT | None:
         """The care for the objects of tiered storage, while this node leads a cluster that has a bucket."""
         return None if self._term is None else self._term.current_custody()
 
     async def lead(self) -> None:
         """Run cleaning passes until cancelled."""
-        self._term = _Term(self._raft_group, self._config, self.stats)
+        self._term = _Term(self._raft_group, self._config, self.stats, self._new_custody)
         await self._term.repeat()
 
     def resign(self) -> None:
@@ -70,18 +73,21 @@ class Cleaner:
             self._term = None
 
 
-class _Term:
+class _Term(Generic[CustodyT]):
     """The cleaner's state during one term of this node's leadership."""
 
-    def __init__(self, raft_group: RaftGroup, config: Config, stats: CleanerStats) -> None:
+    def __init__(
+        self, raft_group: RaftGroup, config: Config, stats: CleanerStats, new_custody: Callable[[], CustodyT]
+    ) -> None:
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._log = raft_group.log
-        self._node_config, self._config = config, config.log
+        self._config = config.log
+        self._new_custody = new_custody
         self._stats = stats
         self._survey = Survey(raft_group, config.log.segment_bytes)
-        self._custody: Custody | None = None
+        self._custody: CustodyT | None = None
         self._rewriter = Rewriter(raft_group, config.log.clean_bytes_per_s, stats)
         self._loop = asyncio.get_running_loop()
         self._woken = asyncio.Event()  # something has changed that allows the next step
@@ -105,7 +111,7 @@ class _Term:
         self._stats.transfer_problem = ""
         self._report([])
 
-    def current_custody(self) -> Custody | None:
+    def current_custody(self) -> CustodyT | None:
         machine = self._machine
         if self._custody is not None and self._custody.url != machine.tiering.bucket:
             self._custody.stop()
@@ -116,7 +122,7 @@ class _Term:
             and machine.birth_id
             and self._raft_group.may_tier
         ):
-            self._custody = Custody(self._raft_group, self._node_config)
+            self._custody = self._new_custody()
         return self._custody
 
     async def repeat(self) -> None:

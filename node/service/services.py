@@ -37,6 +37,7 @@ from quorumlog.node.service.tiering import TieringService
 from quorumlog.node.service.topics import TopicService
 from quorumlog.node.service.upgrade import UpgradeService
 from quorumlog.node.tiering.bucket_setting import BucketSetting
+from quorumlog.node.tiering.custody import Custody
 from quorumlog.node.tiering.monitor import TieringMonitor
 from quorumlog.proto.methods import Method
 from quorumlog.proto.tasks import NodeDuty
@@ -112,7 +113,7 @@ class Services:
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
         self.fetch = FetchService(raft_group, throttle)
         self._records = RecordProduceService(raft_group, router, config.limits, throttle, self.produce)
-        self.cleaner = Cleaner(raft_group, config)
+        self.cleaner = Cleaner(raft_group, config, lambda: Custody(raft_group, config))
         self.topics = TopicService(
             raft_group, router, self.cleaner, is_auditing=config.audit_topic_bytes is not None
         )

@@ -33,7 +33,7 @@ _RANGES_MAX: Final = 20_000  # of all lost objects in a response
 class TieringService:
     """The leader serves each request as a job, which continues if the client has to retry."""
 
-    def __init__(self, raft_group: RaftGroup, router: WriteRouter, cleaner: Cleaner) -> None:
+    def __init__(self, raft_group: RaftGroup, router: WriteRouter, cleaner: Cleaner[Custody]) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._router = router

@@ -20,6 +20,7 @@ from quorumlog.node.reading.reader import TopicPartition
 from quorumlog.node.service.authorization import require_changeable, require_topic
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.redaction import offsets_to_redact
+from quorumlog.node.tiering.custody import Custody
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.identity import AUDIT_TOPIC
@@ -37,7 +38,7 @@ class TopicService:
     """Serves topic requests. The leader makes changes; any node serves reads from its own state."""
 
     def __init__(
-        self, raft_group: RaftGroup, router: WriteRouter, cleaner: Cleaner, *, is_auditing: bool
+        self, raft_group: RaftGroup, router: WriteRouter, cleaner: Cleaner[Custody], *, is_auditing: bool
     ) -> None:
         """Create the service. If `is_auditing` is set, it refuses to delete the audit topic."""
         self._is_auditing = is_auditing

@@ -14,6 +14,7 @@ from quorumlog.node.base.refusal import Refusal, require
 from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.machine.bucket import BUCKET
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.tiering.custody import Custody
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
@@ -28,7 +29,7 @@ _UNSET: Final = ("none", "default")
 class BucketSetting:
     """Parses, tests and describes the bucket of tiered storage."""
 
-    def __init__(self, raft_group: RaftGroup, cleaner: Cleaner) -> None:
+    def __init__(self, raft_group: RaftGroup, cleaner: Cleaner[Custody]) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._cleaner = cleaner

@@ -20,6 +20,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.object_store import Damage
 from quorumlog.node.tiering import keeper
 from quorumlog.node.tiering.bucket_check import check_bucket
+from quorumlog.node.tiering.custody import Custody
 from quorumlog.node.tiering.inventory import locate
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.alarms import Alarm
@@ -42,7 +43,7 @@ _DISPUTE: Final = (
 class TieringMonitor:
     """Measures the tiered topics, expires the cache, and raises TIERING_FAILED and OBJECT_DAMAGED."""
 
-    def __init__(self, raft_group: RaftGroup, config: LogConfig, cleaner: Cleaner) -> None:
+    def __init__(self, raft_group: RaftGroup, config: LogConfig, cleaner: Cleaner[Custody]) -> None:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._store = raft_group.reader.store
