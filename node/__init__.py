@@ -19,8 +19,11 @@ Layout:
     grpc/ wire/   the listeners, with kafka/ and http/: they decode requests and encode responses
     service/      request handlers that are independent of the transport, and the leader's tasks
     machine/      the replicated state machine
+    tiering/      tiered storage: the cluster's objects and manifest in a bucket
     cleaner/      retention, compaction and redaction
-    raft_group/   one Raft group on this node: consensus, state machine, log, readers
+    raft_group/   one Raft group on this node: consensus, state machine, log; proposals
+    reading/      the read path, and what makes a follower read fresh
+    base/         what all of these use: refusals, budgets, session tokens
     peers/        calls to other nodes: channels, forwarded writes, relayed streams, status
     security/     authentication and authorization, when TLS is on
     observe/      metrics and health checks

@@ -28,20 +28,23 @@ Structure
          ├─ DerivedFiles: offset indexes and snapshots   <base>.view, <base>.state
          └─ OffsetIndexSet: offset -> batch, over all segments
 
-    Log is a hierarchy of three classes: LogReader reads entries; LogWriter appends, syncs and
-    truncates; Log seals, drops, replaces and repairs whole segments.
+    store.py             Store: the bytes of one segment
+    index.py             Index: Raft index -> position in the Store
+    mapped_index.py      MappedIndex: record offset -> position in the Store, memory-mapped
+    segment.py           Segment: a Store with its Index
+    log.py               Log: all segments. It inherits `read` from log_reader.py, `append` from log_writer.py
+    offset_index_set.py  chooses the offset index that has an offset
+    errors.py            the exception hierarchy
 
-    format.py        diagrams of all on-disk formats (docs/storage-format.md has an example)
-    errors.py        the exception hierarchy
-    files.py         the file system interface; tests/support/simulated_disk.py simulates it
-    frame.py         an entry as bytes; other formats: segment_header, manifest, snapshot, offset_index
-    opening.py       opening a directory; recovery.py: its last segment; scan.py: the end of that segment
-    procedure.py     a roll or truncation as steps, which the caller's disk worker runs
-    installation.py  replaces the log with a snapshot
-    check.py         verifies a sealed file against its neighbours; scrub.py: verifies all of them
-    copy.py          replaces a corrupt sealed file with a peer's copy
-    backfill.py      backfills older segments from a peer
-    catalogue/       which file holds an offset or a time; loader.py: a lookup's disk reads, in a thread
+The packages, lowest layer first:
+
+    disk/       the file system interface
+    format/     the bytes of every kind of file
+    lifecycle/  spare, active and sealed segments; opening and recovery
+    repair/     verifying sealed files, and replacing them with copies
+    catalogue/  which file holds an offset or a time
+    tiering/    files in an object store
+    archive/    per-topic files of older records; compaction
 
 Segment lifecycle
 -----------------
@@ -84,5 +87,5 @@ Left out on purpose
 - Fetching: the log quarantines and reports corrupt files; the layers above get a copy of the sealed file.
 - When to sync (`always`, `interval`, `os`): raft decides; the log only says which entries are durable.
 - Rewriting segments: the cleaner moves records to archive/.
-- Encrypting frames: keyring.py encrypts the bodies of batches, so the log itself needs no key.
+- Encrypting frames: format/keyring.py encrypts the bodies of batches, so the log itself needs no key.
 """

@@ -1,5 +1,7 @@
 """The entry index: the file position of each entry in a segment, in one fixed-size slot per entry.
 
+Raft uses it. Readers of records use the memory-mapped index by offset, in mapped_index.py.
+
 It is derived from the log file, and written when the segment is finished or the log is closed. On loading,
 its checksums must be valid and its last entry's hash must match the next segment's header. Otherwise, as with
 a stale index that reappears after a power loss, it is rebuilt by scanning the log file.

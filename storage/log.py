@@ -1,4 +1,13 @@
-"""Log: presents the segment files of one directory as one sequence of Raft entries."""
+"""Log: presents the segment files of one directory as one sequence of Raft entries.
+
+Records are stored in batches, inside entries. Log inherits most of its methods:
+
+    log_writer.py  `append` and `write` add entries to the active Segment's Store; `sync` makes them durable
+    log_reader.py  `read` returns an entry; `read_body` returns the batch at a position
+    this file      opens the log, and seals, drops, replaces and repairs whole segments
+
+mapped_index.py turns a record's offset into that position.
+"""
 
 from __future__ import annotations
 

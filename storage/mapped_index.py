@@ -1,4 +1,9 @@
-"""MappedIndex: reads and verifies an offset index in a memory-mapped file."""
+"""MappedIndex: turns a record's offset into its position in the Store, through a memory-mapped file.
+
+`rows` is the lookup. It takes two reads at computed positions: the offset's row number, then that row, which
+has the position and size of the record's batch. PartitionIndex.select, in format/offset_index.py, computes
+them. The active segment has the same index in memory, and offset_index_set.py chooses the segment.
+"""
 
 from __future__ import annotations
 

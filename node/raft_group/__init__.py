@@ -1,1 +1,1 @@
-"""One Raft group on this node: its consensus, state machine and log, and their readers."""
+"""One Raft group on this node: its consensus, state machine and log, and proposals to it."""

@@ -10,15 +10,11 @@ No cluster can tell whether its disks were copied or rolled back, so deleting fo
 
 On every node:
 
-    object_store.py     downloads pieces of remote files, and records failures
-    remote_cache.py     serves readers from those pieces
     bucket_check.py     proves that this node sees the cluster's bucket
     monitor.py          figures and alarms
-    local_window.py     finds what is beyond a topic's local retention
 
 On the leader, driven by the cleaner:
 
-    transfers.py        plans uploads and downloads
     custody.py          runs the next four, for one term and bucket
     keeper.py           writes the manifests, and reads those of other clusters
     inventory.py        compares a listing of the bucket with the topics' files
@@ -26,5 +22,6 @@ On the leader, driven by the cleaner:
     repairs.py          refills lost objects, or declares gaps
     bucket_setting.py   tests a new bucket
 
-storage/tiering has the formats, and what child processes and restores need.
+node/cleaner plans the uploads, and node/reading reads the objects. storage/tiering has what child processes
+and restores need.
 """

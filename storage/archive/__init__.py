@@ -10,10 +10,9 @@ archive files. Reads then use those files, and the segments can be deleted once 
     rewrite.py        rewrites the records, in a separate process on any node that holds them
     merging.py        merges small batches, and splits them again
     rewrite_check.py  verifies the result before another node uses it in place of its own records
+    upload.py         uploads a file to the object store, in the same process
 
-    archived_topic.py the list of a topic's files, replicated through the log
     archive.py        Archive: finds a batch by offset in the local files
-    batch_file.py     a file of batches with its offset index
 
 An archive file is named after the hash of its content, so a file with that name is either correct or corrupt,
 whichever node wrote it. Nodes copy archive files from each other as they do to repair a segment.

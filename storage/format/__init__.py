@@ -2,7 +2,8 @@
 
 All numbers are little-endian. `crc` is crc32c; `masked` is checksum.masked of it, so that zeros are never
 valid. Every file but a log's frames begins with eight bytes of magic and a u16 version. Positions count
-from the start of the file. This module defines all limits and sizes, each with its reason.
+from the start of the file. This module defines all limits and sizes, each with its reason. The
+other modules of the package each encode one of the formats.
 
 Directory of a group:
 
