@@ -5,8 +5,7 @@ LocalConsensus stands in for the engine; everything else is what `python -m quor
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, cast
 
@@ -156,12 +155,6 @@ class LocalNode:
         """The status of a health service."""
         response = await self.health.Check(health_pb2.HealthCheckRequest(service=service), timeout=TIMEOUT_S)
         return health_pb2.HealthCheckResponse.ServingStatus.Name(response.status)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Let the loop run until the condition holds; the timeout of the test bounds it."""
-    while not condition():  # noqa: ASYNC110 - the condition has no event of its own
-        await asyncio.sleep(0)
 
 
 def batch_of(

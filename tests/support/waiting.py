@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import time
 from collections.abc import Callable
@@ -19,7 +20,9 @@ class NeverHappened(AssertionError):
     """The condition did not come true before its deadline."""
 
 
-def eventually(condition: Callable[[], _Value | None], what: str, units: float = 20) -> _Value:
+def eventually(
+    condition: Callable[[], _Value | None], what: str = "the condition", units: float = 20
+) -> _Value:
     """Return the first true value of `condition`, looked at again and again for `units` time units.
 
     An exception from it passes through: only a condition that can say "not yet" is waited for.
@@ -33,6 +36,27 @@ def eventually(condition: Callable[[], _Value | None], what: str, units: float =
         if time.monotonic() > deadline_s:
             raise NeverHappened(f"{what}: not within {units * UNIT_S:g} s; last seen: {value!r}")
         time.sleep(_LOOK_AGAIN_S)
+
+
+async def until(condition, what="the condition", *, units=60, pause_s=0.01):
+    """Like `eventually`, but the event loop runs meanwhile. The condition may return a coroutine.
+
+    With `pause_s=0` it checks in every iteration of the loop, and so sees a state that lasts only for one.
+    """
+    value = None
+    try:
+        async with asyncio.timeout(units * UNIT_S) as deadline:
+            while True:
+                value = condition()
+                if asyncio.iscoroutine(value):
+                    value = await value
+                if value:
+                    return value
+                await asyncio.sleep(pause_s)
+    except TimeoutError:
+        if not deadline.expired():
+            raise
+        raise NeverHappened(f"{what}: not within {units * UNIT_S:g} s; last seen: {value!r}") from None
 
 
 def stays(condition: Callable[[], bool], what: str, units: float = 1) -> None:

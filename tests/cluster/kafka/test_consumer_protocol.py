@@ -9,7 +9,8 @@ from kio.schema.errors import ErrorCode
 
 from quorumlog.client import InvalidRequest
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.wire import Wire, batch, errors_of, eventually, roles
+from tests.cluster.kafka.wire import Wire, batch, errors_of, roles
+from tests.support.waiting import eventually
 from tests.support.web import fetch
 
 GROUP = "g"

@@ -16,7 +16,8 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.testing.kafka import KafkaCluster
 from tests.cluster.kafka.test_restore import cli, send
-from tests.cluster.kafka.wire import LATEST, Wire, batch, batches_of, errors_of, eventually, fetching, roles
+from tests.cluster.kafka.wire import LATEST, Wire, batch, batches_of, errors_of, fetching, roles
+from tests.support.waiting import eventually
 from tests.unit.node.conftest import start_node  # noqa: F401
 from tests.unit.node.test_merged_batches import archive
 

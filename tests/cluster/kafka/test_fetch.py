@@ -14,13 +14,13 @@ from tests.cluster.kafka.wire import (
     Wire,
     batch,
     batches_of,
-    eventually,
     fetching,
     production,
     records_of,
     roles,
     values_of,
 )
+from tests.support.waiting import eventually
 
 # Longer than Wire waits: a test fails if such a request is not answered early.
 WAITING = {"max_wait": 600_000, "min_bytes": 1}

@@ -6,7 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.cluster.kafka.wire import Record, Wire, batch, eventually, production, records_of, roles
+from tests.cluster.kafka.wire import Record, Wire, batch, production, records_of, roles
+from tests.support.waiting import eventually
 
 
 def send_until(wire, is_done):

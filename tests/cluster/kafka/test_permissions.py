@@ -22,13 +22,13 @@ from tests.cluster.kafka.wire import (
     Wire,
     batch,
     errors_of,
-    eventually,
     filled,
     message_class,
     production,
 )
 from tests.support.certificates import TestAuthority
 from tests.support.nodes import NodeCluster, free_ports
+from tests.support.waiting import eventually
 
 BEFORE_SIGN_IN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
 WITHOUT_GRANT = BEFORE_SIGN_IN | {"DescribeCluster"}  # as in Kafka, every client may list the brokers

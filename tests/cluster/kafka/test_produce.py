@@ -16,12 +16,12 @@ from tests.cluster.kafka.wire import (
     Wire,
     batch,
     batches_of,
-    eventually,
     production,
     records_of,
     roles,
     values_of,
 )
+from tests.support.waiting import eventually
 
 GOOD = batch(b"a", b"b")
 COMPACT = {"cleanup.policy": "compact"}

@@ -7,7 +7,8 @@ from kio.schema.errors import ErrorCode
 from quorumlog.testing.kafka import KafkaCluster
 from tests.cluster.kafka.test_consumer_protocol import Member, described, settled
 from tests.cluster.kafka.test_security import MECHANISMS, PASSWORD, first_error, send
-from tests.cluster.kafka.wire import Wire, batch, creation, errors_of, eventually, production, roles
+from tests.cluster.kafka.wire import Wire, batch, creation, errors_of, production, roles
+from tests.support.waiting import eventually
 
 
 @pytest.fixture(scope="module", params=[False, True], ids=["without TLS", "with TLS"])

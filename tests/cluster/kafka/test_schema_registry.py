@@ -7,7 +7,8 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests.cluster.kafka.clients import TIMEOUT_S, Confluent
-from tests.cluster.kafka.wire import Wire, batch, errors_of, eventually, records_of
+from tests.cluster.kafka.wire import Wire, batch, errors_of, records_of
+from tests.support.waiting import eventually
 
 TOPIC, GROUP = "_schemas", "schema-registry"
 COMPACTED_AT_ONCE = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1000", "delete.retention.ms": "0"}

@@ -10,18 +10,9 @@ from quorumlog.client.base import errors
 from quorumlog.local.addresses import free_ports
 from quorumlog.node.reading.reader import MAX_BATCHES
 from tests.cluster.kafka.transactional import TRANSACTIONAL, Transactional, read
-from tests.cluster.kafka.wire import (
-    LATEST,
-    Closed,
-    Record,
-    Wire,
-    batch,
-    batches_of,
-    eventually,
-    roles,
-    values_of,
-)
+from tests.cluster.kafka.wire import LATEST, Closed, Record, Wire, batch, batches_of, roles, values_of
 from tests.cluster.nodes.test_disk_faults import SMALL_SEGMENTS, small_disk
+from tests.support.waiting import eventually
 
 
 @pytest.fixture

@@ -15,7 +15,6 @@ import io
 import itertools
 import socket
 import struct
-import time
 from collections import deque
 from datetime import timedelta
 from functools import cache
@@ -347,12 +346,3 @@ def roles(cluster):
     leader = cluster.wait_leader()
     cluster.wait_caught_up()
     return leader, next(each for each in cluster.node_ids if each != leader)
-
-
-def eventually(look):
-    """Return the first true result of a function."""
-    deadline_s = time.monotonic() + TIMEOUT_S
-    while not (found := look()):
-        assert time.monotonic() < deadline_s, "it did not happen in time"
-        time.sleep(0.02)
-    return found

@@ -42,7 +42,7 @@ def watching(cluster: NodeCluster) -> Iterator[Iterator[dict[str, Any]]]:
             assert process.wait(20 * UNIT_S) == 130
 
 
-def until(lines: Iterator[dict[str, Any]], beginning: str) -> dict[str, Any]:
+def line_with_event(lines: Iterator[dict[str, Any]], beginning: str) -> dict[str, Any]:
     """Return the line with the first event that begins so; the test's own limit ends what never comes."""
     return next(line for line in lines if any(each["text"].startswith(beginning) for each in line["events"]))
 
@@ -73,7 +73,7 @@ def test_a_failover_is_watched_and_diagnosed(cluster: NodeCluster) -> None:
     with watching(cluster) as lines:
         assert next(lines)["leader_id"] == leader
         cluster[leader].kill()
-        seen = until(lines, f"leader {leader} -> ")
+        seen = line_with_event(lines, f"leader {leader} -> ")
         successor = seen["leader_id"]
         assert successor in cluster.running
         assert {node["node_id"]: node["role"] for node in seen["nodes"]}[leader] == "no answer"
@@ -85,7 +85,7 @@ def test_a_failover_is_watched_and_diagnosed(cluster: NodeCluster) -> None:
 
         cluster[leader].start()
         cluster[leader].wait_until_serving()
-        until(lines, f"{leader} back after ")
+        line_with_event(lines, f"{leader} back after ")
 
         for name in set(cluster.running) - {leader}:  # one that led on would notice later
             cluster[name].kill()

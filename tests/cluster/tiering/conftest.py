@@ -1,6 +1,5 @@
 """One node in this process, with small files and short pauses, and a real store behind a relay."""
 
-import asyncio
 import random
 import shutil
 from contextlib import asynccontextmanager, suppress
@@ -13,7 +12,7 @@ from quorumlog.node.reading import object_store, remote_cache
 from quorumlog.node.tiering import keeper, monitor, sweeper
 from quorumlog.raft.maintenance import archive_keeper, retention
 from tests.support.object_store import FaultyRelay
-from tests.support.waiting import UNIT_S
+from tests.support.waiting import UNIT_S, until
 
 SETTINGS = {"log.segment_bytes": "64KiB", "log.replay_bytes": "1B"}
 NO_GRACE = {"tiering.grace_period": "0s", "log.reclaim_within": "1ms"}
@@ -21,15 +20,6 @@ NO_GRACE = {"tiering.grace_period": "0s", "log.reclaim_within": "1ms"}
 
 def value_of(number, size=4000):
     return (b"<record %d>" % number + random.Random(number).randbytes(size))[:size]
-
-
-async def until(condition, units=60):
-    async with asyncio.timeout(units * UNIT_S):
-        while True:
-            found = condition()
-            if found := await found if asyncio.iscoroutine(found) else found:
-                return found
-            await asyncio.sleep(0.02)
 
 
 class Tiered:

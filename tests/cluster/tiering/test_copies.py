@@ -10,8 +10,7 @@ from quorumlog.client import InvalidRequest
 from quorumlog.node.cleaner import cleaner
 from quorumlog.node.tiering import keeper, sweeper
 from quorumlog.storage.tiering import manifest
-from tests.cluster.tiering.conftest import until
-from tests.support.waiting import UNIT_S
+from tests.support.waiting import UNIT_S, until
 
 DISPUTE = "a second cluster uses the same objects"
 WAITING = "a redaction waits until this cluster has adopted its objects"

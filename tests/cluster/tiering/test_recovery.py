@@ -15,9 +15,8 @@ from quorumlog.backup.target import open_target
 from quorumlog.client import DataDamaged, InvalidRequest, OffsetOutOfRange, OffsetRange
 from quorumlog.client.aio import connection_of
 from quorumlog.node.tiering import sweeper
-from tests.cluster.tiering.conftest import until
 from tests.support.keys import OLD, write_keys
-from tests.support.waiting import UNIT_S
+from tests.support.waiting import UNIT_S, until
 from tests.unit.backup.test_backup import back_up
 
 
@@ -216,4 +215,4 @@ async def test_a_group_passes_a_gap_at_the_end_of_a_partition(tiered):
             await consumer.commit()
             return not (await tiered.log.describe_group("g")).lag
 
-        await until(has_no_lag, 20)
+        await until(has_no_lag, units=20)

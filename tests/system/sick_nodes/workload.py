@@ -19,7 +19,7 @@ from urllib.request import urlopen
 
 from quorumlog.client import AsyncClient, Client, OutcomeUnknown, Tls
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
-from tests.support.waiting import UNIT_S
+from tests.support.waiting import UNIT_S, NeverHappened, until
 from tests.system.sick_nodes.feed import Feed
 from tests.system.sick_nodes.probe import Access, Probe, Result, Variant
 from tests.system.sick_nodes.programs import FEED, INTERVAL_S, KEY, MARKER, OUTPUT, PROGRAMS, STREAMING, Steps
@@ -86,7 +86,7 @@ class Workload:
     async def start(self) -> list[Result]:
         """Start the feeds and the old clients. Return the results of those that fail without a fault."""
         await self._start_feeds()
-        await _until(lambda: bool(self._records.acknowledged_s), _START_S)
+        await _happens(lambda: bool(self._records.acknowledged_s), _START_S)
         for probe in self._probes("old"):
             if _must_read_sick_node(probe):
                 self._follow(probe, await self._on_sick_node(probe))
@@ -102,7 +102,7 @@ class Workload:
         """Start the new clients once a stale result would show, and wait until all have recovered."""
         fault_s, pause_s_max = time.monotonic(), self._plan.pause_s_max
         feeds = (self._records, self._names)
-        if not await _until(lambda: all(feed.exposes(fault_s) for feed in feeds), pause_s_max + _OBSERVE_S):
+        if not await _happens(lambda: all(feed.exposes(fault_s) for feed in feeds), pause_s_max + _OBSERVE_S):
             self._feeder.fail("stalled", "no write was acknowledged after the fault")
         await asyncio.gather(self._end_old(fault_s + _OBSERVE_S), self._start_new())
         await self._settle(2 * pause_s_max)
@@ -125,7 +125,7 @@ class Workload:
             self._follow(probe, self._steps(probe))
             self._ending.add(probe)
             started.append(self._tasks[probe])
-            await _until(lambda: sum(not task.done() for task in started) < _NEW_AT_ONCE, 1.0)
+            await _happens(lambda: sum(not task.done() for task in started) < _NEW_AT_ONCE, 1.0)
 
     async def _settle(self, timeout_s: float) -> None:
         waiting = set(self._tasks)
@@ -136,7 +136,7 @@ class Workload:
             )
             return not waiting
 
-        await _until(have_recovered, timeout_s)
+        await _happens(have_recovered, timeout_s)
         for probe in waiting:
             probe.fail("no steady progress", f"{probe.measure():.1f} s behind at the end")
 
@@ -247,10 +247,8 @@ async def _reporting(result: Result, work: Coroutine[Any, Any, None]) -> None:
         result.fail(f"raised {type(error).__name__}", str(error))
 
 
-async def _until(condition: Callable[[], bool], timeout_s: float) -> bool:
-    deadline_s = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() > deadline_s:
-            return False
-        await asyncio.sleep(0.05)
-    return True
+async def _happens(condition: Callable[[], bool], timeout_s: float) -> bool:
+    try:
+        return await until(condition, units=timeout_s / UNIT_S, pause_s=0.05)
+    except NeverHappened:
+        return False

@@ -13,8 +13,8 @@ from quorumlog.client.consumer.group.expressions import Expressions
 from quorumlog.node.service.group import session
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.text import FILE_BYTES_MAX, read_path
+from tests.support.waiting import until
 from tests.unit.client.conftest import addresses
-from tests.unit.client.test_consumer import eventually_async
 
 
 @pytest.fixture
@@ -35,11 +35,11 @@ async def test_a_slow_consumer_of_many_partitions_holds_one_buffer(cluster, is_b
         consumer = client.consumer("many", max_buffered_bytes=40_000)
         if not is_backlog:
             await consumer.start()
-            await eventually_async(lambda: streams() == 40)
+            await until(lambda: streams() == 40)
         for partition in range(40):
             await producer.send_many("many", values, partition=partition)
         async with consumer:
-            await eventually_async(lambda: not consumer._core.has_capacity and streams() <= 8)
+            await until(lambda: not consumer._core.has_capacity and streams() <= 8)
             read = {}
             for _ in range(120):
                 assert consumer._core.buffered_bytes < 60_000

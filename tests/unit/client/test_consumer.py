@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import datetime as dt
-from collections.abc import Callable
 
 import grpc
 import pytest
@@ -17,7 +16,7 @@ from quorumlog.client.consumer.fetching.reader import Reader
 from quorumlog.proto import service_pb2
 from tests.support.fake_node import FakeCluster, Refused
 from tests.support.tokens import raft_index_of
-from tests.support.waiting import UNIT_S
+from tests.support.waiting import UNIT_S, until
 
 
 def addresses(cluster: FakeCluster) -> list[str]:
@@ -205,7 +204,7 @@ async def test_linearizable_reads_ask_a_majority_with_every_stream(cluster: Fake
         assert [record.value async for record in consumer] == [b"0"]
         linearizable = service_pb2.CONSISTENCY_LINEARIZABLE
         assert [consistency for consistency, _ in node.consistencies] == [linearizable] * 2
-        await eventually_async(lambda: node.streams == 0)  # it would meet the fault
+        await until(lambda: node.streams == 0)  # it would meet the fault
         node.fetch_faults.append(Refused("NOT_CONFIRMED", grpc.StatusCode.UNAVAILABLE))
         assert (
             await client.consumer("one", from_node="n2", consistency="linearizable").getone()
@@ -294,17 +293,11 @@ async def test_a_stream_without_a_reader_is_closed_and_opened_again(
         async with client.consumer("one", max_buffered_bytes=500, max_fetch_bytes=100) as consumer:
             assert (await consumer.getone()).value == b"0"
             reader = consumer._reading._readers._tasks["one", 0]
-            await eventually_async(lambda: not any(node.streams for node in cluster.nodes.values()))
+            await until(lambda: not any(node.streams for node in cluster.nodes.values()))
             assert not reader.task.done()
             rest = [(await consumer.getone()).value for _ in range(1999)]
             assert rest == [b"%d" % number for number in range(1, 2000)]
             assert len(opened) > 1
-
-
-async def eventually_async(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(20 * UNIT_S):
-        while not condition():  # noqa: ASYNC110 - the timer has no event
-            await asyncio.sleep(0.01)
 
 
 async def test_a_reader_that_ends_by_a_bug_raises(

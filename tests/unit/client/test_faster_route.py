@@ -11,7 +11,8 @@ from quorumlog.client import AsyncClient
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.network import pool
 from quorumlog.client.network.link import NetworkLink
-from tests.support.local_node import LocalNode, config_for, until
+from tests.support.local_node import LocalNode, config_for
+from tests.support.waiting import until
 from tests.unit.client.conftest import addresses
 
 
@@ -71,7 +72,7 @@ async def test_a_producer_and_a_consumer_move_to_the_fast_wire_and_keep_the_orde
             if number == last:
                 break
         await producer.flush()
-        await until(lambda: len(received) > last)
+        await until(lambda: len(received) > last, pause_s=0)
         reading.cancel()
         assert received == list(range(last + 1))
         assert (await client.describe_topic("orders")).partitions[0].high_watermark == last + 1
@@ -93,7 +94,7 @@ async def test_a_group_member_asks_the_leader_for_its_fast_wire_before_it_joins(
     wire_link = NetworkLink("worker")
     stream = wire_link.open_join(Target(gate.node.address))
     try:
-        await asyncio.wait_for(until(lambda: gate.streams == 1), 30)
+        await until(lambda: gate.streams == 1, pause_s=0)
     finally:
         stream.cancel()
         await wire_link.close()

@@ -9,7 +9,7 @@ import gc
 import re
 import threading
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -33,7 +33,7 @@ from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.group import membership
 from quorumlog.embedded.log import AsyncEmbeddedLog
 from quorumlog.node.service.group import manager
-from tests.support.waiting import UNIT_S, eventually
+from tests.support.waiting import UNIT_S, eventually, until
 
 ONE = TopicPartition("one", 0)
 IMPATIENT = {"session_timeout_ms": 1_000, "commit_interval_ms": 20}
@@ -57,14 +57,6 @@ async def take(consumer: AsyncConsumer[Any, Any], count: int) -> list[bytes]:
     """Return the values of the next records; the last one is still in hand."""
     async with asyncio.timeout(20 * UNIT_S):
         return [(await consumer.getone()).value for _ in range(count)]
-
-
-async def until(condition: Callable[[], Any], what: str) -> None:
-    """Wait for a condition, and let the loop run meanwhile."""
-    async with asyncio.timeout(20 * UNIT_S):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
-    assert condition(), what
 
 
 def numbers(count: int) -> list[bytes]:

@@ -10,7 +10,7 @@ from quorumlog.client.consumer import reading
 from quorumlog.client.table import follower
 from quorumlog.client.table.file_store import FileStore
 from quorumlog.client.table.store import MemoryStore
-from tests.unit.client.test_consumer import eventually_async
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -87,4 +87,4 @@ async def test_a_table_forgets_tombstones_beside_an_idle_partition(log, monkeypa
     monkeypatch.setattr(follower, "_WAIT_MS", 10)
     async with log.table("one") as table:
         await table.delete(b"ada")
-        await eventually_async(lambda: not table._store._tombstones)
+        await until(lambda: not table._store._tombstones)

@@ -21,8 +21,8 @@ from quorumlog.raft.maintenance import archive_keeper, retention
 from quorumlog.storage.archive.request import RewriteFailed
 from quorumlog.storage.errors import Corrupt
 from tests.explore.model.kafka import send_as_kafka
+from tests.support.waiting import until
 from tests.unit.embedded.test_redactions import cleaner_of, group_of, passes, redact, send, values
-from tests.unit.node.test_compaction import until
 
 pytestmark = pytest.mark.slow
 SETTINGS = {"log.segment_entries": 20, "log.segment_bytes": "64KiB"}

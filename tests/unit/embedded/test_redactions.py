@@ -9,7 +9,7 @@ from quorumlog.node.cleaner import cleaner
 from quorumlog.node.machine import feature_level
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.proto import entry_pb2
-from tests.unit.node.test_compaction import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

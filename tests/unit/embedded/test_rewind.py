@@ -9,9 +9,9 @@ import quorumlog
 from quorumlog.node.cleaner import cleaner
 from quorumlog.raft import consensus
 from quorumlog.raft.maintenance import retention
+from tests.support.waiting import until
 from tests.unit.embedded.test_cleaning import SETTINGS, purge
 from tests.unit.embedded.test_redactions import cleaner_of, group_of, passes, values
-from tests.unit.node.test_compaction import until
 
 pytestmark = pytest.mark.slow
 YEAR_MS = 365 * 86_400_000

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from quorumlog.client.connection.tls import Tls
-from tests.support.local_node import TIMEOUT_S, LocalNode, config_for, until
+from tests.support.local_node import TIMEOUT_S, LocalNode, config_for
+from tests.support.waiting import until
 
 StartNode = Callable[..., Awaitable[LocalNode]]
 
@@ -32,7 +33,7 @@ async def start_node(tmp_path: Path) -> AsyncIterator[StartNode]:
     for node in reversed(nodes):
         await node.stop()
     async with asyncio.timeout(TIMEOUT_S):  # no listener may leak a charge, whatever the test did
-        await until(lambda: not any(node.raft_group.requests.used_bytes for node in nodes))
+        await until(lambda: not any(node.raft_group.requests.used_bytes for node in nodes), pause_s=0)
 
 
 @pytest.fixture

@@ -26,7 +26,8 @@ from quorumlog.proto import records_pb2, service_pb2, service_pb2_grpc
 from quorumlog.proto.methods import Scope
 from quorumlog.proto.pipeline import PIPELINE
 from tests.support.certificates import TestAuthority
-from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, until
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
 
 # The roles that may call each method. The tests fail for a method that is not here or has no permission.
@@ -670,7 +671,7 @@ def write_table(directory: Path, text: str) -> None:
 async def test_nodes_ask_each_other_for_their_status_over_tls(guarded: tuple[LocalNode, LocalNode]) -> None:
     leader, follower = guarded
     assert await leader.health_of("leader") == "SERVING"
-    await until(lambda: follower.engine.applied_index == leader.engine.applied_index)
+    await until(lambda: follower.engine.applied_index == leader.engine.applied_index, pause_s=0)
     channel = follower.node._parts.channels.to(leader.address)
     request = service_pb2.StatusRequest(local=True)
     answer = await channel.unary_unary("/quorumlog.v1.Cluster/Status")(

@@ -16,8 +16,9 @@ from quorumlog.proto.methods import Method, Streaming
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.wire.frames import HEADER, Kind
 from tests.cluster.kafka import wire as kafka
-from tests.support.local_node import batch_of, error_info, until
+from tests.support.local_node import batch_of, error_info
 from tests.support.raw_wire import RawWire
+from tests.support.waiting import until
 
 LARGE = 500_000
 
@@ -110,24 +111,24 @@ async def test_a_write_waits_for_memory_and_holds_it_until_its_response(node, bu
     others = fill(budget.large, budget.small, budget.unsized)
     node.engine.hold()
     async with SENDERS[name](node, size):
-        await until(lambda: budget.waiting_count == 1)
+        await until(lambda: budget.waiting_count == 1, pause_s=0)
         assert node.engine.waiting_count == 0
         for each in others:
             each.release()
-        await until(lambda: node.engine.waiting_count == 1)
+        await until(lambda: node.engine.waiting_count == 1, pause_s=0)
         assert budget.used_bytes > size
         held = [each for pool in budget._pools for each in pool._held if each.size > size]
         node.engine.release()
-        await until(lambda: any(each not in each.pool._held for each in held))
-    await until(lambda: budget.used_bytes == 0)
+        await until(lambda: any(each not in each.pool._held for each in held), pause_s=0)
+    await until(lambda: budget.used_bytes == 0, pause_s=0)
 
 
 @pytest.mark.parametrize("name", SENDERS)
 async def test_a_client_that_leaves_releases_its_memory(node, budget, name):
     node.engine.hold()
     async with SENDERS[name](node, LARGE):
-        await until(lambda: node.engine.waiting_count == 1)
-    await until(lambda: budget.used_bytes == 0)
+        await until(lambda: node.engine.waiting_count == 1, pause_s=0)
+    await until(lambda: budget.used_bytes == 0, pause_s=0)
     node.engine.release()
 
 
@@ -146,7 +147,7 @@ async def test_a_forwarded_write_counts_on_both_nodes(pair):
     await leader.create("t")
     leader.engine.hold()
     writing = asyncio.create_task(follower.produce(batch_of("t", [bytes(LARGE)])))
-    await until(lambda: leader.engine.waiting_count == 1)
+    await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
     assert all(each.raft_group.requests.used_bytes > LARGE for each in pair)
     leader.engine.release()
     await writing
@@ -164,10 +165,10 @@ async def test_a_forwarded_write_counts_on_both_nodes(pair):
 async def test_a_stalled_sender_is_dropped_when_another_waits(node, budget, send, monkeypatch):
     monkeypatch.setattr(request_budget, "STALLED_S", 0)
     async with send(node, LARGE) as wire:
-        await until(lambda: budget.used_bytes > LARGE)
+        await until(lambda: budget.used_bytes > LARGE, pause_s=0)
         (other,) = fill(budget.large)
         assert await wire.ends()
-        await until(lambda: not other.is_waiting)
+        await until(lambda: not other.is_waiting, pause_s=0)
     other.release()
 
 
@@ -177,7 +178,7 @@ async def test_a_waiting_connection_gets_pongs(node, budget):
         assert [(await wire.read()).kind for _ in range(2)] == [Kind.PONG] * 2
         (connection,) = node.wire._connections
         assert not connection.transport.is_reading()
-    await until(lambda: budget.waiting_count == 0)  # a pong finds that the client has left
+    await until(lambda: budget.waiting_count == 0, pause_s=0)  # a pong finds that the client has left
     other.release()
 
 
@@ -185,7 +186,7 @@ async def test_an_idle_grpc_stream_gives_way_and_still_works(node, budget):
     async with over_grpc(Method.PRODUCE_STREAM, node, LARGE) as call:
         await call.read()
         (other,) = fill(budget.large)
-        await until(lambda: not other.is_waiting)
+        await until(lambda: not other.is_waiting, pause_s=0)
         await call.write(request_of(Method.PRODUCE, LARGE).SerializeToString())
         assert service_pb2.ProduceResponse.FromString(await call.read()).results[0].base_offset == 1
     other.release()
@@ -199,7 +200,7 @@ async def test_an_unexpectedly_large_grpc_request_is_refused_far_above_the_budge
     assert error_info(caught.value).reason == "BUSY"
     assert int(caught.value.trailing_metadata()["grpc-retry-pushback-ms"]) > 0
     retrying = asyncio.create_task(node.produce(batch_of("t", [bytes(2 * SMALL_BYTES)])))
-    await until(lambda: budget.waiting_count == 1)
+    await until(lambda: budget.waiting_count == 1, pause_s=0)
     other.release()
     assert (await retrying).base_offset == 1
 
@@ -210,7 +211,9 @@ async def test_kafka_requests_start_in_rounds_and_keep_their_order(node, monkeyp
     monkeypatch.setattr(scheduler, "wait", Mock(wraps=scheduler.wait))
     async with over_kafka(node, 10) as wire:
         wire.send_raw(kafka_write(1000) + kafka_write(2000))
-        await until(lambda: node.raft_group.machine.topics.named("t").partitions[0].next_offset == 3)
+        await until(
+            lambda: node.raft_group.machine.topics.named("t").partitions[0].next_offset == 3, pause_s=0
+        )
     assert scheduler.wait.call_count == 3
     assert [len(each.body) // 1000 for each in (await node.fetch("t", 0)).batches] == [0, 1, 2]
 

@@ -11,7 +11,8 @@ from quorumlog.client import AsyncClient, QuorumlogError
 from quorumlog.client.grpc import transport
 from quorumlog.client.grpc.statuses import from_rpc
 from quorumlog.proto import service_pb2
-from tests.support.local_node import TIMEOUT_S, batch_of, until
+from tests.support.local_node import TIMEOUT_S, batch_of
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
 
 CALLS = 8
@@ -42,7 +43,7 @@ async def test_a_refused_call_is_retried(
         for stream in streams:
             await stream.read()
         working = asyncio.create_task(consume(client, group))
-        await until(lambda: bool(refusals))
+        await until(lambda: bool(refusals), pause_s=0)
         for stream in streams:
             stream.cancel()
         await working

@@ -13,8 +13,8 @@ from quorumlog.node.cleaner.survey import LimitSurvey
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.topics import TopicSettings
 from tests.support.local_node import LocalNode, batch_of
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_compaction import until
 
 AGE_MS = 1_000
 

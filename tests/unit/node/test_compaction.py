@@ -18,6 +18,7 @@ from quorumlog.node.machine.machine import LogMachine
 from quorumlog.storage.archive.request import RewriteFailed, RewriteRequest
 from quorumlog.storage.errors import Corrupt
 from tests.support.local_node import LocalNode
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
 
 Sent = list[tuple[bytes | None, bytes | None]]  # key and value, by offset
@@ -76,12 +77,6 @@ async def read(client: AsyncClient, partition: int) -> dict[int, tuple[bytes | N
     consumer = client.consumer("users", partitions=[partition], end="latest")
     async with consumer:
         return {record.offset: (record.key, record.value) async for record in consumer}
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110 (it is of the node's making, which tells no one)
-            await asyncio.sleep(0.01)
 
 
 def archived_end(node: LocalNode, partition: int) -> int:

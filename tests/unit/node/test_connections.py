@@ -14,7 +14,8 @@ from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.network.link import NetworkLink
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
-from tests.support.local_node import TIMEOUT_S, until
+from tests.support.local_node import TIMEOUT_S
+from tests.support.waiting import until
 
 WIRE = {"wire__listen": "127.0.0.1:0"}
 both_wires = pytest.mark.parametrize("fast_wire", [True, False])
@@ -128,7 +129,7 @@ async def test_a_replaced_connection_closes_after_its_last_stream(start_node, fa
         assert stream.is_superseded()
         assert not old.is_closed
         stream.cancel()
-        await asyncio.wait_for(until(old.disconnected.done), TIMEOUT_S)
+        await asyncio.wait_for(until(old.disconnected.done, pause_s=0), TIMEOUT_S)
     finally:
         await link.close()
 

@@ -16,8 +16,9 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import decode_batch
 from quorumlog.proto.token import NO_TOKEN, Token
 from quorumlog.storage.disk.files import OsFile
-from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, until
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
 from tests.support.tokens import raft_index_of
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
 
 Pair = tuple[LocalNode, LocalNode]
@@ -224,11 +225,11 @@ async def test_a_consumer_that_goes_away_leaves_nothing_behind(node: LocalNode) 
     await fill(node, 1)
     before = len(asyncio.all_tasks())
     streams = [consume(node, offset=1) for _ in range(10)]
-    await until(lambda: len(asyncio.all_tasks()) > before)
+    await until(lambda: len(asyncio.all_tasks()) > before, pause_s=0)
     await node.topics.ListTopics(service_pb2.ListTopicsRequest())
     for stream in streams:
         stream.cancel()
-    await until(lambda: len(asyncio.all_tasks()) <= before)
+    await until(lambda: len(asyncio.all_tasks()) <= before, pause_s=0)
 
 
 @pytest.mark.slow
@@ -240,7 +241,7 @@ async def test_a_consumer_that_never_reads_is_not_read_for(
         await node.produce(batch_of("orders", [bytes(900_000)] * 4))
     served = counted_reads(node, monkeypatch)
     stream = consume(node)
-    await until(lambda: len(served) > 0)
+    await until(lambda: len(served) > 0, pause_s=0)
     quick = [
         sum(len(batch.body) for batch in message.batches) async for message in consume(node, until_end=True)
     ]
@@ -259,7 +260,7 @@ async def test_all_who_follow_get_the_same_bytes_which_are_read_once(
     served = counted_reads(node, monkeypatch)
     streams = [consume(node, offset=1) for _ in range(5)]
     tails = node.raft_group.tails
-    await until(lambda: waiting(tails) == 5)
+    await until(lambda: waiting(tails) == 5, pause_s=0)
     result = await node.produce(batch_of("orders", [b"new"]))
     messages = [await stream.read() for stream in streams]
     assert [values_in(message) for message in messages] == [[b"new"]] * 5
@@ -267,7 +268,7 @@ async def test_all_who_follow_get_the_same_bytes_which_are_read_once(
     assert len(served) == 1
     for stream in streams:
         stream.cancel()
-    await until(lambda: not tails.is_awaited())
+    await until(lambda: not tails.is_awaited(), pause_s=0)
 
 
 async def test_what_is_kept_for_others_is_given_only_where_it_is_the_answer(node: LocalNode) -> None:
@@ -301,7 +302,7 @@ async def test_a_reader_of_a_deleted_topic_gets_nothing_of_a_later_one(node: Loc
     old = await node.create("orders")
     await fill(node, 2)
     stream = consume(node, offset=2, topic_id=old.topic_id)
-    await until(lambda: waiting(node.raft_group.tails) == 1)
+    await until(lambda: waiting(node.raft_group.tails) == 1, pause_s=0)
     await node.topics.DeleteTopic(service_pb2.DeleteTopicRequest(name="orders"), timeout=TIMEOUT_S)
     new = await node.create("orders")
     await fill(node, 3)
@@ -487,7 +488,7 @@ async def test_a_linearizable_read_waits_for_what_the_leader_has_acknowledged(pa
     queries = [service_pb2.OffsetQuery(partition=0, latest=True)]
     asked = service_pb2.ListOffsetsRequest(topic="orders", queries=queries, consistency=LINEARIZABLE)
     offsets = asyncio.ensure_future(waited_for(follower.log.ListOffsets(asked, timeout=TIMEOUT_S)))
-    await until(lambda: follower.engine.reads_asked == 3)
+    await until(lambda: follower.engine.reads_asked == 3, pause_s=0)
     assert not any(read.done() for read in (*reads, offsets))
     follower.engine.release()
     for read in reads:

@@ -29,8 +29,8 @@ from quorumlog.storage.format.keyring import NO_KEYS, BadKeys, Keyring
 from quorumlog.storage.format.offset_index import BatchRow
 from tests.support.keys import NEW, OLD, files_with, id_of, write_keys
 from tests.support.local_node import LocalNode
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_compaction import until
 
 SECRET = b"top-secret"
 

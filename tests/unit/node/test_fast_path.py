@@ -20,9 +20,10 @@ from quorumlog.proto.wire.frames import Kind
 from quorumlog.raft.base.errors import Busy, NoSpace
 from quorumlog.raft.base.supervisor import Supervisor
 from tests.support.certificates import TestAuthority, dialling
-from tests.support.local_node import batch_of, error_info, header_of, until
+from tests.support.local_node import batch_of, error_info, header_of
 from tests.support.raw_wire import RawWire
 from tests.support.spans import collect
+from tests.support.waiting import until
 from tests.unit.node.test_access import shown_by, tls_settings
 from tests.unit.node.test_consume import values_in
 
@@ -51,7 +52,7 @@ class Producing:
         self.engine.hold()
         for count, correlation in enumerate(correlations, 1):
             self.send(correlation)
-            await until(lambda count=count: self.engine.waiting_count == count)
+            await until(lambda count=count: self.engine.waiting_count == count, pause_s=0)
 
     async def result(self):
         """Return the next response's correlation, and its offset or the reason of its failure."""
@@ -166,7 +167,7 @@ async def test_grpc_takes_the_fast_path_and_sends_its_response_before_the_status
     assert ((await call.read()).correlation, stream.submitted) == (1, 1)
     stream.engine.hold()
     await send(2)
-    await until(lambda: stream.engine.waiting_count == 1)
+    await until(lambda: stream.engine.waiting_count == 1, pause_s=0)
     stream.engine.release()
     stream.engine.follow("n2", "127.0.0.1:1")
     assert ((await call.read()).correlation, stream.submitted) == (2, 2)
@@ -178,7 +179,7 @@ async def test_grpc_takes_the_fast_path_and_sends_its_response_before_the_status
 async def follow(node, wire, number=2):
     wire.begin(number, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
     assert (await wire.read()).kind == Kind.ACCEPTED
-    await until(node.raft_group.tails.is_awaited)
+    await until(node.raft_group.tails.is_awaited, pause_s=0)
 
 
 async def next_values(wire):

@@ -15,8 +15,8 @@ from quorumlog.node.service.group.classic import rebalance
 from quorumlog.proto import entry_pb2 as pb
 from tests.cluster.kafka.test_consumer_protocol import Member
 from tests.cluster.kafka.test_groups import commit, fetch_offsets, join
-from tests.cluster.kafka.wire import Wire, eventually
-from tests.support.local_node import until
+from tests.cluster.kafka.wire import Wire
+from tests.support.waiting import eventually, until
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ async def test_the_cluster_setting_expires_groups(node, client):
         assert [each.value for each in await client.settings() if each.key == key] == [shown]
     assert len(await client.list_groups()) == 1
     await client.set_setting(key, "1s")
-    await until(lambda: not len(node.raft_group.machine.groups))
+    await until(lambda: not len(node.raft_group.machine.groups), pause_s=0)
 
 
 @pytest.mark.parametrize(

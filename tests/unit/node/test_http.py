@@ -18,7 +18,8 @@ from quorumlog.node.http import server as http_server
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.alarms import Alarm
 from tests.support.certificates import TestAuthority
-from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for, until
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for
+from tests.support.waiting import until
 from tests.support.web import Answer, Events, context_of, get, opened
 from tests.unit.node.conftest import StartNode
 
@@ -141,7 +142,7 @@ async def test_a_node_that_stops_is_alive_and_not_ready_until_its_calls_have_end
     await node.create("orders")
     node.engine.hold()
     write = asyncio.ensure_future(node.produce(batch_of("orders")))
-    await until(lambda: node.engine.waiting_count == 1)
+    await until(lambda: node.engine.waiting_count == 1, pause_s=0)
     stopping = asyncio.ensure_future(node.node.stop())
     node._is_stopped = True
     await asyncio.sleep(0)
@@ -315,11 +316,11 @@ async def test_who_does_not_finish_a_head_in_time_is_cut_off(
 async def test_connections_are_bounded(web: LocalNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_server, "MAX_CONNECTIONS", 2)
     held = [await asyncio.open_connection(*address(web).split(":")) for _ in range(2)]
-    await until(lambda: len(web.http._server._state.connections) == 2)
+    await until(lambda: len(web.http._server._state.connections) == 2, pause_s=0)
     assert await raw(web, b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n") == b""
     for _, writer in held:
         writer.close()
-    await until(lambda: not web.http._server._state.connections)
+    await until(lambda: not web.http._server._state.connections, pause_s=0)
     assert (await get(address(web), "/livez")).status == 200
 
 

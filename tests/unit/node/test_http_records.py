@@ -20,9 +20,10 @@ from quorumlog.node.http.records.record_filter import JSON_BYTES_MAX, RecordFilt
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from tests.support.local_node import LocalNode, batch_of
+from tests.support.waiting import until
 from tests.support.web import Answer, get
 from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_compaction import read, send, until
+from tests.unit.node.test_compaction import read, send
 
 
 @pytest.fixture

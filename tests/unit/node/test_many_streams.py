@@ -15,7 +15,8 @@ from quorumlog.node.grpc import listener as listening
 from quorumlog.node.peers import channels as node_channels
 from quorumlog.proto import service_pb2, service_pb2_grpc
 from quorumlog.proto.protocol import STREAMS_PER_CONNECTION
-from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, until
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
 
 MORE_THAN_FIT = listening._STREAMS_PER_CONNECTION + 76
@@ -35,10 +36,10 @@ async def test_streams_share_connections_up_to_a_bound_and_reuse_free_ones(node,
 
     try:
         streams = [link.open_produce(target) for _ in range(5)]
-        await until(lambda: counts() == [2, 2, 1])
+        await until(lambda: counts() == [2, 2, 1], pause_s=0)
         await link.call(target, service_pb2.ListTopicsRequest(), TIMEOUT_S)
         streams[0].cancel()
-        await until(lambda: counts() == [1, 2, 1, 0])
+        await until(lambda: counts() == [1, 2, 1, 0], pause_s=0)
         streams.append(link.open_produce(target))
         assert counts() == [2, 2, 1, 0]
     finally:
@@ -85,4 +86,4 @@ async def test_relayed_streams_hold_up_neither_each_other_nor_forwarded_calls(
         lent = follower.node._parts.channels._lent
         assert sorted(lent.values()) == [5, 10, 10, 10]
     async with asyncio.timeout(TIMEOUT_S):
-        await until(lambda: not lent)
+        await until(lambda: not lent, pause_s=0)

@@ -16,7 +16,8 @@ from quorumlog.proto.forwarding_pb2 import ForwardedCall, ForwardedCalls, Forwar
 from quorumlog.proto.methods import Method
 from quorumlog.proto.pipeline import CALLS_MAX, MESSAGE_BYTES_MAX, PIPELINE, WINDOW
 from quorumlog.proto.reason import Reason
-from tests.support.local_node import TIMEOUT_S, batch_of, error_info, until
+from tests.support.local_node import TIMEOUT_S, batch_of, error_info
+from tests.support.waiting import until
 from tests.unit.node.test_access import authority, guarded, shown_by, tls_settings  # noqa: F401
 from tests.unit.node.test_routing import request_of
 
@@ -40,7 +41,7 @@ def send(node, request=b"", *, channel=None, timeout=TIMEOUT_S, metadata=()):
 async def opened(follower):
     """Make a follower open its stream, with a request that appends nothing."""
     await send(follower).code()
-    await until(lambda: pipeline_of(follower).is_open)
+    await until(lambda: pipeline_of(follower).is_open, pause_s=0)
     return pipeline_of(follower)
 
 
@@ -107,7 +108,7 @@ async def test_waiting_calls_share_a_message_and_get_their_own_outcomes_in_any_o
     earlier = await leader.fill_window(follower)
     requests = [b"%d" % number for number in range(20)]
     calls = [send(follower, request) for request in requests]
-    await until(lambda: len(pipeline_of(follower)._unsent) == len(calls))
+    await until(lambda: len(pipeline_of(follower)._unsent) == len(calls), pause_s=0)
     await leader.say(acknowledged=WINDOW)
     message = await leader.messages.get()
     echoes = [ForwardedOutcome(number=each.number, response=each.request) for each in message.calls]
@@ -128,11 +129,11 @@ async def test_when_the_stream_ends_only_unsent_calls_are_retried(scripted, task
     monkeypatch.setattr(pipeline_module, "_REOPEN_S", 0)
     sent = await leader.fill_window(follower)
     unsent = send(follower)
-    await until(lambda: pipeline_of(follower)._unsent)
+    await until(lambda: pipeline_of(follower)._unsent, pause_s=0)
     pipeline_of(follower)._tasks[task].cancel()
     assert [await reason_of(call) for call in sent] == ["OUTCOME_UNKNOWN"] * WINDOW
     assert await unsent == b"unary"
-    await until(lambda: pipeline_of(follower).is_open)
+    await until(lambda: pipeline_of(follower).is_open, pause_s=0)
 
 
 async def test_a_replaced_leader_still_answers_its_calls_and_the_new_one_gets_the_rest(scripted, node):
@@ -140,7 +141,7 @@ async def test_a_replaced_leader_still_answers_its_calls_and_the_new_one_gets_th
     await node.create("orders")
     sent = await leader.fill_window(follower)
     unsent = follower.log.Produce(request_of(), timeout=TIMEOUT_S)
-    await until(lambda: pipeline_of(follower)._unsent)
+    await until(lambda: pipeline_of(follower)._unsent, pause_s=0)
     follower.engine.follow("n3", node.address)
     assert (await unsent).results[0].base_offset == 0
     await leader.say(outcomes=[ForwardedOutcome(number=1, response=b"")])
@@ -199,10 +200,10 @@ async def test_calls_in_flight_are_limited_and_a_cancelled_one_frees_its_place(p
     server_of(leader).calls_max = 2
     leader.engine.hold()
     cancelled, kept = (follower.log.Produce(request_of(), timeout=TIMEOUT_S) for _ in range(2))
-    await until(lambda: leader.engine.waiting_count == 2)
+    await until(lambda: leader.engine.waiting_count == 2, pause_s=0)
     assert await reason_of(send(follower)) == "BUSY"
     cancelled.cancel()
-    await until(lambda: server_of(leader).call_count == 1)
+    await until(lambda: server_of(leader).call_count == 1, pause_s=0)
     assert ("Produce", "CANCELLED") in leader.node.services.runner.calls.durations
     leader.engine.release()
     assert await kept.code() is grpc.StatusCode.OK
@@ -214,9 +215,9 @@ async def test_calls_wait_for_the_leader_s_memory_and_return_it(piped):
     budget.small.limit_bytes = 1
     leader.engine.hold()
     stuck = follower.log.Produce(request_of(), timeout=TIMEOUT_S)
-    await until(lambda: leader.engine.waiting_count == 1)
+    await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
     waiting = follower.log.Produce(request_of(), timeout=TIMEOUT_S)
-    await until(lambda: budget.waiting_count == 1)
+    await until(lambda: budget.waiting_count == 1, pause_s=0)
     assert server_of(leader).call_count == 1
     (session,) = server_of(leader)._sessions
     session.abort()
@@ -232,12 +233,12 @@ async def test_a_stopping_node_finishes_the_calls_and_then_the_stream_ends(piped
     pipeline = pipeline_of(follower)
     leader.engine.hold()
     write = follower.log.Produce(request_of(), timeout=TIMEOUT_S)
-    await until(lambda: leader.engine.waiting_count == 1)
+    await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
     (server_of(leader).drain, follower.node._parts.router.stop)[who]()
-    await until(lambda: not pipeline.is_open)
+    await until(lambda: not pipeline.is_open, pause_s=0)
     leader.engine.release()
     assert (await write).results[0].base_offset == 0
-    await until(lambda: not server_of(leader)._sessions)
+    await until(lambda: not server_of(leader)._sessions, pause_s=0)
     assert (await follower.produce(batch_of("orders"))).base_offset == 1
 
 

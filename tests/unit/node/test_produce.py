@@ -13,8 +13,9 @@ from quorumlog.node.service.appending.produce import PendingProduce
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.raft.base.errors import Busy, Dropped, NoSpace, OutcomeUnknown, RaftError, Stopping
-from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, header_of, until
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, header_of
 from tests.support.tokens import raft_index_of
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
 
 
@@ -279,7 +280,7 @@ async def test_a_stream_reads_no_more_than_its_window(node: LocalNode) -> None:
     reading = asyncio.ensure_future(stream.read())
     for _ in range(200):
         await stream.write(request)
-    await until(lambda: node.engine.waiting_count >= 64)
+    await until(lambda: node.engine.waiting_count >= 64, pause_s=0)
     # The server has had every chance to read on: a call of its own is answered in the meantime.
     await node.topics.ListTopics(service_pb2.ListTopicsRequest(), timeout=TIMEOUT_S)
     assert node.engine.waiting_count == 64
@@ -308,9 +309,9 @@ async def test_a_caller_that_hangs_up_leaves_nothing_behind(node: LocalNode) -> 
     before = len(asyncio.all_tasks())
     stream = node.log.ProduceStream(timeout=TIMEOUT_S)
     await stream.write(service_pb2.ProduceRequest(batches=[batch_of("orders")] * 3))
-    await until(lambda: node.engine.waiting_count == 3)
+    await until(lambda: node.engine.waiting_count == 3, pause_s=0)
     stream.cancel()
-    await until(lambda: len(asyncio.all_tasks()) <= before)
+    await until(lambda: len(asyncio.all_tasks()) <= before, pause_s=0)
     node.engine.release()
     assert (await node.produce(batch_of("orders"))).base_offset == 3
 

@@ -11,7 +11,8 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.service.call import ANYONE
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
-from tests.support.local_node import TIMEOUT_S, until
+from tests.support.local_node import TIMEOUT_S
+from tests.support.waiting import until
 from tests.unit.node.test_routing import request_of
 
 GOOD = request_of().SerializeToString()
@@ -66,7 +67,7 @@ async def test_the_follower_stops(pair):
     await leader.create("orders")
     client = EagerClient(itertools.repeat(GOOD))
     relaying = asyncio.ensure_future(relayed(follower, client))
-    await until(lambda: client.response_count)
+    await until(lambda: client.response_count, pause_s=0)
     follower.node._parts.router.stop()
     assert await relaying is Reason.SHUTTING_DOWN
     assert client.response_count == client.request_count

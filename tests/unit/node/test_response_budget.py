@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Callable
 from typing import Any
 
 import grpc
@@ -17,9 +16,9 @@ from quorumlog.node.service import response_budget as module
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.proto import service_pb2
 from tests.support import raw_http2
-from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, until
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
 from tests.support.raw_http2 import RawHttp2
-from tests.support.waiting import UNIT_S
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
 
 CONSUME = "/quorumlog.v1.Log/Consume"
@@ -52,17 +51,10 @@ def budget_of(node: LocalNode) -> ResponseBudget:
     return node.grpc.budget
 
 
-async def until_soon(condition: Callable[[], bool]) -> None:
-    """Wait for an event on another thread, or for a timer."""
-    async with asyncio.timeout(20 * UNIT_S):
-        while not condition():  # noqa: ASYNC110 - the condition has no event of its own
-            await asyncio.sleep(0.01)
-
-
 async def until_overdue(budget: ResponseBudget, count: int) -> None:
     """Wait until the transport has held `count` responses for a while, and make them overdue."""
     time = asyncio.get_running_loop().time
-    await until_soon(
+    await until(
         lambda: sum(bool(slot.peer) and time() - slot.since_s > 0.4 for slot in budget._slots) >= count
     )
     budget.write_timeout_s = 0.3
@@ -83,13 +75,13 @@ async def test_a_stream_that_is_not_read_ends_and_says_why(node: LocalNode) -> N
         await read_on(stream)
     assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
     assert error_info(caught.value).reason == "SLOW_READER"
-    await until(lambda: budget.held_bytes == 0)
+    await until(lambda: budget.held_bytes == 0, pause_s=0)
 
 
 async def test_who_does_not_read_holds_up_no_other_who_follows(node: LocalNode) -> None:
     """What all are given is made once, and each gets it at its own pace."""
     with contextlib.closing(await stuck(node, CONSUME, 3)):
-        await until_soon(lambda: len(budget_of(node)._slots) == 3)
+        await until(lambda: len(budget_of(node)._slots) == 3)
         stream = node.log.Consume(service_pb2.ConsumeRequest(topic="orders", offset=1), timeout=TIMEOUT_S)
         for number in range(1, 20):
             await node.produce(batch_of("orders", [bytes(1000)]))
@@ -108,11 +100,11 @@ async def test_what_is_not_taken_counts_until_the_connection_ends(node: LocalNod
     """gRPC holds it, whatever was told."""
     connection = await stuck(node, method, 5)
     budget = budget_of(node)
-    await until_soon(lambda: budget.held_bytes >= 5 * 100_000)
+    await until(lambda: budget.held_bytes >= 5 * 100_000)
     with contextlib.closing(connection):
         await until_overdue(budget, 5)
         assert budget.held_bytes >= 5 * 100_000
-    await until_soon(lambda: budget.held_bytes == 0)
+    await until(lambda: budget.held_bytes == 0)
 
 
 @pytest.mark.parametrize("method", [CONSUME, FETCH])
@@ -125,11 +117,11 @@ async def test_who_waits_for_room_gets_it_from_those_who_do_not_read(
     budget = budget_of(node)
     budget.write_timeout_s = 20.0
     with contextlib.closing(await stuck(node, method, 10)) as connection:
-        await until_soon(lambda: "it is not reading its responses" in caplog.text)
+        await until(lambda: "it is not reading its responses" in caplog.text)
         assert budget.held_bytes <= 550_000
         assert (await node.fetch("orders", 0)).batches
         assert await asyncio.to_thread(connection.read_until, raw_http2.GOAWAY) is None
-    await until_soon(lambda: budget.held_bytes == 0)
+    await until(lambda: budget.held_bytes == 0)
 
 
 @pytest.mark.slow
@@ -143,12 +135,12 @@ async def test_too_many_overdue_answers_are_cut_and_a_few_are_left(
     with contextlib.ExitStack() as opened:
         for _ in range(5):  # one at a time, so that the node takes them in this order
             connections.append(opened.enter_context(contextlib.closing(await stuck(node, FETCH))))
-            await until_soon(lambda: len(budget._slots) == len(connections))
+            await until(lambda: len(budget._slots) == len(connections))
         await until_overdue(budget, 5)
-        await until_soon(lambda: len(budget._slots) == 2)
+        await until(lambda: len(budget._slots) == 2)
         for connection in connections[:3]:
             assert await asyncio.to_thread(connection.read_until, raw_http2.GOAWAY) is None
-    await until_soon(lambda: not budget._slots)
+    await until(lambda: not budget._slots)
 
 
 async def test_a_connection_that_is_slow_to_close_costs_no_other(monkeypatch):
@@ -216,5 +208,5 @@ async def test_an_answer_to_who_has_hung_up_counts_no_more(node: LocalNode) -> N
         fetch.cancel()
     await asyncio.gather(*fetches, return_exceptions=True)
     budget = budget_of(node)
-    await until_soon(lambda: not budget._slots)
+    await until(lambda: not budget._slots)
     assert budget.held_bytes == 0

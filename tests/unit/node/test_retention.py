@@ -19,7 +19,8 @@ from quorumlog.proto.token import NO_TOKEN, Token
 from quorumlog.raft.base.proposal import Proposal
 from quorumlog.storage.errors import OutOfLog
 from tests.support.commands import expiry_before
-from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, until
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
 
 
@@ -211,7 +212,7 @@ async def test_a_reader_at_the_tail_of_a_log_that_starts_over_goes_elsewhere(sta
     for frame in leader.engine.entries[base - 1 :]:
         follower.receive(frame)
     assert (await node.fetch("orders", 29)).high_watermark == 30
-    await until(lambda: follower.applied_index == leader.engine.applied_index)
+    await until(lambda: follower.applied_index == leader.engine.applied_index, pause_s=0)
 
 
 @pytest.mark.parametrize(("start", "begins"), [("earliest", True), (-25, True), (0, False)])

@@ -15,7 +15,8 @@ from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Busy, NotLeader, OutcomeUnknown
 from quorumlog.raft.base.status import Role
-from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, until
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
 
 Pair = tuple[LocalNode, LocalNode]
@@ -145,14 +146,14 @@ async def test_a_forwarded_request_counts_against_both_budgets_until_it_ends(pai
     leader, follower = pair
     await leader.create("orders")
     await follower.produce(batch_of("orders"))
-    await until(lambda: follower.node._parts.router._pipeline.is_open)
+    await until(lambda: follower.node._parts.router._pipeline.is_open, pause_s=0)
     leader.engine.hold()
     write = asyncio.ensure_future(follower.produce(batch_of("orders", [bytes(size)])))
-    await until(lambda: leader.engine.waiting_count == 1)
+    await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
     assert all(node.raft_group.requests.used_bytes > size for node in pair)
     leader.engine.release()
     assert (await write).base_offset == 1
-    await until(lambda: not any(node.raft_group.requests.used_bytes for node in pair))
+    await until(lambda: not any(node.raft_group.requests.used_bytes for node in pair), pause_s=0)
 
 
 async def test_two_followers_that_point_at_each_other_do_not_loop(pair: Pair) -> None:
@@ -181,7 +182,7 @@ async def test_a_leader_that_vanishes_with_the_call_leaves_the_outcome_unknown(p
     await leader.create("orders")
     leader.engine.hold()
     write = asyncio.ensure_future(follower.produce(batch_of("orders")))
-    await until(lambda: leader.engine.waiting_count == 1)
+    await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
     await leader.grpc.server.stop(0)
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await write
@@ -229,7 +230,7 @@ async def test_a_relayed_stream_whose_leader_vanishes_reports_the_known_outcomes
     if unanswered:
         leader.engine.hold()
         await stream.write(request_of())
-        await until(lambda: leader.engine.waiting_count == 1)
+        await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
     await leader.grpc.server.stop(0)
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await stream.read()
@@ -245,7 +246,7 @@ async def test_a_stream_ends_when_its_leader_steps_down_with_all_it_took_answere
     stream = (follower if relayed else leader).log.ProduceStream(timeout=TIMEOUT_S)
     leader.engine.hold()
     await stream.write(request_of())
-    await until(lambda: leader.engine.waiting_count == 1)
+    await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
     leader.engine.follow("n3", "127.0.0.1:3")
     leader.engine.release()
     assert (await stream.read()).results[0].base_offset == 0
@@ -265,7 +266,7 @@ async def test_a_relayed_stream_ends_when_another_leads(pair: Pair, unanswered: 
     if unanswered:
         leader.engine.hold()
         await stream.write(request_of())
-        await until(lambda: leader.engine.waiting_count == 1)
+        await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
     follower.engine.lose_leader()
     follower.engine.follow("n3", "127.0.0.1:3")
     with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -289,10 +290,10 @@ async def test_a_relay_whose_caller_cannot_be_read_answers_what_it_passed_on_and
     stream = follower.log.ProduceStream(timeout=TIMEOUT_S)
     leader.engine.hold()
     await stream.write(request_of())
-    await until(lambda: leader.engine.waiting_count == 1)
+    await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
     monkeypatch.setattr(GrpcCall, "read", read_if_forwarded)
     await stream.write(request_of())  # the relay reads it already; it cannot read another
-    await until(lambda: leader.engine.waiting_count == 2)
+    await until(lambda: leader.engine.waiting_count == 2, pause_s=0)
     leader.engine.release()
     assert [(await stream.read()).results[0].base_offset for _ in range(2)] == [0, 1]
     with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -306,7 +307,7 @@ async def test_a_relay_of_a_node_that_stops_answers_what_it_passed_on_and_ends(p
     stream = follower.log.ProduceStream(timeout=TIMEOUT_S)
     leader.engine.hold()
     await stream.write(request_of())
-    await until(lambda: leader.engine.waiting_count == 1)
+    await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
     follower.node._parts.router.stop()
     leader.engine.release()
     assert (await stream.read()).results[0].base_offset == 0

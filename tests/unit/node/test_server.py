@@ -13,7 +13,8 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from quorumlog.node.config.data_directory import DirectoryRefused
 from quorumlog.proto import service_pb2
 from quorumlog.storage.errors import Locked
-from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for, error_info, until
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for, error_info
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
 
 
@@ -55,7 +56,7 @@ async def test_calls_at_once_are_bounded(start_node: StartNode) -> None:
     node = await start_node(limits__concurrent_calls="3")
     await node.create("orders")
     streams = [node.log.Consume(service_pb2.ConsumeRequest(topic="orders")) for _ in range(3)]
-    await until(lambda: len(node.raft_group.tails._signals) > 0)
+    await until(lambda: len(node.raft_group.tails._signals) > 0, pause_s=0)
     refused = node.log.Consume(service_pb2.ConsumeRequest(topic="orders"), timeout=TIMEOUT_S)
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await refused.read()
@@ -73,7 +74,7 @@ async def test_a_stop_lets_writes_finish_and_ends_streams(start_node: StartNode)
     node.engine.hold()
     await producer.write(service_pb2.ProduceRequest(batches=[batch_of("orders")]))
     unary = asyncio.ensure_future(node.produce(batch_of("orders")))
-    await until(lambda: node.engine.waiting_count == 2)
+    await until(lambda: node.engine.waiting_count == 2, pause_s=0)
     stopping = asyncio.ensure_future(node.node.stop())
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await consumer.read()

@@ -13,7 +13,8 @@ from quorumlog.proto import records_pb2, records_pb2_grpc, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Busy
-from tests.support.local_node import TIMEOUT_S, batch_of, error_info, until
+from tests.support.local_node import TIMEOUT_S, batch_of, error_info
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -56,7 +57,7 @@ async def test_the_client_retries_shed_calls_and_its_streams_only_wait(node, mon
         await producer.send("orders", b"a")
         overload(monkeypatch)
         creating = asyncio.create_task(client.create_topic("another"))
-        await until(lambda: scheduler.shed_count >= 2)
+        await until(lambda: scheduler.shed_count >= 2, pause_s=0)
         assert (await producer.send("orders", b"b")).offset == 1
         monkeypatch.undo()
         await creating
@@ -87,7 +88,7 @@ async def test_a_stream_above_its_quota_frees_memory_that_others_wait_for(start_
     done, _ = await asyncio.wait(reads, return_when=asyncio.FIRST_COMPLETED)
     failure = done.pop().result().results[0].failure
     assert (failure.reason, failure.metadata["retry_after_ms"]) == ("BUSY", "1000")
-    await until(lambda: not node.raft_group.requests.waiting_count)
+    await until(lambda: not node.raft_group.requests.waiting_count, pause_s=0)
     for each in reads:
         each.cancel()
     await asyncio.gather(*reads, return_exceptions=True)

@@ -9,8 +9,9 @@ import grpc
 import pytest
 
 from quorumlog.proto import service_pb2
-from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, until
+from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
 from tests.support.tokens import raft_index_of, token_of
+from tests.support.waiting import until
 
 
 async def test_a_topic_is_created_and_described(node: LocalNode) -> None:
@@ -127,7 +128,7 @@ async def test_a_linearizable_description_never_denies_an_acknowledged_topic(
             )
         )
     )
-    await until(lambda: follower.engine.reads_asked == 2)
+    await until(lambda: follower.engine.reads_asked == 2, pause_s=0)
     follower.engine.release()
     assert (await described).topic.name == "orders"
     assert [topic.name for topic in (await listed).topics] == ["orders"]

@@ -23,8 +23,9 @@ from quorumlog.proto.protocol import MESSAGE_BYTES_MAX, MIB
 from quorumlog.proto.wire.frames import CALL_HEADER, HEADER, ROOM, Frame, Kind
 from quorumlog.proto.wire.stream import WINDOW_BYTES
 from tests.support.certificates import TestAuthority, dialling
-from tests.support.local_node import LocalNode, batch_of, until
+from tests.support.local_node import LocalNode, batch_of
 from tests.support.raw_wire import RawWire
+from tests.support.waiting import until
 from tests.unit.node.conftest import StartNode
 from tests.unit.node.test_access import MATRIX, ROLES, TABLE, shown_by, tls_settings
 from tests.unit.node.test_access import METHODS as SERVICES
@@ -190,7 +191,7 @@ async def test_random_bytes_harm_no_one(node: LocalNode, wire: RawWire, connect:
         await stranger.close()
     wire.begin(1, Method.STATUS, STATUS)
     assert (await wire.read()).kind == Kind.RESPONSE
-    await until(lambda: len(node.wire._connections) == 1 and node.wire._calls_in_flight == 0)
+    await until(lambda: len(node.wire._connections) == 1 and node.wire._calls_in_flight == 0, pause_s=0)
 
 
 async def test_a_method_that_the_node_lacks_is_refused_alone(wire: RawWire) -> None:
@@ -216,9 +217,9 @@ async def test_a_cancelled_call_ends(node: LocalNode, wire: RawWire) -> None:
     wire.send(Kind.CANCEL, 1)
     wire.begin(2, Method.CONSUME, service_pb2.ConsumeRequest(topic="orders"), kind=Kind.OPEN)
     wire.send(Kind.CANCEL, 2)  # perhaps before it has begun
-    await until(lambda: node.wire._calls_in_flight == 0)
+    await until(lambda: node.wire._calls_in_flight == 0, pause_s=0)
     (connection,) = node.wire._connections
-    await until(lambda: not connection._streams)
+    await until(lambda: not connection._streams, pause_s=0)
     assert node.wire.requests.used_bytes == 0
 
 
@@ -362,7 +363,7 @@ async def test_a_client_that_gives_up_a_dial_ends_its_connection_at_once(guarded
         client = AsyncClient(guarded.address, tls=authority.client("admin"))
         await client.connect()
         listing = asyncio.create_task(client.list_topics())
-        await until(lambda: bool(greeted))
+        await until(lambda: bool(greeted), pause_s=0)
         ended = await is_closed_soon(*greeted[0])
         may_answer.set()
         await asyncio.wait([listing])
