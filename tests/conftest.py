@@ -6,10 +6,9 @@ import os
 import signal
 import sys
 import traceback
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Protocol
 
 import docker
 import pytest
@@ -22,10 +21,13 @@ from quorumlog.raft import loop_guard
 from quorumlog.storage.disk.files import SYNC_CHECKS
 from quorumlog.testing.compose import compose_command
 from tests.support.compose import build_image
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.object_store import WEED, Seaweed
+from tests.support.reports import SHOWN_ON_FAILURE, HasLogs
 
 pytest_plugins = [f"tests.support.{each}" for each in ("constants", "seeds", "skips", "tiers")]
+_ASSERTING = "backups client cluster command embedded kafka machine node raft releases storage tiered"
+pytest.register_assert_rewrite(*(f"tests.support.{each}" for each in _ASSERTING.split()))
 
 # Speed is not asserted: a busy machine is slow at times, and bench/ measures. A failure shall be repeatable.
 # The examples follow from the run's seed, also where Hypothesis has detected a CI system.
@@ -37,15 +39,6 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("quorumlog")
-
-StartCluster = Callable[..., NodeCluster]
-
-
-class HasLogs(Protocol):
-    """A cluster of any kind."""
-
-    def logs(self) -> str:
-        """What its nodes said last."""
 
 
 def _check_sync():
@@ -61,9 +54,6 @@ def _check_sync():
 os.environ[loop_guard.VARIABLE] = "1"  # for node processes
 SYNC_CHECKS[:] = [_check_sync]
 enforce()  # every change of an object with invariants is checked
-
-# The clusters that a test uses, kept with the test for the report of its failure.
-SHOWN_ON_FAILURE = pytest.StashKey[list[HasLogs]]()
 
 
 def pytest_configure() -> None:

@@ -1,1 +1,1 @@
-"""Fakes with faults and seeds, and the real thing on a leash."""
+"""The code that tests share. No test imports from another test module or from a conftest.py."""

@@ -11,7 +11,7 @@ import shutil
 import subprocess
 import sys
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -23,6 +23,7 @@ import pytest
 
 from quorumlog.client.connection.tls import Tls
 from quorumlog.local.addresses import free_ports
+from tests.support.nodes import NodeCluster
 from tests.support.waiting import UNIT_S, eventually
 from tests.support.web import fetch
 
@@ -204,3 +205,6 @@ class _Inbox:
         wanted = {"alertname": alert, **labels}
         found = [each for each in self._messages if wanted.items() <= each["labels"].items()]
         return found[-1] if found else None
+
+
+Watch = Callable[[NodeCluster], Monitoring]

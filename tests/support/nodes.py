@@ -9,13 +9,21 @@ import fcntl
 import os
 import shutil
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, replace
 from pathlib import Path
 
 from quorumlog.local import process
-from quorumlog.local.addresses import Addresses, free_addresses, free_ports, with_kafka
+from quorumlog.local.addresses import (
+    _GIVEN,
+    Addresses,
+    _is_free,
+    _own_ports,
+    free_addresses,
+    free_ports,
+    with_kafka,
+)
 from quorumlog.local.cluster import ProcessCluster
 from quorumlog.proto import service_pb2
 from quorumlog.testing.cluster import LocalCluster
@@ -223,3 +231,14 @@ class NodeCluster(LocalCluster):
     def logs(self) -> str:
         """What every node says of itself and the end of its log: what a failing test shows."""
         return "\n".join(f"{self.status(node.node_id)}\n{node.log_tail()}" for node in self)
+
+
+StartCluster = Callable[..., NodeCluster]
+
+
+def four_ports_in_a_row() -> int:
+    while True:
+        (port,) = free_ports(1)
+        following = range(port + 1, port + 4)
+        if all(each in _own_ports() and each not in _GIVEN and _is_free(each) for each in following):
+            return port

@@ -8,11 +8,11 @@ from pathlib import Path
 import docker
 import pytest
 
-from tests.conftest import SHOWN_ON_FAILURE
 from tests.explore.chaos.containers import Containers
 from tests.explore.chaos.processes import Processes
 from tests.explore.chaos.run import Options, Report, Run
 from tests.explore.chaos.target import Target
+from tests.support.reports import SHOWN_ON_FAILURE
 from tests.support.seeds import seed_for
 
 SEED = seed_for("chaos")

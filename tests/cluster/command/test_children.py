@@ -6,8 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.command.test_dev import _four_in_a_row
-from tests.unit.command.test_children import output_of, project  # noqa: F401
+from tests.support.command.children import (
+    output_of,
+    project,  # noqa: F401
+)
+from tests.support.nodes import four_ports_in_a_row
 
 QUORUMLOG = str(Path(sys.executable).with_name("quorumlog"))
 
@@ -18,7 +21,7 @@ def test_every_command_with_a_child_works_beside_a_projects_modules(project):  #
         return output_of(QUORUMLOG, *arguments, cwd=project)
 
     assert "n1" in run("serve", "--node-id", "n1", "--data", "unused", "--print-config")
-    run("dev", "start", "--directory", "dev", "--nodes", "1", "--port", _four_in_a_row())
+    run("dev", "start", "--directory", "dev", "--nodes", "1", "--port", four_ports_in_a_row())
     try:
         address = tomllib.loads((project / "dev" / "n1.toml").read_text())["client"]["listen"]
         run("topic", "create", "orders", "-s", address)

@@ -17,8 +17,9 @@ from confluent_kafka import Producer
 
 from quorumlog.command.dev.cluster import DevNode, DevState, read_state
 from quorumlog.command.shell.kafka_listeners import level_warning
-from quorumlog.local.addresses import _GIVEN, Addresses, _is_free, _own_ports, free_ports
+from quorumlog.local.addresses import Addresses, free_ports
 from quorumlog.proto.features import Feature
+from tests.support.nodes import four_ports_in_a_row
 from tests.support.waiting import UNIT_S, eventually
 
 COMMAND = [sys.executable, "-m", "quorumlog.command.main"]
@@ -52,16 +53,8 @@ class Dev:
 
     def start(self, *arguments: str) -> None:
         # The usual ports may be in use on this machine, for example by another test.
-        done = self("dev", "start", "--port", str(_four_in_a_row()), "--nodes", "1", *arguments)
+        done = self("dev", "start", "--port", str(four_ports_in_a_row()), "--nodes", "1", *arguments)
         assert done.returncode == 0, done.stderr
-
-
-def _four_in_a_row() -> int:
-    while True:
-        (port,) = free_ports(1)
-        following = range(port + 1, port + 4)
-        if all(each in _own_ports() and each not in _GIVEN and _is_free(each) for each in following):
-            return port
 
 
 @pytest.fixture
@@ -200,7 +193,7 @@ def test_the_kafka_listener_stays_until_it_is_turned_off(dev: Dev) -> None:
     address = dev.status()["nodes"][0]["kafka"]
     produce_by_kafka(address, b"one")
     dev("dev", "stop")
-    again = dev("dev", "start", "--port", str(_four_in_a_row()))
+    again = dev("dev", "start", "--port", str(four_ports_in_a_row()))
     assert f"Kafka clients: {address}\n" in again.stderr
     assert address in dev("dev", "status").stdout
     produce_by_kafka(address, b"two")

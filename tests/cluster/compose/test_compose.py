@@ -20,10 +20,10 @@ from quorumlog.client import Client
 from quorumlog.client.grpc.statuses import error_info
 from quorumlog.proto import service_pb2, service_pb2_grpc
 from quorumlog.testing.compose import UnsupportedFault
-from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.compose import NODES, Project, left_of
 from tests.support.docs.pages import DOCS, blocks
 from tests.support.load import Load, check_replica
+from tests.support.reports import SHOWN_ON_FAILURE
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import eventually
 from tests.support.web import fetch

@@ -10,7 +10,8 @@ from kio.schema.errors import ErrorCode
 
 from quorumlog.node.kafka.topic_configs import CONFIGS
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.wire import (
+from tests.support.kafka.admin import alter, set_configs
+from tests.support.kafka.wire import (
     BROKER_RESOURCE,
     EARLIEST,
     TOPIC_RESOURCE,
@@ -22,8 +23,6 @@ from tests.cluster.kafka.wire import (
     roles,
 )
 from tests.support.waiting import eventually
-
-SET_FOR_TOPIC = 1
 
 
 @pytest.fixture
@@ -39,17 +38,6 @@ def client(quorumlog_kafka):
 
 def names(wire):
     return [each.name for each in wire.call("Metadata", 12, topics=None).topics]
-
-
-def set_configs(wire, name):
-    return {
-        key: each.value for key, each in wire.configs(name).items() if each.config_source == SET_FOR_TOPIC
-    }
-
-
-def alter(wire, api, name, configs, resource_type=TOPIC_RESOURCE):
-    resource = {"resource_type": resource_type, "resource_name": name, "configs": pairs(configs)}
-    return wire.call(api, 1, resources=[resource]).responses[0].error_code
 
 
 # Topics.

@@ -11,7 +11,7 @@ from quorumlog.client import GuardFailed
 from quorumlog.node.service.appending.append_request import KEY_HASHES_MAX
 from quorumlog.proto.kafka import compression
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.wire import Record, Wire, batch, fetching, production
+from tests.support.kafka.wire import Record, Wire, batch, fetching, production
 
 MIB = 1 << 20
 

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.cluster.kafka.clients import (
+from tests.support.kafka.clients import (
     GROUP,
     TIMEOUT_S,
     Aiokafka,
@@ -20,6 +20,8 @@ from tests.cluster.kafka.clients import (
     FastStream,
     KafkaPython,
     Kcat,
+    committed,
+    described,
 )
 from tests.support.waiting import eventually
 from tests.support.web import fetch
@@ -66,14 +68,6 @@ class Source:
 def by_key(values, source):
     keys = [b"%s-%d:" % (source.name, number) for number in range(KEYS)]
     return {key: [value for value in values if value.startswith(key)] for key in keys}
-
-
-def described(client):
-    return client.describe_group(GROUP, consistency="linearizable")
-
-
-def committed(client):
-    return {each.partition: each.offset or 0 for each in described(client).partitions}
 
 
 def group_changes(cluster):

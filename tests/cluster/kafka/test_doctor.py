@@ -5,8 +5,8 @@ import json
 import pytest
 
 from quorumlog.command.main import main
-from tests.cluster.kafka.wire import Wire
 from tests.compat.previous.build import released_build
+from tests.support.kafka.wire import Wire
 from tests.support.nodes import NodeCluster, free_ports
 
 

@@ -15,11 +15,11 @@ from quorumlog.node.machine.leader_epochs import NO_EPOCH, RESTORE_INDEX_GAP, ST
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.test_restore import cli, send
-from tests.cluster.kafka.wire import LATEST, Wire, batch, batches_of, errors_of, fetching, roles
+from tests.support.kafka.restores import cli, send
+from tests.support.kafka.wire import LATEST, Wire, batch, batches_of, errors_of, fetching, roles
+from tests.support.node.fixtures import start_node  # noqa: F401
+from tests.support.node.merged_batches import archive
 from tests.support.waiting import eventually
-from tests.unit.node.conftest import start_node  # noqa: F401
-from tests.unit.node.test_merged_batches import archive
 
 
 def epoch_of(wire):

@@ -1,62 +1,26 @@
 """Real Kafka clients with transactions, through kills of the leader and of the worker."""
 
 import asyncio
-import select
-import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import aiokafka
 import confluent_kafka
 import kafka
 import pytest
 
-from tests.cluster.kafka import exactly_once_worker
-from tests.cluster.kafka.clients import TIMEOUT_S
-from tests.cluster.kafka.exactly_once_worker import COMMITTED, INPUT, NAME, OUTPUT, PRODUCED, SENT_OFFSETS
-from tests.cluster.kafka.transactional import read
-from tests.cluster.kafka.wire import Wire, batch
+from tests.support.kafka import exactly_once_worker
+from tests.support.kafka.clients import TIMEOUT_S
+from tests.support.kafka.exactly_once import to_leader, working
+from tests.support.kafka.exactly_once_worker import COMMITTED, INPUT, NAME, OUTPUT, PRODUCED, SENT_OFFSETS
+from tests.support.kafka.transactional import read
+from tests.support.kafka.wire import batch
 from tests.support.waiting import eventually
 
 PARTITIONS, EACH = range(3), 200
 LAST = b"last"  # follows the results in each partition, so that a reader knows that no duplicate is to come
-
-
-class Worker:
-    """The worker's process, which waits after each step of a transaction."""
-
-    def __init__(self, process):
-        self.process, self._is_waiting = process, False
-
-    def resume(self):
-        if self._is_waiting:
-            self.process.stdin.write(b"\n")
-        self._is_waiting = False
-
-    def run_until(self, *steps):
-        for step in steps:
-            while self._next_step() != step:
-                pass
-
-    def _next_step(self):
-        self.resume()
-        assert select.select([self.process.stdout], [], [], TIMEOUT_S)[0], "the worker is stalled"
-        line, self._is_waiting = self.process.stdout.readline(), True
-        assert line, "the worker has failed"
-        return line.decode().strip()
-
-
-@contextmanager
-def working(*command):
-    """The worker is killed at the end of the block."""
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
-        try:
-            yield Worker(process)
-            assert process.poll() is None, "the worker has failed"
-        finally:
-            process.kill()
 
 
 class Results:
@@ -98,10 +62,6 @@ class Results:
         servers = cluster.bootstrap_servers.split(",")
         asyncio.run(consume(bootstrap_servers=servers, isolation_level="read_committed"))
         return self.values
-
-
-def to_leader(cluster):
-    return Wire(cluster.kafka_address(cluster.wait_leader()))
 
 
 def progress(client):

@@ -7,7 +7,8 @@ from kio.schema.errors import ErrorCode
 
 from quorumlog.client import ProducerRecord
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.wire import (
+from tests.support.kafka.fetching import LARGEST, consumed, found
+from tests.support.kafka.wire import (
     EARLIEST,
     LATEST,
     Record,
@@ -24,7 +25,6 @@ from tests.support.waiting import eventually
 
 # Longer than Wire waits: a test fails if such a request is not answered early.
 WAITING = {"max_wait": 600_000, "min_bytes": 1}
-LARGEST = -3
 
 
 @pytest.fixture
@@ -43,17 +43,6 @@ def waiter(quorumlog_kafka):
 @pytest.fixture
 def client(quorumlog_kafka):
     return quorumlog_kafka.client()
-
-
-def consumed(wire, offset=0, **limits):
-    """Read partition 0 as a consumer does. Every response must move its position, until it is at the end."""
-    records = []
-    while offset < (fetched := wire.fetch("t", offset, **limits)).high_watermark:
-        records += [each for each in records_of(fetched) if each.offset >= offset]
-        assert batches_of(fetched)[-1].next_offset > offset
-        offset = batches_of(fetched)[-1].next_offset
-    assert offset == fetched.high_watermark
-    return records
 
 
 def shape(partition):
@@ -272,12 +261,6 @@ def test_a_large_native_batch_is_split(wire, client):
 
 
 # ListOffsets.
-
-
-def found(wire, timestamp):
-    result = wire.list_offset("t", timestamp, version=11)
-    assert (result.error_code, result.leader_epoch) == (ErrorCode.none, -1)
-    return result.offset, result.timestamp
 
 
 def timed(*timestamps, **head):

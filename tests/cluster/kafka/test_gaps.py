@@ -3,8 +3,8 @@
 import pytest
 
 from quorumlog.node.reading.reader import MAX_BATCHES
-from tests.cluster.kafka.transactional import Transactional
-from tests.cluster.kafka.wire import Wire, batch, batches_of
+from tests.support.kafka.transactional import Transactional
+from tests.support.kafka.wire import Wire, batch, batches_of
 
 
 def java(batches, offset):

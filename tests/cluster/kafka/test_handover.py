@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.cluster.kafka.wire import Record, Wire, batch, production, records_of, roles
+from tests.support.kafka.wire import Record, Wire, batch, production, records_of, roles
 from tests.support.waiting import eventually
 
 

@@ -10,8 +10,8 @@ import pytest
 from quorumlog import TopicPartition
 from quorumlog.testing.kafka import KafkaCluster
 from tests.cluster.kafka import incremental_worker
-from tests.cluster.kafka.clients import TIMEOUT_S
 from tests.cluster.kafka.incremental_worker import GROUP, INPUT, OUTPUT
+from tests.support.kafka.clients import TIMEOUT_S
 from tests.support.waiting import UNIT_S, eventually
 
 PARTITIONS = 6

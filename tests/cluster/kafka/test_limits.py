@@ -17,7 +17,7 @@ from quorumlog.node.kafka.codec import errors
 from quorumlog.node.kafka.codec.reader import ELEMENTS_MAX
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.proto.reason import Reason
-from tests.cluster.kafka.wire import (
+from tests.support.kafka.wire import (
     Wire,
     batch,
     body,

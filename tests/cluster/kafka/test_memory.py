@@ -13,8 +13,8 @@ from kio.schema.errors import ErrorCode
 
 from quorumlog.node.kafka.call import RESPONSE_BYTES_MAX
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.test_versions import NAMED, values_for
-from tests.cluster.kafka.wire import (
+from tests.support.kafka.versions import NAMED, values_for
+from tests.support.kafka.wire import (
     Closed,
     Record,
     Wire,

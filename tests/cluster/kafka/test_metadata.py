@@ -3,7 +3,7 @@
 import pytest
 
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.wire import Wire, batch, errors_of, production, roles
+from tests.support.kafka.wire import Wire, batch, errors_of, production, roles
 from tests.support.waiting import eventually
 
 NOT_REQUESTED = -(2**31)

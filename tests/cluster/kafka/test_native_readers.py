@@ -1,7 +1,6 @@
 """Native clients, those of the releases too, on topics with Kafka batches."""
 
 import json
-from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
@@ -11,15 +10,12 @@ import quorumlog
 from quorumlog.backup.target import DirectoryTarget
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.proto.dead_letters import UNREAD_HEADER
-from tests.cluster.kafka.wire import Wire, batch
 from tests.compat.previous.build import CHECKOUT, released_build
-from tests.support.waiting import UNIT_S
-from tests.unit.backup.test_backup import back_up, silent
+from tests.support.backups import back_up, silent
+from tests.support.kafka.native_readers import COMMAND, PROGRAM, WAIT_S
+from tests.support.kafka.wire import Wire, batch
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
-WAIT_S = 20 * UNIT_S
-COMMAND = "-c", "import sys; from quorumlog.command.main import main; sys.exit(main(sys.argv[1:]))"
-PROGRAM = str(Path(__file__).with_name("native_program.py"))
 
 
 def fill(cluster, topic):

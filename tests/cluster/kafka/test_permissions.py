@@ -15,9 +15,10 @@ from quorumlog.client import Client
 from quorumlog.node.kafka.apis import APIS
 from quorumlog.node.security.access import PERMISSIONS
 from quorumlog.proto.identity import DESCRIBE, ROLES
-from tests.cluster.kafka.test_versions import ERRORS, NAMED, values_for, versions
-from tests.cluster.kafka.transactional import Transactional
-from tests.cluster.kafka.wire import (
+from tests.support.certificates import TestAuthority
+from tests.support.kafka.transactional import Transactional
+from tests.support.kafka.versions import ERRORS, NAMED, values_for, versions
+from tests.support.kafka.wire import (
     BROKER_RESOURCE,
     Wire,
     batch,
@@ -26,7 +27,6 @@ from tests.cluster.kafka.wire import (
     message_class,
     production,
 )
-from tests.support.certificates import TestAuthority
 from tests.support.nodes import NodeCluster, free_ports
 from tests.support.waiting import eventually
 

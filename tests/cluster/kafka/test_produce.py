@@ -10,7 +10,7 @@ from kio.schema.errors import ErrorCode
 
 from quorumlog.proto.kafka.compression import compress
 from quorumlog.proto.kafka.records import encode_record
-from tests.cluster.kafka.wire import (
+from tests.support.kafka.wire import (
     LATEST,
     Record,
     Wire,

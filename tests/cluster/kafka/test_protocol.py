@@ -7,7 +7,7 @@ from kio.schema.errors import ErrorCode
 from kio.serial import entity_reader
 
 from quorumlog.node.kafka.apis import APIS
-from tests.cluster.kafka.wire import Wire, creation, fetching, framed, header, is_array, leaves, message_class
+from tests.support.kafka.wire import Wire, creation, fetching, framed, header, is_array, leaves, message_class
 from tests.support.waiting import eventually
 
 

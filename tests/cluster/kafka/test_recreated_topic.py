@@ -7,11 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from kio.schema.errors import ErrorCode
 
-from tests.cluster.kafka.clients import GROUP, Confluent, Kcat
-from tests.cluster.kafka.test_clients import committed
-from tests.cluster.kafka.test_groups import Member, commit
-from tests.cluster.kafka.test_restore import send
-from tests.cluster.kafka.wire import Wire, values_of
+from tests.support.kafka.clients import GROUP, Confluent, Kcat, committed
+from tests.support.kafka.groups import Member, commit
+from tests.support.kafka.restores import send
+from tests.support.kafka.wire import Wire, values_of
 from tests.support.waiting import eventually
 
 SUBSCRIPTION = struct.pack(">hih1s", 0, 1, 1, b"t")

@@ -1,6 +1,5 @@
 """A Kafka consumer outlives a restore of its cluster. It cannot see that the cluster has a new identity."""
 
-import asyncio
 import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -9,23 +8,10 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.clients import Aiokafka, Confluent, ConfluentIncremental
-from tests.cluster.kafka.test_clients import committed
-from tests.cluster.kafka.wire import Record, Wire, batch
+from tests.support.kafka.clients import Aiokafka, Confluent, ConfluentIncremental, committed
+from tests.support.kafka.restores import cli, send
+from tests.support.kafka.wire import Record, Wire, batch
 from tests.support.waiting import eventually
-from tests.unit.command.test_main import run
-
-
-def cli(*words):
-    done = asyncio.run(run(None, *map(str, words)))
-    assert done.code == 0, done.err
-
-
-def send(client, prefix, count):
-    values = [b"%s-%d" % (prefix, number) for number in range(count)]
-    with client.producer() as producer:
-        producer.send_many("t", values)
-    return values
 
 
 @pytest.mark.sample(8)

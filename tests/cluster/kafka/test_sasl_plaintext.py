@@ -5,9 +5,9 @@ from confluent_kafka import KafkaError, Producer
 from kio.schema.errors import ErrorCode
 
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.test_consumer_protocol import Member, described, settled
-from tests.cluster.kafka.test_security import MECHANISMS, PASSWORD, first_error, send
-from tests.cluster.kafka.wire import Wire, batch, creation, errors_of, production, roles
+from tests.support.kafka.consumer_protocol import Member, described, settled
+from tests.support.kafka.security import MECHANISMS, PASSWORD, first_error, send
+from tests.support.kafka.wire import Wire, batch, creation, errors_of, production, roles
 from tests.support.waiting import eventually
 
 

@@ -6,8 +6,8 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.cluster.kafka.clients import TIMEOUT_S, Confluent
-from tests.cluster.kafka.wire import Wire, batch, errors_of, records_of
+from tests.support.kafka.clients import TIMEOUT_S, Confluent
+from tests.support.kafka.wire import Wire, batch, errors_of, records_of
 from tests.support.waiting import eventually
 
 TOPIC, GROUP = "_schemas", "schema-registry"

@@ -26,14 +26,11 @@ from quorumlog.client import Client
 from quorumlog.proto.batch import Record
 from quorumlog.proto.kafka.records import prefix
 from quorumlog.raft.network.acceptor import HANDSHAKE_TIMEOUT_S
-from tests.cluster.kafka.wire import Closed, Wire
 from tests.support.certificates import TestAuthority
+from tests.support.kafka.security import MECHANISMS, PASSWORD, WAIT_S, first_error, send
+from tests.support.kafka.wire import Closed, Wire
 from tests.support.kafka_batches import kafka_batch
 from tests.support.nodes import NodeCluster, free_ports
-from tests.support.waiting import UNIT_S, eventually
-
-PASSWORD, WAIT_S = "correct-horse-battery", 20 * UNIT_S
-MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
 
 
 @dataclass
@@ -94,25 +91,6 @@ def secured(tmp_path_factory):
             yield made
         assert "Traceback" not in cluster["n1"].log_text()
         assert PASSWORD not in cluster["n1"].log_text()
-
-
-def send(producer, topic, value=b"value"):
-    """Return the error code of one write, or None."""
-    outcomes = []
-    try:
-        producer.produce(topic, value, on_delivery=lambda error, _: outcomes.append(error and error.code()))
-    except KafkaException as error:  # the topic's metadata has arrived first, with the error
-        return error.args[0].code()
-    assert producer.flush(WAIT_S) == 0
-    return outcomes[0]
-
-
-def first_error(config):
-    """Return the error of a client that cannot connect."""
-    errors = []
-    producer = Producer(config | {"error_cb": errors.append})
-    eventually(lambda: producer.poll(0.05) is not None and errors, "the client reports an error")
-    return errors[0]
 
 
 @contextmanager

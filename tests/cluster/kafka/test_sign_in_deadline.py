@@ -11,9 +11,9 @@ from quorumlog.node.kafka import connection
 from quorumlog.proto.login import scram
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import LocalNode, config_for
+from tests.support.node.access import tls_settings
 from tests.support.nodes import free_ports
 from tests.support.waiting import UNIT_S
-from tests.unit.node.test_access import tls_settings
 
 PASSWORD, DEADLINE_S = "correct-horse-battery", 2 * UNIT_S
 

@@ -9,10 +9,10 @@ import pytest
 import quorumlog
 from quorumlog.client.base import errors
 from quorumlog.command.main import main
-from tests.cluster.kafka.test_native_readers import COMMAND, PROGRAM, WAIT_S
-from tests.cluster.kafka.transactional import Transactional
-from tests.cluster.kafka.wire import EARLIEST, Record, Wire, batch
 from tests.compat.previous.build import CHECKOUT, released_build
+from tests.support.kafka.native_readers import COMMAND, PROGRAM, WAIT_S
+from tests.support.kafka.transactional import Transactional
+from tests.support.kafka.wire import EARLIEST, Record, Wire, batch
 from tests.support.waiting import eventually
 
 COMPACT = {"cleanup.policy": "compact"}

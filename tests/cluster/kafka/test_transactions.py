@@ -9,9 +9,9 @@ from quorumlog.client import Client
 from quorumlog.client.base import errors
 from quorumlog.local.addresses import free_ports
 from quorumlog.node.reading.reader import MAX_BATCHES
-from tests.cluster.kafka.transactional import TRANSACTIONAL, Transactional, read
-from tests.cluster.kafka.wire import LATEST, Closed, Record, Wire, batch, batches_of, roles, values_of
-from tests.cluster.nodes.test_disk_faults import SMALL_SEGMENTS, small_disk
+from tests.support.cluster.disks import SMALL_SEGMENTS, small_disk
+from tests.support.kafka.transactional import TRANSACTIONAL, Transactional, read
+from tests.support.kafka.wire import LATEST, Closed, Record, Wire, batch, batches_of, roles, values_of
 from tests.support.waiting import eventually
 
 

@@ -9,8 +9,8 @@ from confluent_kafka import KafkaError, KafkaException, admin
 from kio.schema.errors import ErrorCode
 
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.clients import TIMEOUT_S
-from tests.cluster.kafka.wire import Wire, errors_of, framed
+from tests.support.kafka.clients import TIMEOUT_S
+from tests.support.kafka.wire import Wire, errors_of, framed
 from tests.support.waiting import eventually
 
 

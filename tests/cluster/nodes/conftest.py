@@ -3,8 +3,8 @@
 import pytest
 
 from quorumlog import Client
-from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.nodes import NodeCluster
+from tests.support.reports import SHOWN_ON_FAILURE
 
 
 @pytest.fixture(scope="module")

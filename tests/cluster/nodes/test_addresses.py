@@ -9,7 +9,7 @@ import pytest
 
 from quorumlog.client import Client
 from quorumlog.client.base import errors
-from tests.cluster.nodes.test_operator import run
+from tests.support.cluster.operator import run
 from tests.support.nodes import NodeCluster, free_ports
 from tests.support.waiting import eventually
 

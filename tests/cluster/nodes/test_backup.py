@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
-import sys
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import grpc
 import pytest
@@ -19,30 +15,18 @@ from quorumlog.backup.target import DirectoryTarget
 from quorumlog.client import AsyncClient, Client, QuorumlogError, TopicPartition
 from quorumlog.client.grpc.statuses import from_rpc
 from quorumlog.proto import protocol, service_pb2
-from tests.conftest import StartCluster
 from tests.explore.chaos.checker import Verdict, check
 from tests.explore.chaos.history import Held, History, Outcome, Write, parse_value, runs_of
+from tests.support.backups import content, fill, silent
+from tests.support.backups import restored as restored_content
+from tests.support.cluster.backups import quorumlog, run
 from tests.support.load import Load, check_replica
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.replica import connected
 from tests.support.waiting import eventually
-from tests.unit.backup import test_restorable
-from tests.unit.backup.test_backup import content, fill, silent
 
 TOPIC = "events"
 SETTINGS = {"log.segment_bytes": "64KiB", "log.segment_entries": 100}
-
-
-def run(*arguments: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "quorumlog.command.entry", *arguments]
-    return subprocess.run(command, input="", capture_output=True, text=True, timeout=100, check=False)
-
-
-def quorumlog(*arguments: str) -> Any:
-    """Run the command; return what it prints as JSON."""
-    done = run(*arguments, "--output", "json")
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
 
 
 def judged(cluster: NodeCluster, loads: Sequence[Load], raft_index: int) -> Verdict:
@@ -239,4 +223,4 @@ async def test_a_backup_survives_a_failover(cluster: NodeCluster, tmp_path: Path
     async with AsyncClient(cluster.bootstrap_servers) as client:
         await fill(client, TOPIC, 10)
         backup = await BackupMaker(Interrupted(client), target, 0, silent).make()
-        assert await test_restorable.restored(target, backup) == await content(client)
+        assert await restored_content(target, backup) == await content(client)

@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
-from tests.conftest import StartCluster
+from tests.support.cluster.disks import SMALL_SEGMENTS, check_logs_are_equal
 from tests.support.load import Load, check_replica
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.tokens import raft_index_of
 
 TOPIC = "events"
-# Small, so that segments roll, are sealed and are replayed within a test.
-SMALL_SEGMENTS = {"log.segment_bytes": "256KiB", "log.segment_entries": 200}
-SEGMENT_HEADER_BYTES = 4096
 
 
 @pytest.mark.quick
@@ -118,28 +114,3 @@ def test_a_node_that_is_stopped_under_load_ends_cleanly(cluster: NodeCluster) ->
         promised = load.finish()
     for name in cluster.running:
         check_replica(cluster.replica(name), TOPIC, promised)
-
-
-def check_logs_are_equal(cluster: NodeCluster) -> None:
-    """Kill the nodes when all have the same entries, and check that their segments have the same bytes.
-
-    The header page differs on purpose: it says how far this node's disk was synced. The leader may append
-    another entry while the nodes are killed: of the last segment, only what all have is compared.
-    """
-    raft_index = max(status.commit_index for name in cluster.running if (status := cluster.status(name)))
-    cluster.wait_until_applied(raft_index)
-    cluster.kill_all()  # stopped gracefully, the last two could still elect one, which adds an entry
-    first, *others = [_segments(node.data) for node in cluster]
-    last = max(first)
-    for segments in others:
-        assert sorted(segments) == sorted(first)
-        for name, frames in segments.items():
-            common = min(len(frames), len(first[name])) if name == last else None
-            assert frames[:common] == first[name][:common], f"segment {name} differs between nodes"
-
-
-def _segments(data: Path) -> dict[str, bytes]:
-    """Frames by segment file; the space that was only preallocated is zeros."""
-    files = sorted(data.glob("group-0/log/*.log"))
-    assert files, f"no segments in {data}"
-    return {file.name: file.read_bytes()[SEGMENT_HEADER_BYTES:].rstrip(b"\0") for file in files}

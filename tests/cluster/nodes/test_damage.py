@@ -2,60 +2,15 @@
 
 from __future__ import annotations
 
-import itertools
-import json
-import subprocess
-import sys
-from pathlib import Path
-
 import grpc
 import pytest
 
-from tests.conftest import StartCluster
+from tests.support.cluster.disks import alarms, content, flip, sealed_logs, verify
 from tests.support.load import Load, check_replica
-from tests.support.nodes import NodeCluster
-from tests.support.waiting import UNIT_S, eventually
+from tests.support.nodes import StartCluster
+from tests.support.waiting import eventually
 
 SETTINGS = {"log.segment_bytes": "64KiB", "log.scrub_mb_per_s": 0}
-
-
-def sealed_logs(cluster: NodeCluster, node_id: str) -> list[Path]:
-    """The log files that are final on a node, oldest first: those whose successor's state is there."""
-    directory = cluster[node_id].data / "group-0" / "log"
-    states = {int(path.stem) for path in directory.glob("*.state")}
-    logs = sorted(directory.glob("*[0-9].log"))
-    return [path for path, after in itertools.pairwise(logs) if int(after.stem) in states]
-
-
-def content(path: Path) -> bytes:
-    """A log file without what replicas differ in, its slots and its stamp; any other as it is."""
-    data = bytearray(path.read_bytes())
-    if path.suffix == ".log":
-        data[1024:1048] = data[2048:2072] = bytes(24)
-        data[3072:3092] = bytes(20)
-    return bytes(data)
-
-
-def flip(path: Path, position: int) -> None:
-    with path.open("r+b") as file:
-        file.seek(position)
-        (byte,) = file.read(1)
-        file.seek(position)
-        file.write(bytes([byte ^ 16]))
-
-
-def verify(cluster: NodeCluster) -> tuple[int, dict[str, object]]:
-    """Run `quorumlog verify` against the cluster."""
-    command = [sys.executable, "-m", "quorumlog.command.main", "verify", "--json"]
-    command += ["--servers", ",".join(cluster.bootstrap_servers)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60 * UNIT_S, check=False)
-    assert done.stdout, done.stderr
-    return done.returncode, json.loads(done.stdout)
-
-
-def alarms(cluster: NodeCluster, node_id: str) -> list[str] | None:
-    status = cluster.status(node_id)
-    return None if status is None else list(status.alarms)
 
 
 @pytest.mark.parametrize("suffix", ["log", "view", "state"])

@@ -10,10 +10,9 @@ import grpc
 import pytest
 
 from quorumlog.raft.base.errors import EXIT_DIRECTORY_GONE
-from tests.cluster.nodes.test_wipes import TOPIC, replace_disk
-from tests.conftest import StartCluster
+from tests.support.cluster.disks import TOPIC, replace_disk
 from tests.support.load import Load, check_replica
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
 
 
 def delete(path: Path) -> None:

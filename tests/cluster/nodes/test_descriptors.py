@@ -11,8 +11,7 @@ import sys
 import pytest
 
 from quorumlog.client import Client
-from tests.conftest import StartCluster
-from tests.support.nodes import NodeProcess
+from tests.support.nodes import NodeProcess, StartCluster
 from tests.support.waiting import UNIT_S
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs prlimit and /proc")

@@ -5,8 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 import grpc
 import pytest
@@ -15,17 +13,14 @@ from quorumlog.client import Client
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import EXIT_DIRECTORY_GONE, EXIT_SYNC_FAILED
-from tests.cluster.nodes.test_crashes import SMALL_SEGMENTS, check_logs_are_equal
-from tests.conftest import StartCluster
+from tests.support.cluster.disks import DISK_BYTES, SMALL_SEGMENTS, check_logs_are_equal, small_disk
 from tests.support.load import Load, check_replica
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.replica import Replica
 from tests.support.shim import Shim
-from tests.support.smalldisk import SmallDisk
 from tests.support.waiting import eventually, stays
 
 TOPIC = "events"
-DISK_BYTES = 48 << 20
 BATCH = [b"x" * 1000] * 200
 
 
@@ -38,15 +33,6 @@ def shims(start_cluster: StartCluster) -> tuple[NodeCluster, dict[str, Shim]]:
     cluster.wait_for_leader()
     cluster.replica("n1").create_topic(TOPIC)
     return cluster, shims
-
-
-@contextmanager
-def small_disk(cluster: NodeCluster, node_id: str) -> Iterator[SmallDisk]:
-    """Give a node that does not run yet a small disk."""
-    if not SmallDisk.works():
-        pytest.skip("mounting a small file system needs root")
-    with SmallDisk(cluster[node_id].data, DISK_BYTES) as disk:
-        yield disk
 
 
 @pytest.mark.sample(2)

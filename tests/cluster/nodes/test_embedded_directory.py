@@ -9,9 +9,13 @@ import pytest
 
 from quorumlog.client import AsyncClient, DirectoryLocked
 from quorumlog.local.addresses import free_ports
+from tests.support.embedded.logs import (
+    Open,
+    open_log,  # noqa: F401
+    path,  # noqa: F401
+    values,
+)
 from tests.support.waiting import UNIT_S
-from tests.unit.embedded.conftest import Open, open_log, path  # noqa: F401
-from tests.unit.embedded.test_log import values
 
 
 @pytest.mark.sample(2)

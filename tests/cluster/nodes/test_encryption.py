@@ -10,11 +10,11 @@ import pytest
 
 from quorumlog import open as open_log
 from quorumlog.client import Client, InvalidRequest, QuorumlogError
-from tests.cluster.nodes.test_backup import quorumlog
-from tests.cluster.nodes.test_damage import alarms, content, flip, sealed_logs, verify
-from tests.conftest import StartCluster
+from tests.support.cluster.backups import quorumlog
+from tests.support.cluster.disks import alarms, content, flip, sealed_logs, verify
 from tests.support.keys import NEW, OLD, files_with, id_of, write_keys
 from tests.support.load import Load
+from tests.support.nodes import StartCluster
 from tests.support.waiting import eventually
 
 SETTINGS = {"log.segment_bytes": "64KiB", "log.segment_entries": 50, "log.scrub_mb_per_s": 0}

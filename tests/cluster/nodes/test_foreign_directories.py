@@ -11,11 +11,10 @@ import pytest
 import quorumlog
 from quorumlog.client import Client, QuorumlogError
 from quorumlog.raft.member_changes import MemberChanges
-from tests.cluster.nodes.test_backup import quorumlog as run
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import released_build
-from tests.conftest import StartCluster
-from tests.support.nodes import NodeCluster, NodeProcess
+from tests.support.cluster.backups import quorumlog as run
+from tests.support.nodes import NodeCluster, NodeProcess, StartCluster
 from tests.support.waiting import eventually
 
 RECORD = b"only in this directory"

@@ -7,8 +7,7 @@ import json
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.conftest import StartCluster
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import eventually
 from tests.support.web import Events, fetch, opened

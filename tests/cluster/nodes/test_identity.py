@@ -6,8 +6,7 @@ import shutil
 
 import pytest
 
-from tests.conftest import StartCluster
-from tests.support.nodes import NodeCluster, NodeProcess
+from tests.support.nodes import NodeCluster, NodeProcess, StartCluster
 
 
 @pytest.mark.sample(2)

@@ -7,7 +7,7 @@ import pytest
 from quorumlog.client import Client, NotCaughtUp, UnknownTopic
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.proto.delays import PREFIX
-from tests.conftest import StartCluster
+from tests.support.nodes import StartCluster
 
 
 def test_a_queue_beyond_the_applied_index_is_not_called_deleted(start_cluster: StartCluster) -> None:

@@ -10,8 +10,8 @@ import pytest
 from quorumlog.client import Client
 from quorumlog.client.base import errors
 from quorumlog.proto import service_pb2
-from tests.cluster.nodes.test_routing import error_info
 from tests.support.load import Load
+from tests.support.node.requests import error_info
 from tests.support.nodes import NodeCluster
 from tests.support.replica import Replica
 from tests.support.tokens import raft_index_of, token_of

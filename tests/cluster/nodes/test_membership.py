@@ -10,10 +10,9 @@ import pytest
 from quorumlog.client import Client, StopCheck
 from quorumlog.client.base import errors
 from quorumlog.proto import service_pb2
-from tests.cluster.nodes.test_crashes import SMALL_SEGMENTS
-from tests.conftest import StartCluster
+from tests.support.cluster.disks import SMALL_SEGMENTS
 from tests.support.load import Load, check_replica
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.waiting import UNIT_S, eventually, stays
 
 TOPIC = "events"

@@ -5,26 +5,16 @@ from __future__ import annotations
 import json
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import pytest
 
-from tests.conftest import StartCluster
-from tests.support.nodes import NodeCluster
+from tests.support.cluster.operator import COMMAND, run
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import UNIT_S, eventually
-
-COMMAND = (sys.executable, "-m", "quorumlog.command.main")
-
-
-def run(cluster: NodeCluster, *arguments: str) -> subprocess.CompletedProcess[str]:
-    servers = ("--servers", ",".join(cluster.bootstrap_servers))
-    return subprocess.run(
-        [*COMMAND, *arguments, *servers], capture_output=True, text=True, timeout=60 * UNIT_S, check=False
-    )
 
 
 @contextmanager

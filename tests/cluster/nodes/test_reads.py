@@ -7,7 +7,7 @@ import pytest
 
 from quorumlog.client import Client
 from quorumlog.proto import service_pb2
-from tests.cluster.nodes.test_routing import error_info
+from tests.support.node.requests import error_info
 from tests.support.nodes import NodeCluster
 from tests.support.tokens import raft_index_of, token_of
 from tests.support.waiting import UNIT_S, eventually

@@ -7,10 +7,9 @@ import os
 import pytest
 
 from quorumlog.proto import service_pb2
-from tests.cluster.nodes.test_crashes import SMALL_SEGMENTS, check_logs_are_equal
-from tests.conftest import StartCluster
+from tests.support.cluster.disks import SMALL_SEGMENTS, check_logs_are_equal
 from tests.support.load import Load, check_replica
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.waiting import UNIT_S, eventually
 
 TOPIC = "events"

@@ -9,9 +9,8 @@ import grpc
 import pytest
 
 from quorumlog.raft.base.errors import EXIT_DAMAGED
-from tests.conftest import StartCluster
 from tests.support.load import Acknowledged, Load
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.waiting import eventually
 
 TOPIC = "events"

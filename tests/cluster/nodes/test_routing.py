@@ -7,11 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
-from google.rpc import error_details_pb2
-from grpc_status import rpc_status
 
-from tests.conftest import StartCluster
-from tests.support.nodes import NodeCluster
+from tests.support.node.requests import error_info
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import eventually
 
@@ -93,12 +91,3 @@ def test_no_forwarded_write_loses_its_outcome_when_the_leader_stops(start_cluste
             stopped.set()
     assert [writer.exception() for writer in writers] == [None] * 8
     assert sorted(offsets) == list(range(len(offsets)))
-
-
-def error_info(error: grpc.RpcError) -> tuple[str, dict[str, str]]:
-    """Reason and metadata of the google.rpc.ErrorInfo that the error carries."""
-    status = rpc_status.from_call(error)
-    assert status is not None, f"no details in {error}"
-    info = error_details_pb2.ErrorInfo()
-    assert any(detail.Unpack(info) for detail in status.details), f"no ErrorInfo in {status}"
-    return info.reason, dict(info.metadata)

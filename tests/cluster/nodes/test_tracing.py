@@ -13,9 +13,9 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
 from quorumlog.client import AsyncClient, Client, Record, Results, traced
-from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.nodes import NodeCluster
 from tests.support.otlp import TraceReceiver, receiving
+from tests.support.reports import SHOWN_ON_FAILURE
 from tests.support.waiting import eventually
 
 

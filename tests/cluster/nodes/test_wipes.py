@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-import shutil
-
 import grpc
 import pytest
 
 from quorumlog.proto import service_pb2
-from tests.cluster.nodes.test_crashes import SMALL_SEGMENTS, check_logs_are_equal
-from tests.conftest import StartCluster
+from tests.support.cluster.disks import SMALL_SEGMENTS, TOPIC, check_logs_are_equal, replace_disk
 from tests.support.load import Load, check_replica
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.waiting import UNIT_S, eventually
-
-TOPIC = "events"
 
 
 @pytest.mark.sample(2)
@@ -34,19 +29,6 @@ def test_nodes_that_are_wiped_one_after_the_other_come_back_under_any_leader(
     for node in cluster:
         check_replica(cluster.replica(node.node_id), TOPIC, promised)
     check_logs_are_equal(cluster)
-
-
-def replace_disk(cluster: NodeCluster, node_id: str, leader: str) -> None:
-    """Kill a node, empty its directory, and let it join as a new member."""
-    node = cluster[node_id]
-    node.kill()
-    shutil.rmtree(node.data)
-    stub = cluster.replica(leader).cluster
-    stub.RemoveMember(service_pb2.RemoveMemberRequest(node_id=node_id), timeout=20 * UNIT_S)
-    cluster.start(node_id)
-    request = service_pb2.AddMemberRequest(node_id=node_id, peer_address=node.peer_address, timeout_ms=20_000)
-    stub.AddMember(request, timeout=21 * UNIT_S)
-    cluster.wait_for_leader()
 
 
 def let_lead(cluster: NodeCluster, node_id: str) -> None:

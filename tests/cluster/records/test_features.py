@@ -8,9 +8,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from quorumlog.client import Client
 from quorumlog.proto.protocol import MIB
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.kafka.transactional import Transactional
-from tests.cluster.kafka.wire import Record, Wire, batch
 from tests.support.certificates import TestAuthority
+from tests.support.kafka.transactional import Transactional
+from tests.support.kafka.wire import Record, Wire, batch
 from tests.support.keys import OLD, files_with, write_keys
 from tests.support.nodes import NodeCluster
 from tests.support.records import TIMEOUT_S, Records, failover_options, refused, values, write

@@ -7,17 +7,17 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from quorumlog.client import Client, QuorumlogError
-from tests.cluster.kafka.test_admin import alter, set_configs
-from tests.cluster.kafka.wire import Wire, batch, creation, fetching
-from tests.cluster.tiering.conftest import value_of
 from tests.compat.previous.build import CHECKOUT, released_build
-from tests.conftest import SHOWN_ON_FAILURE
+from tests.support.docs.running import TIERED_STORAGE, run_page
+from tests.support.kafka.admin import alter, set_configs
+from tests.support.kafka.wire import Wire, batch, creation, fetching
 from tests.support.nodes import NodeCluster
 from tests.support.object_store import FaultyRelay
 from tests.support.records import Records, refused
+from tests.support.reports import SHOWN_ON_FAILURE
 from tests.support.smalldisk import SmallDisk
+from tests.support.tiered import value_of
 from tests.support.waiting import UNIT_S, eventually
-from tests.system.docs.test_pages import TIERED_STORAGE, run_page
 
 SETTINGS = {"log.segment_bytes": "256KiB", "log.replay_bytes": "1B"}
 COUNT = 400

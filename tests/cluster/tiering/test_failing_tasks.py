@@ -7,8 +7,8 @@ from confluent_kafka import Consumer
 
 from quorumlog.proto.tasks import NodeDuty
 from quorumlog.testing.kafka import KafkaCluster
-from tests.cluster.tiering.conftest import value_of
 from tests.support.keys import OLD, write_keys
+from tests.support.tiered import value_of
 from tests.support.waiting import UNIT_S, NeverHappened, eventually
 
 COUNT = 300

@@ -10,7 +10,7 @@ from quorumlog.node.reading import remote_cache
 from quorumlog.node.reading.reader import Isolation
 from quorumlog.node.tiering import custody
 from quorumlog.storage.errors import Corrupt, StoreUnavailable
-from tests.cluster.tiering.conftest import NO_GRACE, value_of
+from tests.support.tiered import NO_GRACE, value_of
 from tests.support.waiting import until
 
 

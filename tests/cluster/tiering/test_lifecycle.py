@@ -17,10 +17,10 @@ from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import InvalidRequest, Unsupported
 from quorumlog.node.cleaner import transfers
 from quorumlog.node.tiering import sweeper
-from tests.cluster.tiering.conftest import Tiered
+from tests.support.backups import back_up, silent
 from tests.support.keys import NEW, OLD, id_of, write_keys
+from tests.support.tiered import Tiered
 from tests.support.waiting import until
-from tests.unit.backup.test_backup import back_up, silent
 
 both_buckets = pytest.mark.parametrize("tiered", ["plain", "versioned"], indirect=True)
 

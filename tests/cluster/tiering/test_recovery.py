@@ -15,9 +15,9 @@ from quorumlog.backup.target import open_target
 from quorumlog.client import DataDamaged, InvalidRequest, OffsetOutOfRange, OffsetRange
 from quorumlog.client.aio import connection_of
 from quorumlog.node.tiering import sweeper
+from tests.support.backups import back_up
 from tests.support.keys import OLD, write_keys
 from tests.support.waiting import UNIT_S, until
-from tests.unit.backup.test_backup import back_up
 
 
 async def run_job(**job):

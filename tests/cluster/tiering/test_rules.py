@@ -10,6 +10,7 @@ import pytest
 from quorumlog.node.cleaner import planner
 from quorumlog.node.cleaner.facts import LocalWindow
 from quorumlog.node.cleaner.transfers import is_catching_up
+from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.archive.redactions import RedactedRecords
 from quorumlog.node.machine.topics import TopicSettings
 from quorumlog.node.tiering.inventory import Lists
@@ -19,7 +20,7 @@ from quorumlog.proto.entry_pb2 import BucketManifest
 from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
 from quorumlog.storage.format.remote_file import ObjectName, prefix_of
 from quorumlog.storage.tiering.coverage import Reach, covered, uncovered
-from tests.unit.node.test_planner import MIB, RetentionLimits, archive_of, file_of, log_of, topic_of
+from tests.support.node.planner import MIB, archive_of, file_of, log_of, topic_of
 
 TIERED = TopicSettings(local_retention_ms=1)
 

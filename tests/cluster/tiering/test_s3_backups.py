@@ -17,8 +17,8 @@ from quorumlog.backup.checker import check
 from quorumlog.backup.index import BackupError
 from quorumlog.backup.pruner import prune
 from quorumlog.backup.target import Target, open_target
+from tests.support.backups import back_up, content, fill, silent
 from tests.support.object_store import Seaweed
-from tests.unit.backup.test_backup import back_up, content, fill, silent
 
 
 @pytest.fixture(scope="module")

@@ -18,8 +18,8 @@ from pathlib import Path
 
 from tests.compat.golden import make_tiered
 from tests.compat.previous.build import CHECKOUT, Build, released_build
-from tests.compat.release.test_data import written
 from tests.support.object_store import Seaweed
+from tests.support.releases import written
 
 
 def add_level_4(release: Build, data: Path, objects: Path) -> None:

@@ -11,10 +11,8 @@ from quorumlog.proto.service_pb2 import StatusRequest
 from quorumlog.storage.format.snapshot import decode_snapshot
 from tests.compat.previous import records
 from tests.compat.previous.build import CHECKOUT, released_build
-from tests.compat.release.test_data import filled_node
-from tests.compat.release.test_upgrade import lead, switch, upgrade
-from tests.conftest import StartCluster
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
+from tests.support.releases import filled_node, lead, switch, upgrade
 from tests.support.waiting import UNIT_S, eventually
 
 pytestmark = pytest.mark.slow

@@ -12,8 +12,7 @@ import quorumlog
 from quorumlog.client import Client, NotCaughtUp, Timeout, Unsupported
 from quorumlog.client.connection.endpoints import Route
 from tests.compat.previous.build import CHECKOUT, Build, released_build
-from tests.conftest import StartCluster
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow

@@ -12,7 +12,7 @@ import quorumlog
 from quorumlog.client import Client
 from quorumlog.command.main import main
 from tests.compat.previous.build import released_build
-from tests.conftest import StartCluster
+from tests.support.nodes import StartCluster
 from tests.support.shim import Shim
 from tests.support.waiting import UNIT_S, eventually
 

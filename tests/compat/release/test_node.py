@@ -13,7 +13,7 @@ from quorumlog.node.config import settings
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, Build, patched_build, released_build
 from tests.compat.release.surfaces import routes
-from tests.support.nodes import free_ports
+from tests.support.releases import flags
 
 pytestmark = pytest.mark.slow
 
@@ -24,12 +24,6 @@ import quorumlog, sys
 with quorumlog.open(sys.argv[1]) as log:
     print(*(each.key for each in getattr(log, "settings", list)() if each.replicated))
 """
-
-
-def flags(directory: Path) -> list[str]:
-    client, peer, http = (f"127.0.0.1:{port}" for port in free_ports(3))
-    listen = [f"--client-listen={client}", f"--peer-listen={peer}", f"--http-listen={http}"]
-    return ["--node-id=n1", f"--data={directory}", f"--peers=n1={peer}", *listen]
 
 
 def settings_of(build: Build, directory: Path) -> set[str]:

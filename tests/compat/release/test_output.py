@@ -12,7 +12,7 @@ from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, Build, released_build
 from tests.compat.release.accepted import REORDERED, RETITLED
 from tests.compat.release.surfaces import output
-from tests.compat.release.test_node import flags
+from tests.support.releases import flags
 
 
 def output_of(build: Build, directory: Path) -> output.Surface:

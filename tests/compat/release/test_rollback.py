@@ -9,8 +9,7 @@ import pytest
 from quorumlog.client import Client
 from tests.compat.previous import records
 from tests.compat.previous.build import CHECKOUT, released_build
-from tests.compat.release.test_data import CLI
-from tests.compat.release.test_upgrade import switch
+from tests.support.releases import CLI, switch
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.client import Client, QuorumlogError
+from quorumlog.client import Client
 from quorumlog.node.__main__ import EXIT_CANNOT_START
 from tests.compat.previous import COMMITS, shop
 from tests.compat.previous.build import Build, next_build, released_build
-from tests.conftest import StartCluster
 from tests.support.load import Load, check_replica
-from tests.support.nodes import NodeCluster, NodeProcess
+from tests.support.nodes import NodeProcess, StartCluster
+from tests.support.releases import lead, switch, upgrade
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
@@ -33,39 +33,8 @@ def new(tmp_path_factory: pytest.TempPathFactory, old: Build) -> Build:
     return next_build(tmp_path_factory.mktemp("next"), old)
 
 
-def switch(cluster: NodeCluster, build: Build, *names: str) -> None:
-    """Start these nodes with a build, after stopping those that run."""
-    for name in names:
-        if cluster[name].is_running:
-            cluster[name].stop()
-        cluster[name].environment.update(build.environment)
-    cluster.start(*names)
-    cluster.wait_for_leader()
-    for name in names:
-        status = eventually(lambda name=name: cluster.status(name), f"{name} answers")
-        assert status.feature_level_max == build.level
-
-
-def upgrade(client: Client, level: int = 0) -> int | str:
-    """Return the level after an upgrade, or why it was refused."""
-    try:
-        return client.upgrade(level)
-    except QuorumlogError as error:
-        return error.message
-
-
 def level_at(client: Client, name: str) -> int:
     return client.status(node=name, local=True).feature_level
-
-
-def lead(client: Client, name: str) -> None:
-    def leads() -> bool:
-        try:
-            return client.transfer_leadership(name) == name
-        except QuorumlogError:  # it is still catching up
-            return False
-
-    eventually(leads, f"{name} leads", 60)
 
 
 def check_refused(node: NodeProcess, old: Build, new: Build) -> None:

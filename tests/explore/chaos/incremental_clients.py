@@ -18,7 +18,7 @@ from collections import Counter
 from contextlib import suppress
 
 from quorumlog.client import QuorumlogError
-from tests.cluster.kafka import wire
+from tests.support.kafka import wire
 
 GROUP = TOPIC = "incremental"
 PARTITIONS = 5

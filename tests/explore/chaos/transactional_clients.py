@@ -17,10 +17,10 @@ from kio.schema.errors import ErrorCode
 from kio.serial import entity_reader
 
 from quorumlog.client import OffsetOutOfRange, QuorumlogError
-from tests.cluster.kafka import wire
-from tests.cluster.kafka.transactional import TRANSACTIONAL
 from tests.explore.chaos.history import CommittedRead, Outcome, Transaction
 from tests.explore.chaos.transaction_checker import COMPACTED, PLACES, TOPICS
+from tests.support.kafka import wire
+from tests.support.kafka.transactional import TRANSACTIONAL
 
 _REQUEST_S = 2.0
 _BACKOFF_S = 0.05

@@ -78,9 +78,9 @@ from quorumlog.storage.format.snapshot import decode_snapshot, encode_snapshot
 from quorumlog.storage.format.watermark import ReadSlots, encode_slot
 from quorumlog.storage.index import Index
 from quorumlog.storage.mapped_index import MappedIndex
-from tests.cluster.kafka import wire as kafka_wire
-from tests.cluster.kafka.test_versions import versions
-from tests.unit.storage.model import parse_frames
+from tests.support.kafka import wire as kafka_wire
+from tests.support.kafka.versions import versions
+from tests.support.storage.model import parse_frames
 
 MIB = 1024 * 1024
 IDENTITY = LogIdentity(b"fuzzed cluster!!", 0)

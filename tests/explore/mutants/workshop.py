@@ -15,8 +15,8 @@ from types import TracebackType
 from typing import Final, Self
 
 from tests.explore.mutants.mutant import Mutant
+from tests.support.project import FOLDERS
 from tests.support.snapshots import RENEW
-from tests.unit.project.test_packages import FOLDERS
 
 PACKAGES: Final = [folder for folder in FOLDERS if folder != "quorumlog"]
 TIMEOUT_S: Final = 3600.0  # of one side's judging

@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from tests.unit.client.conftest import both, cluster, distant, near
+from tests.support.client.clusters import both, cluster, distant, near
 
 __all__ = ["both", "cluster", "distant", "near"]

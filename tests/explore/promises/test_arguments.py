@@ -20,9 +20,9 @@ from quorumlog.client import (
 )
 from tests.explore.promises.odd_values import odd
 from tests.explore.promises.rounds import PromiseBroken, ended, reported, rounds
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.flavours import Connect
-from tests.unit.client.conftest import addresses
 
 Both = tuple[Connect, FakeCluster]
 

@@ -19,10 +19,10 @@ from quorumlog.client import AsyncClient, BatchDelivery, Client, ClientClosed, P
 from quorumlog.client.base.loop_thread import LoopThread
 from tests.explore.promises.ledger import Ledger, stored
 from tests.explore.promises.rounds import DEADLINE_S, PromiseBroken, ended, reported, rounds
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.flavours import Connect
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses
 
 TURNS = 60  # of the loop, within which a call of these is over if nothing holds it up
 

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from quorumlog.client import AsyncClient, OutcomeUnknown, ProducerRecord, QuorumlogError, TopicReplaced
-from tests.conftest import StartCluster
 from tests.explore.promises.ledger import Ledger
 from tests.explore.promises.rounds import DEADLINE_S, PromiseBroken, ended, reported, rounds
 from tests.explore.promises.weather import Weather
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster
+from tests.support.nodes import StartCluster
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses
 
 HASTY = {"connect_timeout_ms": 2000, "request_timeout_ms": 2000, "attempt_timeout_ms": 200}
 

@@ -9,7 +9,13 @@ import pytest
 from quorumlog.storage.archive.archive import archive_file
 from quorumlog.storage.errors import Corrupt
 from tests.explore.simulation.run import TOPIC
-from tests.explore.simulation.test_archives import ARCHIVE, TINY, Compacted, _eager, files_of  # noqa: F401
+from tests.support.raft.archives import (
+    ARCHIVE,
+    TINY,
+    Compacted,
+    eager_cleaning,  # noqa: F401
+    files_of,
+)
 
 
 class Behind(Compacted):

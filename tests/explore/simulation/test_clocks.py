@@ -14,8 +14,8 @@ from quorumlog.raft.maintenance import retention
 from tests.explore.simulation.cluster import Cluster
 from tests.explore.simulation.program import Program
 from tests.explore.simulation.run import TOPIC, rewind, run
-from tests.explore.simulation.test_scenarios import Play
 from tests.explore.simulation.true_time import YEAR_S
+from tests.support.raft.play import Play
 
 T = TypeVar("T")
 

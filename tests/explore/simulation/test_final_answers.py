@@ -11,8 +11,8 @@ from google.protobuf.message import Message
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.proto import service_pb2
 from tests.explore.simulation.node import Node
-from tests.explore.simulation.test_scenarios import Play
 from tests.support.local_node import batch_of
+from tests.support.raft.play import Play
 
 LATE = "made-later"
 

@@ -14,7 +14,7 @@ from quorumlog.proto.token import NO_TOKEN
 from tests.explore.simulation.node import Node
 from tests.explore.simulation.program import Program
 from tests.explore.simulation.run import TOPIC
-from tests.explore.simulation.test_scenarios import Play
+from tests.support.raft.play import Play
 
 GROUP = "workers"
 

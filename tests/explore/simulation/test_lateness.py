@@ -15,7 +15,8 @@ from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import LogOptions
 from tests.explore.simulation.history import Violation
 from tests.explore.simulation.script import Cluster, Node
-from tests.unit.raft.test_repair import is_whole, notice, spoil, up
+from tests.support.raft.leadership import up
+from tests.support.raft.repair import is_whole, notice, spoil
 
 OPTIONS: Final = LogOptions(segment_bytes=32 << 10, segment_entries=50, reserve_bytes=1 << 16)
 # Heartbeats are ticks, too: so far apart, they do not hide what should have been done before.

@@ -8,7 +8,7 @@ from quorumlog.raft.base.errors import EXIT_DAMAGED
 from tests.explore.simulation.history import Violation
 from tests.explore.simulation.node import LOSSES, SPARED, Node
 from tests.explore.simulation.operations import Operator
-from tests.explore.simulation.test_scenarios import Play
+from tests.support.raft.play import Play
 
 
 class Witness(Play):

@@ -12,7 +12,7 @@ from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.node.service.group.queue import dispatcher
 from tests.explore.simulation.program import Program
 from tests.explore.simulation.run import TOPIC
-from tests.explore.simulation.test_scenarios import Play
+from tests.support.raft.play import Play
 
 
 class Worker:

@@ -6,7 +6,10 @@ from quorumlog.node.cleaner import cleaner, planner, rewriter
 from quorumlog.raft import schedule
 from quorumlog.raft.maintenance import repairer, script_runner, segment_server
 from tests.explore.simulation.run import TOPIC
-from tests.explore.simulation.test_archives import Compacted, _eager  # noqa: F401 - an autouse fixture
+from tests.support.raft.archives import (
+    Compacted,
+    eager_cleaning,  # noqa: F401
+)
 
 
 def unpublished(node):

@@ -9,7 +9,8 @@ import pytest
 
 from quorumlog.raft.base.alarms import Alarm
 from tests.explore.simulation.script import Cluster, Node
-from tests.unit.raft.test_membership import settled, up
+from tests.support.raft.leadership import up
+from tests.support.raft.membership import settled
 
 MINUTE_S = 60.0
 

@@ -8,7 +8,7 @@ from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.raft.base.errors import EXIT_TOO_OLD
 from tests.explore.simulation.mixed_builds import OLDER_LEVEL
 from tests.explore.simulation.run import TOPIC, Audit, Run
-from tests.explore.simulation.test_scenarios import Play
+from tests.support.raft.play import Play
 
 
 @pytest.mark.sample(8)

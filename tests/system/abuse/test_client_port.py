@@ -27,11 +27,11 @@ from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from tests.support import raw_http2
 from tests.support.certificates import EXPIRED, NOT_YET, TestAuthority, dialling
+from tests.support.cluster.abuse import MIB, TOPIC, Abused
 from tests.support.local_node import batch_of, header_of
+from tests.support.node.access import METHODS
 from tests.support.raw_http2 import RawHttp2
 from tests.support.waiting import UNIT_S, eventually
-from tests.system.abuse.conftest import MIB, TOPIC, Abused
-from tests.unit.node.test_access import METHODS
 
 TIMEOUT_S = 20 * UNIT_S
 PRODUCE = "/quorumlog.v1.Log/Produce"

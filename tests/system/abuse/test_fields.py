@@ -19,14 +19,14 @@ from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.methods import Method, Streaming
 from quorumlog.proto.request_limits import FIELD_BYTES_MAX, FIELD_ELEMENTS_MAX
 from quorumlog.proto.wire.frames import CALL_HEADER, Kind
-from tests.cluster.kafka import wire as kafka
-from tests.conftest import SHOWN_ON_FAILURE
 from tests.support import extreme_requests as extreme
+from tests.support.cluster.abuse import MIB, SETTINGS, Abused
+from tests.support.kafka import wire as kafka
 from tests.support.local_node import batch_of, error_info
 from tests.support.nodes import NodeCluster
 from tests.support.raw_wire import RawWire
+from tests.support.reports import SHOWN_ON_FAILURE
 from tests.support.waiting import UNIT_S, eventually
-from tests.system.abuse.conftest import MIB, SETTINGS, Abused
 
 CAP_BYTES = 1536 * MIB  # of address space, which includes the stacks of threads
 PEAK_BYTES = 300 * MIB  # with the mapped pages of the log

@@ -22,8 +22,8 @@ from quorumlog.proto.peer_pb2 import AppendEntries, Hello, HelloRefused, Listene
 from quorumlog.raft.network.transport import PROTOCOL
 from quorumlog.raft.network.wire import encode
 from tests.support.certificates import EXPIRED, NOT_YET, TestAuthority, dialling
+from tests.support.cluster.abuse import MIB, Abused
 from tests.support.waiting import UNIT_S, eventually
-from tests.system.abuse.conftest import MIB, Abused
 
 TIMEOUT_S = 20 * UNIT_S
 

@@ -12,11 +12,11 @@ from bench.aged_cluster import HISTORY, PARTITIONS
 from quorumlog.node.kafka.apis import APIS
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method, Streaming
-from tests.cluster.kafka.test_versions import ERRORS, ERRORS_OF_VERSIONS, values_for
-from tests.cluster.kafka.transactional import Transactional
-from tests.cluster.kafka.wire import Wire, errors_of, fetching, filled, message_class
 from tests.support import web
 from tests.support.extreme_requests import request_kind
+from tests.support.kafka.transactional import Transactional
+from tests.support.kafka.versions import ERRORS, ERRORS_OF_VERSIONS, values_for
+from tests.support.kafka.wire import Wire, errors_of, fetching, filled, message_class
 from tests.support.local_node import batch_of
 
 _OLDEST = [{"topic": HISTORY, "partition": each, "offset": 1} for each in range(PARTITIONS)]

@@ -1,5 +1,5 @@
 """The nodes of the node's unit tests."""
 
-from tests.unit.node.conftest import pair, start_node
+from tests.support.node.fixtures import pair, start_node
 
 __all__ = ["pair", "start_node"]

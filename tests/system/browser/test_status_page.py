@@ -21,8 +21,8 @@ from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.raft.base.alarms import Alarm
 from tests.support.browser import Browser, Page, browser_command, start_browser
 from tests.support.local_node import LocalNode, batch_of
+from tests.support.node.fixtures import StartNode
 from tests.support.waiting import eventually
-from tests.unit.node.conftest import StartNode
 
 SIZES = [(1280, 900), (390, 844)]
 NASTY = "<img src=x onerror=\"document.title='stolen'\"><script>document.title='stolen'</script>"

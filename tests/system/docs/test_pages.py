@@ -7,11 +7,8 @@ what may stand above a block, printed.py what may differ from run to run. The qu
 
 from __future__ import annotations
 
-import os
 import subprocess
-import sys
-from collections.abc import Iterator, Mapping
-from contextlib import nullcontext
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -20,23 +17,17 @@ import yaml
 
 from quorumlog.client import AsyncClient, Client, UnknownOption
 from quorumlog.testing.compose import compose_command
-from tests.conftest import SHOWN_ON_FAILURE
-from tests.support.docs.page_run import SHELL, PageRun
+from tests.support.docs.page_run import SHELL
 from tests.support.docs.pages import DOCS, blocks, name_of, pages
-from tests.support.docs.shell import Shell
-from tests.support.monitoring import program
-from tests.support.nodes import NodeCluster, usual_ports
+from tests.support.docs.running import (
+    CLIENT_PAGE,
+    TIERED_STORAGE,
+    run_page,
+)
+from tests.support.nodes import NodeCluster
+from tests.support.reports import SHOWN_ON_FAILURE
 
 QUICKSTART = DOCS / "quickstart.md"
-TIERED_STORAGE = DOCS / "how-to" / "tiered-storage.md"  # tests/cluster/tiering runs it, with a store
-
-# Pages that need more than this project installs.
-PROGRAMS: Mapping[Path, tuple[str, ...]] = {
-    DOCS / "how-to" / "monitor.md": ("prometheus", "prometheus-alertmanager", "promtool", "amtool")
-}
-
-CLIENT_PAGE = DOCS / "client.md"
-_CREATED = {CLIENT_PAGE: ("orders", "drinks"), DOCS / "cli.md": ("orders",)}
 
 
 def pages_with(*languages: str) -> list[Any]:
@@ -81,29 +72,6 @@ def test_a_page_does_what_it_says(page: Path, servers: str, tmp_path: Path) -> N
 
 def test_the_client_page_is_right_without_async_and_await(servers: str, tmp_path: Path) -> None:
     run_page(CLIENT_PAGE, servers, tmp_path, plain=True)
-
-
-def run_page(page: Path, servers: str, directory: Path, *, plain: bool = False) -> None:
-    for name in PROGRAMS.get(page, ()):
-        program(name)
-    with Client(servers) as client:
-        for topic in _CREATED.get(page, ()):
-            client.create_topic(topic, partitions=2)
-    own = any(block.kind == "background" and "quorumlog local" in block.text for block in blocks(page))
-    environment = shell_environment("" if own else servers, directory)
-    with usual_ports() if own else nullcontext(), Shell(directory / "page", environment) as shell:
-        PageRun(page, shell, servers, plain=plain).all_blocks()
-
-
-def shell_environment(servers: str, home: Path) -> dict[str, str]:
-    """Return our environment with `quorumlog` and `python` of this checkout, and nodes to ask."""
-    kept = {name: value for name, value in os.environ.items() if not name.startswith("QUORUMLOG_")}
-    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    nodes = {"QUORUMLOG_SERVERS": servers} if servers else {}
-    # pytest-asyncio, which readers may not have, warns if this is not set.
-    options = {"PYTEST_ADDOPTS": "-o asyncio_default_fixture_loop_scope=function"}
-    settings = {"XDG_CONFIG_HOME": str(home), "HOME": str(home)}  # profiles, of the page alone
-    return {**kept, **nodes, **options, **settings, "PATH": path, "COLUMNS": "110", "NO_COLOR": "1"}
 
 
 # Blocks that are only parsed.

@@ -8,9 +8,9 @@ from importlib.metadata import version
 import pytest
 
 from quorumlog.client import Client
-from tests.conftest import StartCluster
+from tests.support.nodes import StartCluster
+from tests.support.project import MEGABYTES_MAX, PACKAGES_MAX
 from tests.support.wheel import Environment, build_wheel
-from tests.unit.project.test_dependencies import MEGABYTES_MAX, PACKAGES_MAX
 
 pytestmark = pytest.mark.timeout(600)
 

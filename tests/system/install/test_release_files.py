@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.test_packages import FOLDERS
+from tests.support.project import FOLDERS
 from tools.release.archive import read_archive
 from tools.release.distribution import build_sdist, build_wheel
 from tools.release.protos import build_protos

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.kafka.test_exactly_once import to_leader, working
-from tests.cluster.kafka.transactional import read
+from tests.support.kafka.exactly_once import to_leader, working
+from tests.support.kafka.transactional import read
 from tests.support.waiting import eventually
 from tests.system.kafka_suites.downloads import on_request, quix_python
 

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.control_plane import PROGRAMS, ControlPlane
 from tests.support.docs.pages import TOP
 from tests.support.docs.shell import Command, Shell
 from tests.support.pods import page_section
 from tests.support.programs import found
+from tests.support.reports import SHOWN_ON_FAILURE
 from tests.support.waiting import eventually
 
 KUBERNETES = TOP / "deploy" / "kubernetes"

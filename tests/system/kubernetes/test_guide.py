@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.control_plane import PROGRAMS
 from tests.support.docs.pages import TOP
 from tests.support.kubernetes import Kubernetes
 from tests.support.pods import page_section
 from tests.support.programs import found
+from tests.support.reports import SHOWN_ON_FAILURE
 
 pytestmark = [
     pytest.mark.timeout(1200),

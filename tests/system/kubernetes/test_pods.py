@@ -10,12 +10,12 @@ from pathlib import Path
 import docker
 import pytest
 
-from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.csi_driver import CsiDriver
 from tests.support.docs.shell import Command, Shell
 from tests.support.kubectl import Kubectl
 from tests.support.load import Load, check_replica
 from tests.support.pods import MANIFEST, Pods, page_section
+from tests.support.reports import SHOWN_ON_FAILURE
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.timeout(1200)

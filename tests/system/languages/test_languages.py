@@ -11,9 +11,9 @@ import pytest
 
 from quorumlog.client import Client, ProducerRecord
 from tests.support.docs.pages import DOCS, TOP, blocks
+from tests.support.docs.running import shell_environment
 from tests.support.docs.shell import Shell, commands
 from tests.support.nodes import NodeCluster
-from tests.system.docs.test_pages import shell_environment
 
 pytestmark = [
     pytest.mark.long,

@@ -8,12 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.certificates import TestAuthority
-from tests.support.monitoring import Monitoring
+from tests.support.monitoring import Monitoring, Watch
 from tests.support.nodes import NodeCluster, free_ports
-
-Watch = Callable[[NodeCluster], Monitoring]
+from tests.support.reports import SHOWN_ON_FAILURE
 
 
 def with_http(cluster: NodeCluster) -> NodeCluster:

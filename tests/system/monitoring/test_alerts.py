@@ -14,15 +14,14 @@ import pytest
 
 from quorumlog.client import Client
 from quorumlog.local.authority import CERTIFICATE_DAYS
-from tests.cluster.nodes.test_damage import flip, sealed_logs, verify
 from tests.support.certificates import TestAuthority
+from tests.support.cluster.disks import flip, sealed_logs, verify
 from tests.support.load import Load
-from tests.support.monitoring import Monitoring
+from tests.support.monitoring import Monitoring, Watch
 from tests.support.nodes import NodeCluster
 from tests.support.shim import Shim
 from tests.support.smalldisk import SmallDisk
 from tests.support.waiting import eventually
-from tests.system.monitoring.conftest import Watch
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -13,10 +13,9 @@ from quorumlog.client import Client, Job, UnknownTopic
 from quorumlog.command.generate.alerts import ALERTS
 from quorumlog.command.generate.dashboards import DASHBOARDS
 from tests.support.load import Load
-from tests.support.monitoring import Monitoring
+from tests.support.monitoring import Monitoring, Watch
 from tests.support.nodes import NodeCluster
 from tests.support.waiting import NeverHappened, eventually
-from tests.system.monitoring.conftest import Watch
 
 # Panels that may be empty, and why.
 EMPTY = {"Alarms": "no alarm is raised", "Certificate expires in": "these nodes speak plain text"}

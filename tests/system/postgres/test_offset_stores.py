@@ -21,7 +21,7 @@ import pytest
 from quorumlog.client import AsyncpgOffsets, GroupFenced, SqlOffsets
 from quorumlog.client.consumer.group.partitions import DetailedClaim
 from quorumlog.local.addresses import free_ports
-from tests.unit.client.test_offset_stores import (
+from tests.support.client.offset_stores import (
     PLACE,
     check_two_starts,
     claim,

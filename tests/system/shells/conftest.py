@@ -1,5 +1,5 @@
 """The fake cluster of the client's unit tests."""
 
-from tests.unit.client.conftest import distant
+from tests.support.client.clusters import distant
 
 __all__ = ["distant"]

@@ -9,12 +9,12 @@ from pathlib import Path
 import docker
 import pytest
 
-from tests.conftest import SHOWN_ON_FAILURE
 from tests.support.compose import ensure_base
 from tests.support.docs.pages import DOCS, blocks
 from tests.support.docs.printed import matches
 from tests.support.docs.shell import Differs, commands
 from tests.support.hosts import Hosts, make_wheels
+from tests.support.reports import SHOWN_ON_FAILURE
 from tests.support.waiting import eventually
 from tests.support.wheel import build_wheel
 

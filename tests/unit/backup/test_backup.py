@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -31,46 +30,9 @@ from quorumlog.embedded import AsyncEmbeddedLog
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.producer.producers import RESTORE_IDS
 from quorumlog.proto.entry_pb2 import StateSnapshot
+from tests.support.backups import back_up, content, fill, log, silent, target
 
-Content = dict[tuple[str, int, int], tuple[Any, ...]]
-
-
-def silent(done: int, topic: str) -> None:
-    """Report nothing."""
-
-
-@pytest.fixture
-async def log(tmp_path: Path) -> AsyncIterator[AsyncEmbeddedLog]:
-    settings = {"log.segment_entries": 20}
-    async with quorumlog.open_async(tmp_path / "original", settings=settings) as log:
-        yield log
-
-
-@pytest.fixture
-def target(tmp_path: Path) -> DirectoryTarget:
-    return DirectoryTarget(tmp_path / "backups")
-
-
-async def back_up(log: AsyncClient, target: DirectoryTarget) -> Backup:
-    return await BackupMaker(ClusterReader(log), target, 0, silent).make()
-
-
-async def fill(log: AsyncClient, topic: str, count: int, partitions: int = 2) -> None:
-    await log.ensure_topic(topic, partitions)
-    async with log.producer() as producer:
-        for number in range(count):
-            record = ProducerRecord(b"%d" % number, b"k%d" % (number % 7), {"h": b"1"}, number % partitions)
-            await producer.send_records(topic, [record])
-
-
-async def content(log: AsyncClient) -> Content:
-    found: Content = {}
-    names = [topic.name for topic in await log.list_topics()]
-    async with log.consumer(*names, end="latest") as consumer:
-        async for each in consumer:
-            place = each.topic, each.partition, each.offset
-            found[place] = each.key, each.value, each.headers, each.timestamp_ms, each.append_time_ms
-    return found
+__all__ = ["log", "target"]
 
 
 async def test_a_new_cluster_goes_on_where_the_backup_was(

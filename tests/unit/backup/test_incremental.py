@@ -16,8 +16,7 @@ from quorumlog.node.reading import reader
 from quorumlog.proto.service_pb2 import LEASE_STEP_RENEW
 from quorumlog.storage.format import ARCHIVE_FOOTER, ARCHIVE_FOOTER_BYTES, OFFSET_INDEX_WITH_TIMESTAMPS
 from quorumlog.storage.mapped_index import OffsetIndexHeader
-from tests.unit.backup.test_backup import back_up, content, fill, log, silent
-from tests.unit.backup.test_restorable import During, restored
+from tests.support.backups import During, back_up, content, fill, log, restored, silent
 
 __all__ = ["log"]
 

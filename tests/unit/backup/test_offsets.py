@@ -9,7 +9,7 @@ import pytest
 import quorumlog
 from quorumlog.backup.restorer import restore
 from quorumlog.client import SqlOffsets
-from tests.unit.backup.test_backup import back_up, silent, target
+from tests.support.backups import back_up, silent, target
 
 __all__ = ["target"]
 SETTINGS = {"log.segment_entries": 4}

@@ -18,10 +18,9 @@ from quorumlog.backup.index import BackupError
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.pruner import prune
 from quorumlog.backup.target import DirectoryTarget
+from tests.support.backups import During, back_up, fill, log, silent, target
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
 from tests.support.waiting import eventually
-from tests.unit.backup.test_backup import back_up, fill, log, silent, target
-from tests.unit.backup.test_restorable import During
 
 __all__ = ["log", "target"]
 

@@ -22,9 +22,9 @@ from quorumlog.backup.target import DirectoryTarget, open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import ProducerRecord
 from quorumlog.node.raft_group import backup_leases
+from tests.support.backups import During, back_up, content, fill, log, restored, silent, target
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
 from tests.support.waiting import eventually, stays
-from tests.unit.backup.test_backup import back_up, content, fill, log, silent, target
 
 __all__ = ["log", "target"]
 
@@ -32,11 +32,6 @@ __all__ = ["log", "target"]
 @pytest.fixture(autouse=True)
 def _every_file_is_reused(monkeypatch):
     monkeypatch.setattr(maker, "SMALL_BYTES", 0)
-
-
-async def restored(target, backup):
-    async with quorumlog.open_async(f"backup:{target._path}@{backup.id}") as copy:
-        return await content(copy)
 
 
 class Overtaken(ClusterReader):
@@ -64,20 +59,6 @@ async def test_records_that_expire_during_a_backup_leave_no_hole(log, target):
         assert (await copy.describe_topic("orders")).records == 15
         assert await content(copy) == await content(log)
     check(backup, target, silent)
-
-
-class During(ClusterReader):
-    """Something happens each time before partition 1 is read."""
-
-    def __init__(self, log, happen):
-        super().__init__(log)
-        self._happen = happen
-
-    async def batches(self, topic, partition, offset, end):
-        if partition == 1:
-            await self._happen()
-        async for batch in super().batches(topic, partition, offset, end):
-            yield batch
 
 
 async def test_a_backup_holds_and_renews_a_lease_until_it_ends(log, target, monkeypatch):

@@ -16,9 +16,9 @@ from quorumlog.client.producer import core, sender
 from quorumlog.proto import batch as batch_module
 from quorumlog.proto import encode
 from quorumlog.proto.batch import decode_batch
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.flavours import Connect
-from tests.unit.client.conftest import addresses
 
 Both = tuple[Connect, FakeCluster]
 

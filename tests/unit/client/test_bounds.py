@@ -13,8 +13,8 @@ from quorumlog.client.consumer.group.expressions import Expressions
 from quorumlog.node.service.group import session
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.text import FILE_BYTES_MAX, read_path
+from tests.support.client.clusters import addresses
 from tests.support.waiting import until
-from tests.unit.client.conftest import addresses
 
 
 @pytest.fixture

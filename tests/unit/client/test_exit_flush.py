@@ -12,9 +12,9 @@ import pytest
 
 import quorumlog
 from quorumlog.client import AsyncClient, Client
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses
 
 COUNT = 1000
 

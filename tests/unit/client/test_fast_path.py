@@ -15,9 +15,9 @@ from quorumlog.client.producer.batch import Batch, buffered_size
 from quorumlog.client.producer.core import ProducerCore, ProducerOptions
 from quorumlog.proto.batch import encode_columns, encode_record
 from quorumlog.proto.service_pb2 import Failure, ProduceResponse, ProduceResult
+from tests.support.client.clusters import addresses, started
 from tests.support.fake_node import FakeCluster, Fault
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses, started
 
 HEADERS = (("type", b"order"), ("type", b""))
 

@@ -9,8 +9,8 @@ import pytest
 
 from quorumlog.client import AsyncClient, UnknownOption
 from quorumlog.node.wire.connection import NodeConnection
+from tests.support.client.clusters import addresses, fill, started
 from tests.support.flavours import synchronous
-from tests.unit.client.conftest import addresses, fill, started
 
 
 @pytest.mark.parametrize("flavour", ["aio", "sync"])

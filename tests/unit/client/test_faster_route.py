@@ -11,9 +11,9 @@ from quorumlog.client import AsyncClient
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.network import pool
 from quorumlog.client.network.link import NetworkLink
+from tests.support.client.clusters import addresses
 from tests.support.local_node import LocalNode, config_for
 from tests.support.waiting import until
-from tests.unit.client.conftest import addresses
 
 
 class Gate:

@@ -10,9 +10,9 @@ import sys
 
 import pytest
 
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses
 
 CHILDREN = 30
 

@@ -18,11 +18,11 @@ from quorumlog.client import Client, ProducerRecord
 from quorumlog.client.base import errors
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.producer.deliveries import Delivery, Receipts
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster, Fault
 from tests.support.held_loop import loop_held
 from tests.support.interruptions import Interruption, interrupted
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses
 
 
 @pytest.fixture

@@ -10,10 +10,10 @@ from typing import Any, TypeAlias
 import pytest
 
 from quorumlog.client import AsyncClient, Client, Consumer, ProducerRecord, Record, RecordBatch
+from tests.support.client.clusters import addresses, fill
 from tests.support.fake_node import FakeCluster
 from tests.support.interruptions import Interruption, interrupted
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses, fill
 
 COUNT = 120  # in each of three partitions
 

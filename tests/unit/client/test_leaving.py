@@ -12,10 +12,10 @@ import pytest
 
 from quorumlog.client.base import errors
 from quorumlog.client.producer import producer as producer_module
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster, Fault
 from tests.support.flavours import Connect
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses
 
 Both = tuple[Connect, FakeCluster]
 

@@ -19,9 +19,9 @@ import quorumlog
 from quorumlog.client import AsyncClient, InvalidBatch
 from quorumlog.client.metrics import catalogue, otel, prometheus
 from quorumlog.client.metrics.catalogue import Metric
+from tests.support.client.clusters import addresses, fill
 from tests.support.fake_node import FakeCluster, Fault
 from tests.support.waiting import eventually
-from tests.unit.client.conftest import addresses, fill
 
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "client-metrics.md"
 # By OpenTelemetry's name: Prometheus's, the type, the labels, the meaning.

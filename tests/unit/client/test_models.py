@@ -13,8 +13,8 @@ import pydantic
 import pytest
 
 from quorumlog.client import Client, MissingExtra, ModelDeserializer, ModelSerializer, WrongType
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster
-from tests.unit.client.conftest import addresses
 
 
 class Size(Enum):

@@ -11,9 +11,9 @@ import pytest
 
 from quorumlog.client import TopicPartition
 from quorumlog.client.base import errors
+from tests.support.client.clusters import addresses, fill
 from tests.support.fake_node import FakeCluster, Refused
 from tests.support.flavours import Connect
-from tests.unit.client.conftest import addresses, fill
 
 Both = tuple[Connect, FakeCluster]
 LONG_AGO = "-20000d"

@@ -15,10 +15,10 @@ from quorumlog.client import AsyncClient, Client
 from quorumlog.client.base import errors
 from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
+from tests.support.client.clusters import addresses, fill
 from tests.support.fake_node import FakeCluster
 from tests.support.flavours import Connect
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses, fill
 
 Both = tuple[Connect, FakeCluster]
 

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from quorumlog.client import AsyncClient, TopicReplaced, UnknownPartition, UnknownTopic
+from tests.support.client.clusters import addresses, fill
 from tests.support.fake_node import FakeCluster
 from tests.support.flavours import Connect
-from tests.unit.client.conftest import addresses, fill
 
 Both = tuple[Connect, FakeCluster]
 

@@ -22,9 +22,9 @@ from quorumlog.client import (
 from quorumlog.client.base import errors
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.partitioning import partition_of_key
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster, Fault
 from tests.support.flavours import Connect
-from tests.unit.client.conftest import addresses
 
 Both = tuple[Connect, FakeCluster]
 

@@ -13,9 +13,9 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.client.base import errors
+from tests.support.client.clusters import addresses, fill
 from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses, fill
 
 HOUR_MS = 3_600_000
 Call: TypeAlias = Callable[[AsyncClient], Awaitable[Any]]

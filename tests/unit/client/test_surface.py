@@ -29,9 +29,9 @@ from quorumlog.client.base import errors
 from quorumlog.client.base.kafka_names import INSTEAD, MissingMethod
 from quorumlog.client.connection.topics import most_similar
 from quorumlog.embedded import AsyncEmbeddedLog, EmbeddedLog
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.flavours import Connect
-from tests.unit.client.conftest import addresses
 
 PUBLIC = [
     AsyncClient,

@@ -18,9 +18,9 @@ from quorumlog.client.base.loop_thread import LoopThread
 from quorumlog.client.consumer.handover import Handover
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.checksum import crc32c
+from tests.support.client.clusters import addresses, fill
 from tests.support.fake_node import FakeCluster, Stored
 from tests.support.seeds import seed_for
-from tests.unit.client.conftest import addresses, fill
 
 RECORDS = 3000
 INTERRUPTIONS = 200

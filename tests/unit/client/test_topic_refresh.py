@@ -7,9 +7,9 @@ import pytest
 from quorumlog.client import AsyncClient, ProducerRecord, errors
 from quorumlog.client.connection import topics
 from quorumlog.proto.partitioning import partition_of_key
+from tests.support.client.clusters import addresses
+from tests.support.node.fixtures import node, start_node
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses
-from tests.unit.node.conftest import node, start_node
 
 __all__ = ["node", "start_node"]
 

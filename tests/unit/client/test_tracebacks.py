@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 
 from quorumlog.client import Client
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.snapshots import check_snapshot
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses
 
 ROOT = Path(__file__).parents[3]
 

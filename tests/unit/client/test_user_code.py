@@ -13,8 +13,8 @@ import quorumlog
 from quorumlog.client import ProducerRecord, errors
 from quorumlog.client.base import log_relay
 from quorumlog.client.base.loop_thread import LoopThread
+from tests.support.client.clusters import addresses
 from tests.support.waiting import UNIT_S
-from tests.unit.client.conftest import addresses
 
 
 @pytest.fixture

@@ -20,9 +20,9 @@ from quorumlog.client import AsyncClient, Client
 from quorumlog.client.base import errors
 from quorumlog.node.observe.host import open_descriptors
 from quorumlog.storage.disk import descriptor_reserve
+from tests.support.client.clusters import addresses
 from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S, eventually
-from tests.unit.client.conftest import addresses
 
 Use: TypeAlias = Callable[[], Awaitable[Any]]
 

@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from tests.unit.client.conftest import both, cluster, distant
+from tests.support.client.clusters import both, cluster, distant
 
 __all__ = ["both", "cluster", "distant"]

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from tests.support.command.running import Done, run, start
 from tests.support.fake_node import FakeCluster, Fault
 from tests.support.waiting import UNIT_S
-from tests.unit.command.test_main import Done, run, start
 
 JSON = ("-o", "json")
 

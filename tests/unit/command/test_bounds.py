@@ -16,9 +16,9 @@ from quorumlog.command.shell.connection import profile_of
 from quorumlog.command.shell.parser import Options
 from quorumlog.command.shell.profile_file import load_profiles, save_profiles
 from quorumlog.command.shell.profiles import Profiles
+from tests.support.command.running import COMMAND, run, start, usage_error
 from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S
-from tests.unit.command.test_main import COMMAND, run, start, usage_error
 
 HUGE = 10**23
 

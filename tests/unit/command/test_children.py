@@ -1,39 +1,11 @@
 """Child processes import quorumlog's own modules and packages, never files of the working directory."""
 
-import os
-import subprocess
 import sys
 
-import pytest
+from tests.support.command.children import output_of, project
+from tests.support.project import FOLDERS, ROOT
 
-from tests.support.waiting import UNIT_S
-from tests.unit.project.test_packages import FOLDERS, ROOT
-
-TRAPS = ("quorumlog/__init__.py", "secrets.py", "json.py", "asyncio.py")
-
-
-@pytest.fixture
-def project(tmp_path):
-    """A directory whose modules end any process that imports them."""
-    for name in TRAPS:
-        file = tmp_path / "project" / name
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(f"raise SystemExit('{name} of the working directory was imported')\n")
-    return tmp_path / "project"
-
-
-def output_of(*command, cwd):
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("QUORUMLOG_")}
-    done = subprocess.run(
-        [str(each) for each in command],
-        cwd=cwd,
-        env=environment | {"XDG_CONFIG_HOME": str(cwd)},
-        capture_output=True,
-        text=True,
-        timeout=120 * UNIT_S,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+__all__ = ["project"]
 
 
 def test_a_child_finds_packages_that_the_program_added_to_its_path(project, tmp_path):

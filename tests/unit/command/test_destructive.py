@@ -5,23 +5,13 @@ import pty
 
 import pytest
 
-from quorumlog.client import AsyncClient
 from quorumlog.command.shell.retention_preview import cluster_loss, topic_loss
-from tests.unit.command.test_main import COMMAND, run, start
-from tests.unit.node.conftest import node, start_node
+from tests.support.command.running import COMMAND, run, start
+from tests.support.node.fixtures import client, node, start_node
 
-__all__ = ["node", "start_node"]
+__all__ = ["client", "node", "start_node"]
 
 pytestmark = pytest.mark.slow
-
-
-@pytest.fixture
-async def client(node):
-    async with AsyncClient(node.address) as client, client.producer() as producer:
-        for topic in ("a", "b"):
-            await client.create_topic(topic)
-            await producer.send_many(topic, [b"1", b"2", b"3"])
-        yield client
 
 
 async def test_trim_refuses_a_time_in_the_future(node, client):

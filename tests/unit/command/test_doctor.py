@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from quorumlog.local.addresses import free_ports
+from tests.support.command.running import Done, run
 from tests.support.fake_node import FakeCluster
-from tests.unit.command.test_main import Done, run
 
 
 def checks(done: Done) -> dict[tuple[str, str], dict[str, Any]]:

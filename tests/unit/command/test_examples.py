@@ -9,11 +9,9 @@ from textwrap import indent
 import pytest
 
 from quorumlog.command.consume.printer import RecordFormat
-from quorumlog.command.main import build_parser
 from quorumlog.command.produce.line_parser import InputFormat
 from quorumlog.command.shell.offset_range import parse_offset
-from quorumlog.command.shell.options import Options, options_of
-from quorumlog.command.shell.parser import Command
+from tests.support.command.running import parsed
 from tests.support.docs.pages import TOP, blocks
 from tools.generate.cli_help import COMMANDS
 
@@ -34,15 +32,6 @@ EXAMPLES = {
     *(call for each in COMMANDS.values() for call in calls(each.command.epilog or "")),
     *(call for page in PAGES for block in blocks(TOP / page) for call in calls(indent(block.text, "  "))),
 }
-
-
-def parsed(words: list[str], monkeypatch: pytest.MonkeyPatch) -> Options:
-    """Return the options of a call, without running it."""
-    monkeypatch.setattr(Command, "invoke", lambda self, context: options_of(context))
-    context = build_parser().make_context("quorumlog", words)
-    found = context.command.invoke(context)
-    assert isinstance(found, Options)
-    return found
 
 
 @pytest.mark.parametrize("call", sorted(each for each in EXAMPLES if not each.startswith("serve")))

@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 from quorumlog.command.generate.alerts import rule_file
 from quorumlog.command.generate.yaml_text import to_yaml
 from quorumlog.command.main import main
+from tests.support.command.running import run, usage_error
 from tests.support.fake_node import FakeCluster
-from tests.unit.command.test_main import run, usage_error
-from tests.unit.node.conftest import StartNode, start_node
+from tests.support.node.fixtures import StartNode, start_node
 
 __all__ = ["start_node"]
 

@@ -3,8 +3,8 @@
 import pytest
 
 from quorumlog.command.consume.group_end import GroupEnd
-from tests.unit.command.test_destructive import client, node, start_node
-from tests.unit.command.test_main import run
+from tests.support.command.running import run
+from tests.support.node.fixtures import client, node, start_node
 
 __all__ = ["client", "node", "start_node"]
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.unit.command.test_destructive import client, node, start_node
-from tests.unit.command.test_main import run
+from tests.support.command.running import run
+from tests.support.node.fixtures import client, node, start_node
 
 __all__ = ["client", "node", "start_node"]
 

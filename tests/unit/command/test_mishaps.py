@@ -24,8 +24,8 @@ from quorumlog.command.shell.connection import run as run_command
 from quorumlog.command.terminal.output import print_json, print_table
 from quorumlog.command.terminal.wording import hint_of, message_of
 from quorumlog.local.addresses import free_ports
+from tests.support.command.running import COMMAND, read_terminal, run
 from tests.support.fake_node import PINGS, FakeCluster
-from tests.unit.command.test_main import COMMAND, read_terminal, run
 
 
 @pytest.mark.slow

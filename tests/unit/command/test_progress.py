@@ -10,8 +10,8 @@ import pty
 import pytest
 
 from quorumlog.command.terminal.progress import LINE_EVERY_S, Progress, progress_line
-from tests.unit.command.test_main import COMMAND, read_terminal
-from tests.unit.node.conftest import node, start_node
+from tests.support.command.running import COMMAND, read_terminal
+from tests.support.node.fixtures import node, start_node
 
 __all__ = ["node", "start_node"]
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from quorumlog.command.produce.line_parser import JsonFormat
+from tests.support.command.running import run, usage_error
 from tests.support.fake_node import FakeCluster
-from tests.unit.command.test_main import run, usage_error
 
 
 @pytest.mark.sample(2)

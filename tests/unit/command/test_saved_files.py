@@ -12,8 +12,8 @@ from quorumlog.command.shell.passwords import read_secret
 from quorumlog.command.shell.profiles import parse_profiles
 from quorumlog.node.config import grants
 from quorumlog.proto.text import BadText, TextStream, toml_of
-from tests.unit.command.test_destructive import client, node, start_node
-from tests.unit.command.test_main import run, usage_error
+from tests.support.command.running import run, usage_error
+from tests.support.node.fixtures import client, node, start_node
 
 __all__ = ["client", "node", "start_node"]
 

@@ -9,9 +9,9 @@ import pytest
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from quorumlog.local.addresses import free_ports
+from tests.support.command.running import run, start
 from tests.support.fake_node import PINGS, FakeCluster
 from tests.support.waiting import UNIT_S
-from tests.unit.command.test_main import run, start
 
 
 @pytest.mark.sample(2)

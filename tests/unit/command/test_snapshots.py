@@ -10,9 +10,9 @@ import re
 import click
 import pytest
 
+from tests.support.command.running import run
 from tests.support.fake_node import FakeCluster
 from tests.support.snapshots import check_snapshot
-from tests.unit.command.test_main import run
 from tools.generate.cli_help import COLUMNS, COMMANDS, help_of
 
 SESSION = """\

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from quorumlog.local.addresses import free_ports
+from tests.support.command.running import COMMAND, run, start
 from tests.support.fake_node import FakeCluster
 from tests.support.waiting import UNIT_S
-from tests.unit.command.test_main import COMMAND, run, start
 
 TOP = ("cluster", "top")
 

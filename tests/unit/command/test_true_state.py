@@ -17,9 +17,9 @@ from quorumlog.command.top import view
 from quorumlog.proto.entry_pb2 import Member
 from quorumlog.proto.units import duration_us, size_bytes
 from quorumlog.raft.base.status import PeerState
-from tests.unit.command.test_checkup import node as node_status
-from tests.unit.command.test_main import run
-from tests.unit.node.conftest import node, start_node
+from tests.support.command.checkup import node as node_status
+from tests.support.command.running import run
+from tests.support.node.fixtures import node, start_node
 
 __all__ = ["node", "start_node"]
 

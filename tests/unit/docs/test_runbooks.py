@@ -8,8 +8,8 @@ import pytest
 from click.exceptions import NoArgsIsHelpError
 
 from quorumlog.command.generate.alerts import ALERTS, anchor_of
+from tests.support.command.running import parsed
 from tests.support.docs.pages import DOCS
-from tests.unit.command.test_examples import parsed
 
 RUNBOOKS = DOCS / "runbooks.md"
 

@@ -2,27 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from pathlib import Path
-from typing import Any
+from tests.support.embedded.logs import open_log, path
 
-import pytest
-
-import quorumlog
-from tests.support.flavours import Awaitable
-
-Open = Callable[..., Any]
-
-
-@pytest.fixture(params=["async", "sync"])
-def open_log(request: pytest.FixtureRequest) -> Open:
-    """Return what opens a log: used with `async with`, whichever flavour it is."""
-    if request.param == "async":
-        return quorumlog.open_async
-
-    return lambda path, **options: Awaitable(quorumlog.open(path, **options))
-
-
-@pytest.fixture
-def path(tmp_path: Path) -> Path:
-    return tmp_path / "orders.log"
+__all__ = ["open_log", "path"]

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-from contextlib import suppress
 
 import pytest
 
@@ -21,11 +20,21 @@ from quorumlog.raft.maintenance import archive_keeper, retention
 from quorumlog.storage.archive.request import RewriteFailed
 from quorumlog.storage.errors import Corrupt
 from tests.explore.model.kafka import send_as_kafka
+from tests.support.embedded.cleaning import (
+    SETTINGS,
+    cleaner_of,
+    fill,
+    group_of,
+    is_on_disk,
+    passes,
+    purge,
+    redact,
+    send,
+    values,
+)
 from tests.support.waiting import until
-from tests.unit.embedded.test_redactions import cleaner_of, group_of, passes, redact, send, values
 
 pytestmark = pytest.mark.slow
-SETTINGS = {"log.segment_entries": 20, "log.segment_bytes": "64KiB"}
 
 
 @pytest.fixture(autouse=True)
@@ -39,29 +48,6 @@ def _eager(monkeypatch):
 async def log(tmp_path):
     async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
         yield log
-
-
-def is_on_disk(directory, secret):
-    for path in directory.rglob("*"):
-        with suppress(OSError):
-            if secret in path.read_bytes():
-                return True
-    return False
-
-
-async def purge(log):
-    """Empty the log up to here, by a redaction in another topic."""
-    await log.ensure_topic("other")
-    async with log.producer() as producer:
-        sent = await producer.send("other", b"OTHER-SECRET")
-    await redact(log, "other", 0, sent.offset)
-
-
-async def fill(log):
-    await log.ensure_topic("other")
-    async with log.producer() as producer:
-        for _ in range(4):
-            await producer.send("other", os.urandom(40_000))
 
 
 async def compact_by_mistake(log):

@@ -13,9 +13,8 @@ from quorumlog.node.cleaner import planner
 from quorumlog.node.machine import feature_level
 from tests.explore.model.disk import KEYS
 from tests.explore.model.world import World
+from tests.support.embedded.cleaning import cleaner_of, fill, group_of, is_on_disk
 from tests.support.keys import write_keys
-from tests.unit.embedded.test_cleaning import fill, is_on_disk
-from tests.unit.embedded.test_redactions import cleaner_of, group_of
 
 SETTINGS = {"log.segment_bytes": "64KiB", "log.segment_entries": 100}
 COMPACT = {"cleanup": "compact", "max_compaction_lag": "1s"}

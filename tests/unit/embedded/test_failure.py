@@ -18,8 +18,7 @@ from quorumlog.raft.base.errors import Stopping
 from quorumlog.storage.disk.files import OsFiles
 from quorumlog.storage.disk.platform import PLATFORM
 from quorumlog.storage.log import Log, LogIdentity
-from tests.unit.embedded.conftest import Open
-from tests.unit.embedded.test_log import values
+from tests.support.embedded.logs import Open, values
 
 
 class FailingSync:

@@ -9,7 +9,6 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -26,7 +25,7 @@ from quorumlog.client import (
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.raft import membership
 from quorumlog.raft.membership import Member, decode, encode
-from tests.unit.embedded.conftest import Open
+from tests.support.embedded.logs import Open, values
 
 _WRITER = """
 import quorumlog, sys
@@ -37,11 +36,6 @@ with quorumlog.open(sys.argv[1]) as log:
             place = producer.send("orders", b"%d" % number)
             print(place.offset, flush=True)
 """
-
-
-async def values(log: Any, topic: str = "orders", **options: Any) -> list[bytes]:
-    async with log.consumer(topic, end="latest", **options) as consumer:
-        return [record.value async for record in consumer]
 
 
 async def test_what_was_sent_is_read_and_is_there_when_it_is_opened_again(open_log: Open, path: Path) -> None:

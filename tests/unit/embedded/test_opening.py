@@ -22,8 +22,8 @@ from quorumlog.client.base.errors import (
     WrongType,
 )
 from quorumlog.storage.disk.files import OsFiles
+from tests.support.embedded.logs import Open
 from tests.support.waiting import eventually
-from tests.unit.embedded.conftest import Open
 
 
 def given(name: str, directory: Path) -> Any:

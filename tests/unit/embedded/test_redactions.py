@@ -1,7 +1,5 @@
 """Redactions together with other features, on a whole node: what else is kept, and that it can be read."""
 
-import asyncio
-
 import pytest
 
 import quorumlog
@@ -9,6 +7,7 @@ from quorumlog.node.cleaner import cleaner
 from quorumlog.node.machine import feature_level
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.proto import entry_pb2
+from tests.support.embedded.cleaning import cleaner_of, group_of, passes, redact, send, values
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -20,40 +19,6 @@ async def log(request, tmp_path, monkeypatch):
     monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
     async with quorumlog.open_async(tmp_path / "log", settings={"log.segment_entries": 20}) as log:
         yield log
-
-
-def group_of(log):
-    return log._node._parts.raft_group
-
-
-def cleaner_of(log):
-    return log._node._parts.services.cleaner
-
-
-async def passes(log):
-    """Wait until the cleaner has made one whole pass."""
-    stats = cleaner_of(log).stats
-    wanted = stats.passes + 2
-    await until(lambda: stats.passes >= wanted)
-
-
-async def redact(log, *place):
-    """Redact a record, and wait until its bytes are gone."""
-    await log.redact(*place)
-    machine, segments = group_of(log).machine, group_of(log).log
-    await until(lambda: not machine.redactions.topics and segments.first_index == machine.log_start)
-    await passes(log)
-
-
-async def send(log, *values, **options):
-    async with log.producer() as producer:
-        for value in values:
-            await producer.send("orders", value, **options)
-
-
-async def values(log):
-    async with asyncio.timeout(20), log.consumer("orders", end="latest") as consumer:
-        return sorted([record.value async for record in consumer])
 
 
 @pytest.mark.sample(2)

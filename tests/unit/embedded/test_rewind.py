@@ -9,9 +9,8 @@ import quorumlog
 from quorumlog.node.cleaner import cleaner
 from quorumlog.raft import consensus
 from quorumlog.raft.maintenance import retention
+from tests.support.embedded.cleaning import SETTINGS, cleaner_of, group_of, passes, purge, values
 from tests.support.waiting import until
-from tests.unit.embedded.test_cleaning import SETTINGS, purge
-from tests.unit.embedded.test_redactions import cleaner_of, group_of, passes, values
 
 pytestmark = pytest.mark.slow
 YEAR_MS = 365 * 86_400_000

@@ -3,7 +3,7 @@
 import pytest
 
 from quorumlog.node.config.node_config import ConfigError
-from tests.unit.node.test_config import MINIMAL, load
+from tests.support.node.config import MINIMAL, load
 
 
 def test_a_wildcard_listener_needs_an_advertised_address(tmp_path):

@@ -12,27 +12,18 @@ from quorumlog.node.machine import feature_level
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import encode_columns
 from quorumlog.proto.methods import Method
-from tests.cluster.kafka.test_consumer_protocol import Member
-from tests.cluster.kafka.test_fetch import LARGEST
-from tests.cluster.kafka.wire import Record, Wire, batch, batches_of, creation, pairs, records_of
-from tests.unit.node.conftest import start_node  # noqa: F401
-from tests.unit.node.test_merged_batches import archive
+from tests.support.kafka.consumer_protocol import Member
+from tests.support.kafka.fetching import APPEND_TIME, LARGEST, ask
+from tests.support.kafka.wire import Record, Wire, batch, batches_of, creation, pairs, records_of
+from tests.support.node.fixtures import start_node  # noqa: F401
+from tests.support.node.merged_batches import archive
 
 DELTAS = 10, 500, 900, 20
-APPEND_TIME = {"message.timestamp.type": "LogAppendTime"}
 
 
 @pytest.fixture
 def address():
     return free_addresses(1)[0].client
-
-
-async def ask(address, question):
-    def run():
-        with Wire(address) as wire:
-            return question(wire)
-
-    return await asyncio.to_thread(run)
 
 
 @pytest.mark.parametrize(

@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.commands import MachineOnLog, append, create, machine_on_log
-
-TOPIC = 1  # its id
+from tests.support.machine.operations import TOPIC
 
 
 @pytest.fixture

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from quorumlog.node.machine.archive.archives import MAX_FILES
@@ -13,15 +11,7 @@ from quorumlog.node.machine.result import Refused, TopicArchived
 from quorumlog.proto import entry_pb2
 from quorumlog.storage.catalogue.archived_topic import ArchivedTopic
 from tests.support.commands import MachineOnLog, Operations, delete
-
-TOPIC = 1
-
-
-def archive(replaces: int, next_base: int, *files: int, **more: Any) -> Operations:
-    sizes = [100] * len(files)
-    fields = {"topic_id": TOPIC, "replaces": replaces, "next_base": next_base, "files": files, "sizes": sizes}
-    change = entry_pb2.ArchiveTopic(**{**fields, **more})
-    return (entry_pb2.Operation(archive_topic=change),), ()
+from tests.support.machine.operations import TOPIC, archive
 
 
 def settle(*, undo: bool = False) -> Operations:

@@ -11,8 +11,8 @@ from quorumlog.node.service.group.expiry import EMPTY_MS, expired
 from quorumlog.proto import entry_pb2 as pb
 from quorumlog.proto.reason import Reason
 from tests.support.commands import append, create, delete, expiry_before, machine_on_log, open_producer
+from tests.support.machine.groups import Side, one
 from tests.support.work import counting
-from tests.unit.machine.test_groups import Side, one
 
 
 @pytest.fixture

@@ -8,9 +8,7 @@ from quorumlog.node.machine.current_key import MAX_KEYS
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from tests.support.commands import MachineOnLog, Operations, append, create, delete, machine_on_log
-from tests.unit.machine.conftest import TOPIC
-from tests.unit.machine.test_archives import archive
-from tests.unit.machine.test_feature_level import rise
+from tests.support.machine.operations import TOPIC, archive, rise
 
 
 def use(key_id: int) -> Operations:

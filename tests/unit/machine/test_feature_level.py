@@ -21,16 +21,13 @@ from tests.support.commands import (
     machine_on_log,
     together,
 )
+from tests.support.machine.operations import rise
 
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[MachineOnLog]:
     with machine_on_log(tmp_path) as made:
         yield made
-
-
-def rise(level: int) -> Operations:
-    return (entry_pb2.Operation(set_feature_level=entry_pb2.SetFeatureLevel(level=level)),), ()
 
 
 def test_the_first_entry_decides(node: MachineOnLog) -> None:

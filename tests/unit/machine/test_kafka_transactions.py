@@ -19,7 +19,7 @@ from quorumlog.proto.reason import Reason
 from quorumlog.storage.format import KIND_COMMANDS, STARTS_SEGMENT
 from quorumlog.storage.format.frame import Frame
 from tests.support.commands import append, create, delete, machine_on_log, open_producer, transaction
-from tests.unit.machine.test_key_guards import switch, unchanged, verdict, write
+from tests.support.machine.operations import switch, unchanged, verdict, write
 
 TOPIC = 1
 OK = "ok"

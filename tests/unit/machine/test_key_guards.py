@@ -9,33 +9,8 @@ from pathlib import Path
 import pytest
 
 from quorumlog.node.machine.guard import recent_keys
-from quorumlog.node.machine.result import CommandResult, Refused
-from quorumlog.proto import entry_pb2
-from tests.support.commands import Operations, append, create, machine_on_log, open_producer, together
-
-TOPIC = 1
-
-
-def switch(*, on: bool) -> Operations:
-    change = entry_pb2.ConfigureTopic(topic_id=TOPIC, settings=entry_pb2.TopicSettings(key_guards=on))
-    return (entry_pb2.Operation(configure_topic=change),), ()
-
-
-def write(*hashes: int, producer: tuple[int, int, int] = (0, 0, 0)) -> Operations:
-    command = append(TOPIC, [b"value"] * len(hashes), producer=producer)
-    command[0][0].append.key_hashes.extend(hashes)
-    return command
-
-
-def unchanged(key_hash: int, since: int) -> Operations:
-    guard = entry_pb2.KeyGuard(topic_id=TOPIC, key_hash=key_hash, since=since)
-    return (entry_pb2.Operation(guard=entry_pb2.Guard(unchanged=guard)),), ()
-
-
-def verdict(result: CommandResult) -> str:
-    if not isinstance(result, Refused):
-        return "held"
-    return "stale" if dict(result.metadata)["stale"] == "true" else "changed"
+from tests.support.commands import append, create, machine_on_log, open_producer, together
+from tests.support.machine.operations import TOPIC, switch, unchanged, verdict, write
 
 
 def test_only_the_key_itself_counts(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from quorumlog.node.machine.result import RecordsSettled, Refused
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from tests.support.commands import MachineOnLog, append, create, delete, machine_on_log, together
-from tests.unit.machine.test_groups import move_start, one, reason
+from tests.support.machine.groups import move_start, one, reason
 
 pb = entry_pb2
 

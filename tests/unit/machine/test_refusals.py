@@ -15,7 +15,7 @@ from quorumlog.proto.entry import UnknownEntry
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.format.frame import Frame
 from tests.support.commands import append, create, machine_on_log, open_producer, together, transaction
-from tests.unit.machine.test_groups import one
+from tests.support.machine.groups import one
 
 TOPIC, MISSING = 1, 99
 GROUP, QUEUE, KAFKA_GROUP = (index << 12 for index in (2, 3, 4))

@@ -14,7 +14,7 @@ from quorumlog.node.machine.topics import UNLIMITED, Topic, TopicSettings
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.reason import Reason
 from tests.support.commands import MachineOnLog, append, create, machine_on_log
-from tests.unit.machine.test_groups import Side, one
+from tests.support.machine.groups import Side, one
 
 pb = entry_pb2
 

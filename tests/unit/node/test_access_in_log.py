@@ -23,8 +23,8 @@ from quorumlog.node.security.grants import Grants
 from quorumlog.proto.identity import Identity
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import LocalNode
-from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_access import tls_settings
+from tests.support.node.access import tls_settings
+from tests.support.node.fixtures import StartNode
 
 
 @pytest.fixture(scope="module")

@@ -27,9 +27,9 @@ from quorumlog.proto.identity import AUDIT_TOPIC
 from quorumlog.proto.protocol import CALLER, REQUEST_ID
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import LocalNode, batch_of
-from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_access import Shop, tls_settings
-from tests.unit.node.test_reserved_topics import create_unchecked
+from tests.support.node.access import Shop, tls_settings
+from tests.support.node.fixtures import StartNode
+from tests.support.node.requests import create_unchecked
 
 TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
 PARENT = f"00-{TRACE_ID}-b7ad6b7169203331-01"

@@ -15,7 +15,7 @@ from quorumlog.proto import records_pb2, service_pb2
 from quorumlog.proto.methods import Method, Streaming
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.wire.frames import HEADER, Kind
-from tests.cluster.kafka import wire as kafka
+from tests.support.kafka import wire as kafka
 from tests.support.local_node import batch_of, error_info
 from tests.support.raw_wire import RawWire
 from tests.support.waiting import until

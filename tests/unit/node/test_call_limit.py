@@ -12,8 +12,8 @@ from quorumlog.client.grpc import transport
 from quorumlog.client.grpc.statuses import from_rpc
 from quorumlog.proto import service_pb2
 from tests.support.local_node import TIMEOUT_S, batch_of
+from tests.support.node.fixtures import StartNode
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
 
 CALLS = 8
 

@@ -13,8 +13,8 @@ from quorumlog.node.cleaner.survey import LimitSurvey
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.topics import TopicSettings
 from tests.support.local_node import LocalNode, batch_of
+from tests.support.node.fixtures import StartNode
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
 
 AGE_MS = 1_000
 

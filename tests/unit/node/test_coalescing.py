@@ -24,13 +24,12 @@ from quorumlog.proto.checksum import crc32c, key_id_of
 from quorumlog.proto.service_pb2 import ConsumeRequest
 from quorumlog.storage.archive.merging import MERGED_BYTES, MERGED_RECORDS
 from quorumlog.storage.format.offset_index import BatchRow, PackedRows
-from tests.cluster.kafka.test_fetch import consumed
-from tests.cluster.kafka.wire import Wire, batches_of
+from tests.support.kafka.fetching import APPEND_TIME, ask, consumed
+from tests.support.kafka.wire import Wire, batches_of, creation
 from tests.support.keys import OLD, write_keys
 from tests.support.local_node import batch_of
-from tests.unit.kafka.test_timestamps import APPEND_TIME, ask, creation
-from tests.unit.node.test_merged_batches import TOPIC, alternating, batches, fill, read
-from tests.unit.storage.test_merging import KEY, KEYS, contents, random_record
+from tests.support.node.merged_batches import TOPIC, alternating, batches, fill, read
+from tests.support.storage.archive import KEY, KEYS, contents, random_record
 
 
 def stored(number, records, codec=batch_pb2.CODEC_NONE):

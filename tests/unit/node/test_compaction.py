@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import pytest
 
 import quorumlog
-from quorumlog.client import AsyncClient, DeletesMissed, InvalidRequest, ProducerRecord
+from quorumlog.client import AsyncClient, DeletesMissed, InvalidRequest
 from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner, planner, rewrite_process
 from quorumlog.node.cleaner.rewrite_process import run_rewrites
@@ -18,10 +17,9 @@ from quorumlog.node.machine.machine import LogMachine
 from quorumlog.storage.archive.request import RewriteFailed, RewriteRequest
 from quorumlog.storage.errors import Corrupt
 from tests.support.local_node import LocalNode
+from tests.support.node.compaction import Sent, read, send
+from tests.support.node.fixtures import StartNode
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
-
-Sent = list[tuple[bytes | None, bytes | None]]  # key and value, by offset
 
 
 @pytest.fixture
@@ -42,27 +40,6 @@ async def client(node: LocalNode) -> AsyncIterator[AsyncClient]:
         yield client
 
 
-async def send(client: AsyncClient, count: int, keys: int, seed: int, partitions: int = 2) -> list[Sent]:
-    """Send records with few keys in batches of many sizes; return what each partition got."""
-    draw = random.Random(seed)
-    sent: list[Sent] = [[] for _ in range(partitions)]
-    async with client.producer() as producer:
-        number = 0
-        while number < count:
-            partition = draw.randrange(partitions)
-            size = draw.choice((1, 1, 2, 5, 9))
-            batch: Sent = []
-            for _ in range(size):
-                key = draw.choice((None, *[b"key-%d" % each for each in range(keys)] * 3))
-                value = None if key and draw.random() < 0.2 else b"value-%d" % number
-                batch.append((key, value))
-                number += 1
-            records = [ProducerRecord(value, key, partition=partition) for key, value in batch]
-            await producer.send_records("users", records)
-            sent[partition] += batch
-    return sent
-
-
 def still_there(sent: Sent, compacted: int) -> dict[int, tuple[bytes | None, bytes | None]]:
     """Return the records that must be left of a partition whose first `compacted` offsets were compacted."""
     newest = {key: offset for offset, (key, _) in enumerate(sent[:compacted])}
@@ -71,12 +48,6 @@ def still_there(sent: Sent, compacted: int) -> dict[int, tuple[bytes | None, byt
         for offset, each in enumerate(sent)
         if offset >= compacted or each[0] is None or newest[each[0]] == offset
     }
-
-
-async def read(client: AsyncClient, partition: int) -> dict[int, tuple[bytes | None, bytes | None]]:
-    consumer = client.consumer("users", partitions=[partition], end="latest")
-    async with consumer:
-        return {record.offset: (record.key, record.value) async for record in consumer}
 
 
 def archived_end(node: LocalNode, partition: int) -> int:

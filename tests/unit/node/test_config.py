@@ -12,23 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from quorumlog.node.config.node_config import Config, ConfigError, add_flags, build, effective, gather
+from quorumlog.node.config.node_config import ConfigError, add_flags, build, effective, gather
 from quorumlog.node.config.parse import Address
-
-MINIMAL = 'node_id = "n1"\ndata = "var/n1"\n'
-
-
-def load(
-    tmp_path: Path,
-    text: str = MINIMAL,
-    *flags: str,
-    environment: Mapping[str, str] | None = None,
-) -> Config:
-    file = tmp_path / "node.toml"
-    file.write_text(text)
-    parser = argparse.ArgumentParser(allow_abbrev=False)
-    add_flags(parser)
-    return build(gather(parser.parse_args(["--config", str(file), *flags]), environment or {}))
+from tests.support.node.config import MINIMAL, load
 
 
 def test_a_node_id_and_a_directory_are_enough_for_a_cluster_of_one(tmp_path: Path) -> None:

@@ -13,20 +13,16 @@ from quorumlog.node.reading import reader as reading_module
 from quorumlog.node.reading.tails import Tails
 from quorumlog.node.service import response_budget as outbound_module
 from quorumlog.proto import service_pb2
-from quorumlog.proto.batch import decode_batch
 from quorumlog.proto.token import NO_TOKEN, Token
 from quorumlog.storage.disk.files import OsFile
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
+from tests.support.node.fixtures import StartNode
+from tests.support.node.requests import values_in
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
 
 Pair = tuple[LocalNode, LocalNode]
 LINEARIZABLE = service_pb2.CONSISTENCY_LINEARIZABLE
-
-
-def values_in(response: service_pb2.FetchResponse) -> list[bytes | None]:
-    return [value for batch in response.batches for value in decode_batch(batch.header, batch.body).values]
 
 
 async def fill(node: LocalNode, count: int, size: int = 10, topic: str = "orders") -> list[bytes]:

@@ -33,7 +33,7 @@ from quorumlog.storage.disk.stamp import NO_STAMP, Stamp, stamp_of
 from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import Log
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
-from tests.unit.storage.model import OPTIONS, fill
+from tests.support.storage.model import OPTIONS, fill
 
 CLUSTER_ID = b"sixteen bytes id"
 DATA = Path("/data")

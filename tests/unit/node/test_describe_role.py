@@ -5,7 +5,7 @@ import pytest
 from quorumlog.client import AsyncClient, InvalidRequest, PermissionDenied, QuorumlogError
 from quorumlog.node.machine.feature_level import FeatureLevel
 from tests.support.certificates import TestAuthority
-from tests.unit.node.test_access import tls_settings
+from tests.support.node.access import tls_settings
 
 ROLES = ["admin", "produce", "consume"]
 

@@ -21,7 +21,7 @@ from quorumlog.raft.base.errors import CorruptHardState
 from quorumlog.storage.errors import Corrupt, NoSpace
 from quorumlog.storage.log import Log, LogIdentity
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
-from tests.unit.storage.model import OPTIONS, fill
+from tests.support.storage.model import OPTIONS, fill
 
 DATA = Path("/data")
 CLUSTER_ID = b"sixteen bytes id"

@@ -17,7 +17,7 @@ from quorumlog.node.service.group.queue.queue_partition import Range
 from quorumlog.node.service.group.subscribers import Subscribers
 from quorumlog.proto import entry_pb2
 from tests.support.commands import MachineOnLog, append, create, machine_on_log
-from tests.unit.machine.test_groups import one
+from tests.support.machine.groups import one
 
 pb = entry_pb2
 PLACE = 1, 0

@@ -29,8 +29,9 @@ from quorumlog.storage.format.keyring import NO_KEYS, BadKeys, Keyring
 from quorumlog.storage.format.offset_index import BatchRow
 from tests.support.keys import NEW, OLD, files_with, id_of, write_keys
 from tests.support.local_node import LocalNode
+from tests.support.node.compaction import rewritten
+from tests.support.node.fixtures import StartNode
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
 
 SECRET = b"top-secret"
 
@@ -63,11 +64,6 @@ async def produce(node: LocalNode, *contents: bytes, key_id: int = 0) -> None:
 async def fetch(node: LocalNode, *, as_stored: bool = False) -> service_pb2.FetchedBatch:
     (batch,) = (await node.log.Fetch(service_pb2.FetchRequest(topic="t", as_stored=as_stored))).batches
     return batch
-
-
-async def rewritten(client: AsyncClient) -> None:
-    while (await client.status()).nodes[0].topics_to_rewrite:  # noqa: ASYNC110 - only the status tells
-        await asyncio.sleep(0.02)
 
 
 async def test_no_way_into_the_log_leaves_a_plain_record(tmp_path: Path, keys: str) -> None:

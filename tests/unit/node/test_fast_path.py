@@ -21,11 +21,11 @@ from quorumlog.raft.base.errors import Busy, NoSpace
 from quorumlog.raft.base.supervisor import Supervisor
 from tests.support.certificates import TestAuthority, dialling
 from tests.support.local_node import batch_of, error_info, header_of
+from tests.support.node.access import shown_by, tls_settings
+from tests.support.node.requests import values_in
 from tests.support.raw_wire import RawWire
 from tests.support.spans import collect
 from tests.support.waiting import until
-from tests.unit.node.test_access import shown_by, tls_settings
-from tests.unit.node.test_consume import values_in
 
 
 class Producing:

@@ -13,9 +13,9 @@ from quorumlog.node.service.group import manager
 from quorumlog.node.service.group.classic import manager as classic_manager
 from quorumlog.node.service.group.classic import rebalance
 from quorumlog.proto import entry_pb2 as pb
-from tests.cluster.kafka.test_consumer_protocol import Member
-from tests.cluster.kafka.test_groups import commit, fetch_offsets, join
-from tests.cluster.kafka.wire import Wire
+from tests.support.kafka.consumer_protocol import Member
+from tests.support.kafka.groups import commit, fetch_offsets, join
+from tests.support.kafka.wire import Wire
 from tests.support.waiting import eventually, until
 
 

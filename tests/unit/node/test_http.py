@@ -19,9 +19,9 @@ from quorumlog.proto import service_pb2
 from quorumlog.raft.base.alarms import Alarm
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for
+from tests.support.node.fixtures import StartNode
 from tests.support.waiting import until
 from tests.support.web import Answer, Events, context_of, get, opened
-from tests.unit.node.conftest import StartNode
 
 LISTEN = "127.0.0.1:0"
 

@@ -12,9 +12,9 @@ from quorumlog.client import AsyncClient
 from quorumlog.node.security.access import PERMISSIONS
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import LocalNode, batch_of
+from tests.support.node.access import shown_by, tls_settings
+from tests.support.node.fixtures import StartNode
 from tests.support.web import Events, context_of, opened
-from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_access import shown_by, tls_settings
 
 GRANTS = """
 grant = [

@@ -15,11 +15,11 @@ from quorumlog.node.http.history.samplers import TopicSampler
 from quorumlog.node.http.history.series import POINTS, SERIES_MAX, SeriesSet
 from quorumlog.raft.base.status import PeerState
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
+from tests.support.node.compaction import send
+from tests.support.node.fixtures import StartNode
+from tests.support.node.http import work_on
 from tests.support.waiting import until
 from tests.support.web import get
-from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_compaction import send
-from tests.unit.node.test_http_metrics import work_on
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from pathlib import Path
 
 import grpc
@@ -19,8 +18,9 @@ from quorumlog.raft.base.histogram import BOUNDS_S, Histogram
 from quorumlog.raft.base.status import PeerState
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
+from tests.support.node.fixtures import StartNode
+from tests.support.node.http import work_on
 from tests.support.web import context_of, get
-from tests.unit.node.conftest import StartNode
 
 STATES = ("ready", "delayed", "in_flight")
 DOCUMENT = Path(__file__).parents[3] / "docs" / "metrics.md"
@@ -92,16 +92,6 @@ async def test_what_is_documented_is_there_and_nothing_else(start_node: StartNod
     assert "process_resident_memory_bytes" in text
     expires_s = Scrape(text).value("quorumlog_tls_certificate_expires_at_timestamp_seconds")
     assert expires_s == authority.certificates("n1").current().expires_s
-
-
-async def work_on(client: AsyncClient, topic: str, handle: Callable[[Job[bytes, bytes]], None]) -> None:
-    """Have a queue's only worker take what there is."""
-
-    async def work(job: Job[bytes, bytes]) -> None:
-        handle(job)
-
-    async with client.queue(topic, group="mailer", idle_ms=300, max_attempts=2, dead_letters=topic) as queue:
-        await queue.run(work)
 
 
 async def test_counts_are_those_of_the_finished_work(web: LocalNode) -> None:

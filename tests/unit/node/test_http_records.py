@@ -6,8 +6,6 @@ import asyncio
 import base64
 import time
 from collections.abc import AsyncIterator
-from typing import Any
-from urllib.parse import urlencode
 
 import pytest
 
@@ -20,10 +18,10 @@ from quorumlog.node.http.records.record_filter import JSON_BYTES_MAX, RecordFilt
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from tests.support.local_node import LocalNode, batch_of
+from tests.support.node.compaction import read, send
+from tests.support.node.fixtures import StartNode
+from tests.support.node.http import search, step
 from tests.support.waiting import until
-from tests.support.web import Answer, get
-from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_compaction import read, send
 
 
 @pytest.fixture
@@ -38,22 +36,6 @@ async def node(start_node: StartNode, monkeypatch: pytest.MonkeyPatch) -> LocalN
 async def client(node: LocalNode) -> AsyncIterator[AsyncClient]:
     async with AsyncClient(node.address) as client:
         yield client
-
-
-async def step(node: LocalNode, path: str = "", **asked: object) -> Answer:
-    return await get(node.node.http_address, f"/topics/users/records{path}?{urlencode(asked)}")
-
-
-async def search(node: LocalNode, **asked: object) -> list[dict[str, Any]]:
-    found = []
-    while True:
-        answer = await step(node, **asked)
-        assert answer.status == 200, answer.text
-        found += answer.json["records"]
-        if answer.json["cursor"] is None:
-            return found
-        assert asked.get("cursor") != answer.json["cursor"], "each step moves on"
-        asked["cursor"] = answer.json["cursor"]
 
 
 async def offsets(node: LocalNode, **asked: object) -> list[int]:

@@ -16,8 +16,8 @@ from quorumlog.node.http.records.record_json import preview
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
+from tests.support.node.fixtures import StartNode
 from tests.support.web import Events, get, opened
-from tests.unit.node.conftest import StartNode
 
 Next = Callable[[], Any]
 

@@ -24,13 +24,12 @@ from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.kafka import compression, records
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.raft.maintenance import archive_keeper
-from tests.cluster.kafka.wire import Wire, values_of
+from tests.support.backups import back_up
+from tests.support.embedded.cleaning import group_of, is_on_disk, send, values
+from tests.support.kafka.wire import Wire, values_of
 from tests.support.keys import NEW, OLD, id_of, write_keys
+from tests.support.node.compaction import rewritten
 from tests.support.waiting import until
-from tests.unit.backup.test_backup import back_up
-from tests.unit.embedded.test_cleaning import is_on_disk
-from tests.unit.embedded.test_redactions import group_of, send, values
-from tests.unit.node.test_encryption import rewritten
 
 SECRET = b"MALFORMED-SECRET"
 

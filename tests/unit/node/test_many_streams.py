@@ -16,8 +16,8 @@ from quorumlog.node.peers import channels as node_channels
 from quorumlog.proto import service_pb2, service_pb2_grpc
 from quorumlog.proto.protocol import STREAMS_PER_CONNECTION
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
+from tests.support.node.fixtures import StartNode
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
 
 MORE_THAN_FIT = listening._STREAMS_PER_CONNECTION + 76
 

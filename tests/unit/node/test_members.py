@@ -14,9 +14,9 @@ from quorumlog.node.service import cluster as cluster_service
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.errors import MembershipRefused, OutcomeUnknown, TransferFailed
 from tests.support.local_node import TIMEOUT_S, LocalNode, error_info
+from tests.support.node.fixtures import StartNode
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import UNIT_S
-from tests.unit.node.conftest import StartNode
 
 Pair = tuple[LocalNode, LocalNode]
 

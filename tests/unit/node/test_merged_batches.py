@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -17,7 +15,7 @@ from quorumlog.backup.directory_reader import read_directory
 from quorumlog.backup.index import Backup
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import DirectoryTarget
-from quorumlog.client import AsyncClient, Client, ProducerRecord, Record
+from quorumlog.client import AsyncClient
 from quorumlog.local.addresses import free_addresses
 from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner
@@ -30,18 +28,17 @@ from quorumlog.storage.catalogue.batch_file import BatchFile
 from quorumlog.storage.disk.files import OsFiles
 from quorumlog.storage.format import ROW_ENCRYPTED
 from quorumlog.storage.format.offset_index import BatchRow
-from tests.cluster.kafka.test_fetch import LARGEST, consumed
-from tests.cluster.kafka.test_fetch import found as found_at
-from tests.cluster.kafka.wire import Wire
 from tests.compat.previous import RELEASES
 from tests.compat.previous.build import released_build
+from tests.support.backups import back_up, content, silent
+from tests.support.kafka.fetching import LARGEST, consumed
+from tests.support.kafka.fetching import found as found_at
+from tests.support.kafka.wire import Wire
 from tests.support.keys import OLD, write_keys
 from tests.support.local_node import LocalNode, batch_of
-from tests.unit.backup.test_backup import back_up, content, silent
-from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_http_records import search
-
-TOPIC = "users"
+from tests.support.node.fixtures import StartNode
+from tests.support.node.http import search
+from tests.support.node.merged_batches import TOPIC, alternating, archive, batches, fill, read
 
 
 @pytest.fixture(autouse=True)
@@ -58,55 +55,6 @@ async def node(start_node: StartNode) -> LocalNode:
 async def client(node: LocalNode) -> AsyncIterator[AsyncClient]:
     async with AsyncClient(node.address) as client:
         yield client
-
-
-async def fill(client: AsyncClient, batches: int = 120) -> None:
-    dice = random.Random(batches)
-    await client.ensure_topic(TOPIC, 2)
-    async with client.producer(compression_type="zstd") as producer:
-        for number in range(batches):
-            records = [
-                ProducerRecord(
-                    dice.choice([None, b"", b"secret %d" % number, b"long" * 200]),
-                    dice.choice([None, b"key %d" % dice.randrange(30)]),
-                    dice.choice([{}, {"h": b"1"}]),
-                    number % 2,
-                    dice.randrange(1, 10**12),
-                )
-                for _ in range(20 if number == 80 else dice.choice([1, 1, 1, 3]))
-            ]
-            await producer.send_records(TOPIC, records)
-
-
-async def archive(client: AsyncClient, topic: str = TOPIC) -> None:
-    """Purge a later record, which moves all earlier ones to the archive."""
-    await client.create_topic("gone")
-    async with client.producer() as producer:
-        await producer.send("gone", b"x")
-    await client.delete_topic("gone")
-    while (await client.describe_topic(topic)).archived is None:  # noqa: ASYNC110
-        await asyncio.sleep(0.02)
-
-
-async def read(client: AsyncClient, **options: Any) -> list[Record]:
-    async with client.consumer(TOPIC, partitions=[0], **(options or {"end": "latest"})) as consumer:
-        return [record async for record in consumer]
-
-
-async def batches(client: AsyncClient, **options: Any) -> list[object]:
-    async with client.consumer(TOPIC, partitions=[0], **options) as consumer:
-        return [
-            (each.base_offset, each.append_time_ms, any(each.keys or ()), list(each.records()))
-            async for each in consumer.batches()
-        ]
-
-
-def alternating(address: str) -> list[Record]:
-    found: list[Record] = []
-    with Client(address) as client, client.consumer(TOPIC, partitions=[0], end="latest") as consumer:
-        while (batch := consumer.getbatch()) is not None:
-            found += [*batch.records(), *consumer.getmany(max_records=2)]
-    return found
 
 
 async def observe(node: LocalNode, client: AsyncClient) -> dict[str, object]:

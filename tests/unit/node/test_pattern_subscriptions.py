@@ -11,9 +11,9 @@ import pytest
 
 from quorumlog.client import AsyncClient, PermissionDenied
 from tests.support.certificates import TestAuthority
+from tests.support.node.access import tls_settings
+from tests.support.node.fixtures import StartNode
 from tests.support.waiting import UNIT_S
-from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_access import tls_settings
 
 SUBSCRIPTIONS = pytest.mark.parametrize(
     "topics", [(re.compile("[ab]-.*"),), ("a-*", "b-*")], ids=["expression", "patterns"]

@@ -17,9 +17,14 @@ from quorumlog.proto.methods import Method
 from quorumlog.proto.pipeline import CALLS_MAX, MESSAGE_BYTES_MAX, PIPELINE, WINDOW
 from quorumlog.proto.reason import Reason
 from tests.support.local_node import TIMEOUT_S, batch_of, error_info
+from tests.support.node.access import (
+    authority,  # noqa: F401
+    guarded,  # noqa: F401
+    shown_by,
+    tls_settings,
+)
+from tests.support.node.requests import request_of
 from tests.support.waiting import until
-from tests.unit.node.test_access import authority, guarded, shown_by, tls_settings  # noqa: F401
-from tests.unit.node.test_routing import request_of
 
 # ruff: noqa: F811 - imported fixtures
 

@@ -6,56 +6,17 @@ import pytest
 
 from quorumlog.node.cleaner import layout, planner
 from quorumlog.node.cleaner.cleaner import CleanerLag
-from quorumlog.node.cleaner.facts import Backlog, Facts, File, Run, Segment, TopicFacts, Usage
+from quorumlog.node.cleaner.facts import Backlog, File, Usage
 from quorumlog.node.cleaner.plan import Piece
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.archive.redactions import RedactedRecords
 from quorumlog.node.machine.topics import TopicSettings
 from quorumlog.proto import entry_pb2
-from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED, ArchivedTopic
+from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
+from tests.support.node.planner import MIB, archive_of, file_of, log_of, topic_of
 
-MIB = 1 << 20
 COMPACT = TopicSettings(cleanup=entry_pb2.CLEANUP_COMPACT)
 NO_REPLAY = RetentionLimits(replay_bytes=0)
-
-
-def topic_of(topic_id=1, start=0, **fields):
-    return TopicFacts(topic_id, f"t{topic_id}", [start], [100], **fields)
-
-
-def log_of(limits, *topics, segments=((100, 1000), (200, 3000), (300, 5000)), files=(), **fields):
-    """Segments 10, 20, 30 of a size and a time; each has ten records of ten bytes of each topic."""
-    topics = topics or (topic_of(),)
-    oldest_segments = []
-    for number, (size, ms) in enumerate(segments, start=1):
-        runs = [Run(each.topic_id, 0, 10 * number, 10) for each in topics]
-        oldest_segments.append(Segment(10 * number, 10 * number + 10, size, ms, ms, runs))
-    facts = Facts(
-        10_000,
-        limits,
-        3,
-        10,
-        oldest_segments[-1].next_base,
-        sum(each.size for each in oldest_segments) + 400,
-        1 << 40,
-    )
-    by_id = {each.topic_id: each for each in topics}
-    return replace(
-        facts,
-        topics=by_id,
-        oldest_segments=oldest_segments,
-        files={each.sum: each for each in files},
-        **fields,
-    )
-
-
-def file_of(sum_, end, ms=1000, size=100, next_base=10):
-    return File(sum_, size, [end], ms, ms, next_base)
-
-
-def archive_of(*files, next_base=10, **fields):
-    sums, sizes = tuple(each.sum for each in files), tuple(each.size for each in files)
-    return ArchivedTopic(next_base, sums, sizes, raft_index=5, **fields)
 
 
 def start_of(facts):

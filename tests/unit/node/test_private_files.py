@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.node.conftest import StartNode
+from tests.support.node.fixtures import StartNode
 
 
 async def test_a_new_directory_is_private(

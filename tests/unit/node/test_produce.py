@@ -14,9 +14,9 @@ from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.raft.base.errors import Busy, Dropped, NoSpace, OutcomeUnknown, RaftError, Stopping
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, header_of
+from tests.support.node.fixtures import StartNode
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
 
 
 async def refusal(node: LocalNode, batch: service_pb2.TopicBatch) -> tuple[grpc.StatusCode, str]:

@@ -8,7 +8,7 @@ from quorumlog.client import AsyncClient, PermissionDenied
 from quorumlog.proto import service_pb2
 from quorumlog.proto.delays import TOPIC_HEADER
 from tests.support.certificates import TestAuthority
-from tests.unit.node.test_access import tls_settings
+from tests.support.node.access import tls_settings
 
 pytestmark = pytest.mark.slow
 ROLES = ["admin", "produce", "consume"]

@@ -12,8 +12,8 @@ from quorumlog.client import AsyncClient, ProducerRecord
 from quorumlog.client.queue.jobs import QueueJobs
 from quorumlog.client.queue.outcomes import JobPlace
 from quorumlog.node.cleaner import cleaner, planner
+from tests.support.node.fixtures import StartNode
 from tests.support.waiting import UNIT_S
-from tests.unit.node.conftest import StartNode
 
 
 @pytest.fixture

@@ -12,8 +12,8 @@ from quorumlog.node.service.call import ANYONE
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from tests.support.local_node import TIMEOUT_S
+from tests.support.node.requests import request_of
 from tests.support.waiting import until
-from tests.unit.node.test_routing import request_of
 
 GOOD = request_of().SerializeToString()
 

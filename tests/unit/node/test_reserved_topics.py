@@ -5,16 +5,9 @@ from __future__ import annotations
 import pytest
 
 from quorumlog.client import AsyncClient, InvalidRequest
-from quorumlog.node.raft_group.proposals import propose_one
-from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import PARTITIONS
-from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
-
-
-async def create_unchecked(node: LocalNode, name: str, partitions: int = 1) -> None:
-    """Write the entry that the first release wrote for any valid name."""
-    creation = entry_pb2.CreateTopic(name=name, partitions=partitions)
-    await propose_one(node.raft_group, entry_pb2.Operation(create_topic=creation), TIMEOUT_S, solo=True)
+from tests.support.local_node import LocalNode, batch_of
+from tests.support.node.requests import create_unchecked
 
 
 @pytest.mark.parametrize("partitions", [1, PARTITIONS])

@@ -17,9 +17,9 @@ from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.proto import service_pb2
 from tests.support import raw_http2
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
+from tests.support.node.fixtures import StartNode
 from tests.support.raw_http2 import RawHttp2
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
 
 CONSUME = "/quorumlog.v1.Log/Consume"
 FETCH = "/quorumlog.v1.Log/Fetch"

@@ -20,8 +20,8 @@ from quorumlog.raft.base.proposal import Proposal
 from quorumlog.storage.errors import OutOfLog
 from tests.support.commands import expiry_before
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
+from tests.support.node.fixtures import StartNode
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
 
 
 async def started(start_node: StartNode, count: int = 30) -> LocalNode:

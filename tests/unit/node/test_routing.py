@@ -16,16 +16,13 @@ from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Busy, NotLeader, OutcomeUnknown
 from quorumlog.raft.base.status import Role
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
+from tests.support.node.fixtures import StartNode
+from tests.support.node.requests import request_of
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
 
 Pair = tuple[LocalNode, LocalNode]
 
 STAY = (("x-no-forward", "1"),)
-
-
-def request_of(topic: str = "orders", **fields: int) -> service_pb2.ProduceRequest:
-    return service_pb2.ProduceRequest(batches=[batch_of(topic)], **fields)
 
 
 async def test_every_write_on_a_follower_is_done_by_the_leader(pair: Pair) -> None:

@@ -14,8 +14,8 @@ from quorumlog.node.config.data_directory import DirectoryRefused
 from quorumlog.proto import service_pb2
 from quorumlog.storage.errors import Locked
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for, error_info
+from tests.support.node.fixtures import StartNode
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
 
 
 async def test_health_tells_reads_from_leading(start_node: StartNode) -> None:

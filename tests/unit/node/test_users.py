@@ -40,9 +40,9 @@ from quorumlog.proto.protocol import CALLER
 from quorumlog.proto.wire.frames import Kind
 from tests.support.certificates import TestAuthority
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for
+from tests.support.node.access import EVERYBODY, MATRIX, METHODS, TABLE, tls_settings
+from tests.support.node.fixtures import StartNode
 from tests.support.raw_wire import RawWire
-from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_access import EVERYBODY, MATRIX, METHODS, TABLE, tls_settings
 
 PASSWORD = "correct horse battery"
 PORTS = {"login__listen": "127.0.0.1:0", "wire__listen": "127.0.0.1:0"}

@@ -6,7 +6,7 @@ import quorumlog
 from quorumlog.backup.restorer import restore
 from quorumlog.command import verify
 from quorumlog.node.service import per_node
-from tests.unit.backup.test_backup import back_up, fill, log, silent, target
+from tests.support.backups import back_up, fill, log, silent, target
 
 __all__ = ["log", "target"]
 

@@ -24,11 +24,11 @@ from quorumlog.proto.wire.frames import CALL_HEADER, HEADER, ROOM, Frame, Kind
 from quorumlog.proto.wire.stream import WINDOW_BYTES
 from tests.support.certificates import TestAuthority, dialling
 from tests.support.local_node import LocalNode, batch_of
+from tests.support.node.access import MATRIX, ROLES, TABLE, shown_by, tls_settings
+from tests.support.node.access import METHODS as SERVICES
+from tests.support.node.fixtures import StartNode
 from tests.support.raw_wire import RawWire
 from tests.support.waiting import until
-from tests.unit.node.conftest import StartNode
-from tests.unit.node.test_access import MATRIX, ROLES, TABLE, shown_by, tls_settings
-from tests.unit.node.test_access import METHODS as SERVICES
 
 STATUS = service_pb2.StatusRequest(local=True)
 

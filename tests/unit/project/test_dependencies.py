@@ -14,6 +14,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from quorumlog.proto.extras import EXTRAS, MissingExtra, missing_extra, require
+from tests.support.project import MEGABYTES_MAX, PACKAGES_MAX
 
 ROOT = Path(__file__).parents[3]
 PAGE = ROOT / "docs" / "dependencies.md"
@@ -22,9 +23,6 @@ REQUIREMENTS: dict[str, list[str]] = {
     "always": PROJECT["dependencies"],
     **{extra: PROJECT["optional-dependencies"][extra] for extra in EXTRAS},
 }
-
-PACKAGES_MAX = 12
-MEGABYTES_MAX = 45
 
 
 def test_what_everybody_installs_is_small() -> None:

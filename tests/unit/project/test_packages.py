@@ -6,12 +6,10 @@ import re
 import subprocess
 import sys
 import tomllib
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[3]
-FOLDERS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["package-dir"].values()
+from tests.support.project import FOLDERS, ROOT
 
 
 @pytest.mark.parametrize("file", [".dockerignore", "deploy/build_image.sh"])

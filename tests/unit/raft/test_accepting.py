@@ -14,7 +14,7 @@ import pytest
 from quorumlog.raft.network import acceptor as accepting
 from quorumlog.raft.network.acceptor import HANDSHAKES_MAX, Acceptor
 from tests.support.certificates import TestAuthority, dialling
-from tests.unit.raft.test_transport import run
+from tests.support.raft.transport import run
 
 __all__ = ["run"]
 

@@ -6,7 +6,7 @@ from quorumlog.proto.peer_pb2 import FilesHeld
 from quorumlog.raft.base.errors import Busy, NotConfirmed, NotLeader
 from quorumlog.raft.maintenance.archive_replicator import ArchiveReplicator
 from tests.explore.simulation.script import Cluster
-from tests.unit.raft.test_leadership import others, settled, up
+from tests.support.raft.leadership import others, settled, up
 
 
 @pytest.mark.parametrize("steps_down", [False, True])

@@ -2,8 +2,9 @@
 
 import pytest
 
+from tests.support.raft.leadership import up
+from tests.support.raft.snapshots import started, write
 from tests.unit.raft.story import KEEP_EVERYTHING
-from tests.unit.raft.test_retention import started, up, write
 
 YEAR_S = 365 * 86_400.0
 pytestmark = pytest.mark.parametrize("wrong_s", [YEAR_S, 5.0, -5.0, -900.0])

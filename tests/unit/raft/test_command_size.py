@@ -9,7 +9,8 @@ from quorumlog.raft.base.errors import TooLarge
 from quorumlog.raft.base.proposal import Committed, Proposal
 from quorumlog.raft.proposals import COMMAND_BYTES_MAX
 from tests.explore.simulation.script import Cluster
-from tests.unit.raft.test_membership import settled, up, write
+from tests.support.raft.leadership import up
+from tests.support.raft.membership import settled, write
 
 
 def test_a_command_beyond_the_limit_is_refused_and_the_leader_continues():

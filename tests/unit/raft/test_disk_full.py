@@ -11,43 +11,21 @@ from pathlib import Path
 import pytest
 
 from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, NoSpace, TransferFailed
-from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.base.status import Role
 from quorumlog.raft.hard_state import SPARES, HardState
 from quorumlog.storage import errors as storage_errors
 from quorumlog.storage.log import LogOptions
 from tests.explore.simulation.script import Cluster, Node
+from tests.support.raft.disks import fill, take_spares, writes
+from tests.support.raft.leadership import up
+from tests.support.raft.repair import grown
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.raft.test_repair import grown, up
 
 OPTIONS = LogOptions(segment_bytes=32 << 10, segment_entries=50, reserve_bytes=1 << 16)
 
 
-def fill(node: Node) -> None:
-    """Others write until there is not a byte left."""
-    node.disk.capacity = node.disk.used()
-
-
 def empty(node: Node) -> None:
     node.disk.capacity = 1 << 40
-
-
-def writes(cluster: Cluster) -> bool:
-    leader = cluster.leader
-    if leader is None:
-        return False
-    outcomes = cluster.propose(leader)
-    cluster.run(0.5)
-    return bool(outcomes) and isinstance(outcomes[0], Committed)
-
-
-def take_spares(node: Node) -> None:
-    """Remove even the spare files, as after a start on a full disk."""
-    replica = up(node)
-    for spare in list(replica.context.hard_state._ready):
-        node.disk.unlink(spare)
-    replica.context.hard_state._ready.clear()
-    fill(node)
 
 
 class TestElections:

@@ -10,8 +10,9 @@ from quorumlog.raft.base.errors import NoSpace
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.maintenance.disk_handover import FREEING_S
 from tests.explore.simulation.script import Cluster, Node
-from tests.unit.raft.test_disk_full import fill, take_spares, writes
-from tests.unit.raft.test_repair import grown, up
+from tests.support.raft.disks import fill, take_spares, writes
+from tests.support.raft.leadership import term, up
+from tests.support.raft.repair import grown
 
 
 @pytest.fixture
@@ -21,10 +22,6 @@ def cluster() -> Cluster:
 
 def followers(cluster: Cluster) -> list[Node]:
     return [node for node in cluster.nodes.values() if node is not cluster.leader]
-
-
-def term(cluster: Cluster) -> int:
-    return max(up(node).engine.term for node in cluster.nodes.values() if node.running)
 
 
 def load(cluster: Cluster, seconds: float, size: int = 100, interval_s: float = 0.1) -> None:

@@ -8,8 +8,8 @@ from quorumlog.raft.base.errors import EXIT_DAMAGED
 from quorumlog.raft.hard_state import Saved
 from tests.explore.simulation.node import GROUP
 from tests.explore.simulation.script import Cluster
-from tests.unit.raft.test_leadership import commit, others, settled, up
-from tests.unit.raft.test_snapshots import left_behind, write
+from tests.support.raft.leadership import commit, others, settled, up
+from tests.support.raft.snapshots import left_behind, write
 
 
 @pytest.fixture

@@ -8,7 +8,8 @@ from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.proposal import Committed
 from tests.explore.simulation.node import GROUP
 from tests.explore.simulation.script import Cluster, Node
-from tests.unit.raft.test_membership import settled, up
+from tests.support.raft.leadership import up
+from tests.support.raft.membership import settled
 
 LIMIT_S = 4.0  # ten of the shortest election timeouts
 HANGS = (1000.0, 1000.0)

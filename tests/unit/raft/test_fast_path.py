@@ -17,7 +17,8 @@ from quorumlog.storage.format.frame import BadFrame
 from tests.explore.simulation.history import Violation
 from tests.explore.simulation.paths import CountedReplica
 from tests.explore.simulation.script import Cluster
-from tests.unit.raft.test_membership import settled, up
+from tests.support.raft.leadership import up
+from tests.support.raft.membership import settled
 
 
 def calm(count=3):

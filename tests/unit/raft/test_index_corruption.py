@@ -7,15 +7,8 @@ import pytest
 from quorumlog.raft import log as recent_frames
 from quorumlog.storage.format import INDEX_HEADER_BYTES, INDEX_SLOT
 from quorumlog.storage.lifecycle.quarantine import SealedFile
-from tests.unit.raft.test_repair import (
-    assert_equal_files,
-    follower,
-    grown,
-    is_whole,
-    notice,
-    path,
-    up,
-)
+from tests.support.raft.leadership import up
+from tests.support.raft.repair import assert_equal_files, follower, grown, is_whole, notice, path
 
 FIELDS = {"position": 0, "size": 4, "term": 8}  # of a slot
 

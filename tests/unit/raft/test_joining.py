@@ -13,8 +13,9 @@ from quorumlog.storage.repair.backfill import Backfill
 from quorumlog.storage.repair.check import FileCheck
 from quorumlog.storage.repair.copy import Copy
 from tests.explore.simulation.script import Cluster, Node
-from tests.unit.raft.test_membership import join
-from tests.unit.raft.test_snapshots import up, write
+from tests.support.raft.leadership import up
+from tests.support.raft.membership import join
+from tests.support.raft.snapshots import write
 
 LONG_BYTES = 150_000
 

@@ -8,7 +8,7 @@ import pytest
 
 from quorumlog.raft.maintenance import leader_watch
 from tests.explore.simulation.script import Cluster
-from tests.unit.raft.test_repair import up
+from tests.support.raft.leadership import up
 
 
 def logged(caplog: pytest.LogCaptureFixture, level: int) -> list[str]:

@@ -18,15 +18,10 @@ from quorumlog.raft import read_index
 from quorumlog.raft.base.errors import NotConfirmed, NotLeader, RaftError, Stopping, TransferFailed
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.read_index import ReadOutcome
-from quorumlog.raft.replica import Replica
 from quorumlog.raft.transfer import TransferOutcome
 from quorumlog.storage.format.frame import BadFrame
 from tests.explore.simulation.script import Cluster, Node
-
-
-def up(node: Node) -> Replica:
-    assert node.replica is not None
-    return node.replica
+from tests.support.raft.leadership import commit, deliver, others, sent_by, settled, up
 
 
 @pytest.fixture
@@ -34,45 +29,6 @@ def cluster() -> Cluster:
     cluster = Cluster(3, seed=1)
     cluster.start()
     return cluster
-
-
-def settled(cluster: Cluster) -> Node:
-    cluster.run_until(lambda: cluster.leader is not None and cluster.converged())
-    cluster.run(1.0)
-    leader = cluster.leader
-    assert leader is not None
-    return leader
-
-
-def others(cluster: Cluster, *nodes: Node) -> list[Node]:
-    return [node for node in cluster.nodes.values() if node not in nodes]
-
-
-def commit(cluster: Cluster, leader: Node, count: int = 1) -> int:
-    for _ in range(count):
-        outcomes = cluster.propose(leader)
-        cluster.run_until(lambda: bool(outcomes))  # noqa: B023
-        assert isinstance(outcomes[0], Committed), outcomes
-    return outcomes[0].index
-
-
-def deliver(cluster, sender, receiver, **fields):
-    """Hand a node a message of its current term, as if a peer had sent it."""
-    message = PeerMessage(term=up(receiver).engine.term, **fields)
-    up(receiver).step(sender.name, cluster.session(receiver.name, sender.name), message, None)
-
-
-def sent_by(cluster, node, kind):
-    """Return a list that collects the node's messages of one kind from now on."""
-    sent = []
-
-    def collect(sender, receiver, message):
-        if sender == node.name and message.HasField(kind):
-            sent.append(getattr(message, kind))
-        return False
-
-    cluster.intercept = collect
-    return sent
 
 
 class TestPreVote:

@@ -14,15 +14,10 @@ from quorumlog.raft.base.peer_identity import PeerIdentity
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.membership import Members, encode
 from quorumlog.raft.proposals import Outcome
-from quorumlog.raft.replica import Replica
 from tests.explore.simulation.script import Cluster, Node
+from tests.support.raft.leadership import others, up
+from tests.support.raft.membership import add, is_voter, join, settled, write
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.raft.test_leadership import others
-
-
-def up(node: Node) -> Replica:
-    assert node.replica is not None
-    return node.replica
 
 
 def member(name: str, directory: bytes = b"", *, learner: bool = False) -> Member:
@@ -109,29 +104,6 @@ def cluster() -> Cluster:
     return cluster
 
 
-def settled(cluster: Cluster) -> Node:
-    """A leader whose members are all bound to their directories."""
-    cluster.run_until(
-        lambda: (
-            cluster.leader is not None
-            and all(each.directory_id for each in up(cluster.leader).members.current.members.values())
-            and not up(cluster.leader).changes.is_settling
-        )
-    )
-    assert cluster.leader is not None
-    return cluster.leader
-
-
-def join(cluster: Cluster, name: str) -> Node:
-    """Start a new, empty node; its configuration file names all nodes."""
-    if name not in cluster.names:
-        cluster.names.append(name)
-    node = cluster.nodes[name] = Node(cluster, name)
-    node.directory_id = bytes([cluster.random.randrange(256) for _ in range(16)])
-    node.start()
-    return node
-
-
 def wipe(cluster: Cluster, node: Node) -> None:
     """It loses its disk and comes back under its old name."""
     node.kill()
@@ -140,22 +112,10 @@ def wipe(cluster: Cluster, node: Node) -> None:
     node.start()
 
 
-def add(cluster: Cluster, leader: Node, name: str) -> list[Outcome]:
-    outcomes: list[Outcome] = []
-    up(leader).changes.add(name, f"{name}:1", 5.0, outcomes.append)
-    return outcomes
-
-
 def remove(cluster: Cluster, leader: Node, name: str) -> list[Outcome]:
     outcomes: list[Outcome] = []
     up(leader).changes.remove(name, 5.0, outcomes.append)
     return outcomes
-
-
-def write(cluster: Cluster, leader: Node) -> Outcome:
-    outcomes = cluster.propose(leader)
-    cluster.run_until(lambda: bool(outcomes))
-    return outcomes[0]
 
 
 def hand_over(cluster: Cluster, leader: Node, target: Node) -> None:
@@ -163,14 +123,6 @@ def hand_over(cluster: Cluster, leader: Node, target: Node) -> None:
     up(leader).transfer.begin(target.name, 5.0, outcomes.append)
     cluster.run_until(lambda: bool(outcomes))
     assert outcomes == [target.name]
-
-
-def is_voter(cluster: Cluster, name: str) -> bool:
-    return all(
-        up(node).members.is_voter(name) and up(node).members.current.index <= up(node).raft_log.applied_index
-        for node in cluster.nodes.values()
-        if node.replica is not None
-    )
 
 
 class TestBeginning:

@@ -8,8 +8,8 @@ from quorumlog.proto.peer_pb2 import AppendReply, PeerMessage, PreVote, ReadInde
 from quorumlog.raft import snapshot
 from quorumlog.raft.read_index import ReadOutcome
 from tests.explore.simulation.script import Cluster
-from tests.unit.raft.test_leadership import commit, others, settled, up
-from tests.unit.raft.test_snapshots import Pieces, left_behind, settle
+from tests.support.raft.leadership import commit, others, settled, up
+from tests.support.raft.snapshots import Pieces, left_behind, settle
 
 
 @pytest.fixture

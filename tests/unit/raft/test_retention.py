@@ -5,41 +5,20 @@ from __future__ import annotations
 import errno
 import itertools
 from dataclasses import replace
-from functools import partial
 
 import pytest
 
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.proto import entry_pb2
-from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.maintenance.retention import PATIENCE_S, RetentionClock
-from quorumlog.raft.replica import Replica
 from quorumlog.storage.errors import Corrupt
-from tests.explore.simulation.script import Cluster, Faults, Node
+from tests.explore.simulation.script import Cluster, Faults
+from tests.support.raft.leadership import up
+from tests.support.raft.snapshots import started, write
 from tests.unit.raft.story import KEEP_EVERYTHING
 
 HOUR_S = 3600.0
 LIMIT_BYTES = 200_000
-
-
-def up(node: Node) -> Replica:
-    assert node.replica is not None
-    return node.replica
-
-
-def started(limits: RetentionLimits, seed: int = 1, count: int = 3) -> Cluster:
-    cluster = Cluster(count, seed=seed)
-    for node in cluster.nodes.values():
-        node.retention = limits
-    cluster.start()
-    return cluster
-
-
-def write(cluster: Cluster, count: int, size: int = 5000) -> None:
-    for _ in range(count):
-        outcomes = cluster.propose(cluster.await_leader(), size)
-        cluster.run_until(partial(bool, outcomes))
-        assert isinstance(outcomes[0], Committed), outcomes
 
 
 def starts(cluster: Cluster) -> set[int]:

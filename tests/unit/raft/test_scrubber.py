@@ -8,7 +8,8 @@ from quorumlog.raft.maintenance.scrub import Scrub
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.lifecycle.quarantine import SealedFile
 from tests.explore.simulation.node import GROUP
-from tests.unit.raft.test_repair import grown, spoil, up
+from tests.support.raft.leadership import up
+from tests.support.raft.repair import grown, spoil
 
 
 def scrubbing(rate, period_s, segments=8):

@@ -10,8 +10,8 @@ from quorumlog.storage.log import LogOptions
 from tests.explore.simulation.history import Violation
 from tests.explore.simulation.node import GROUP
 from tests.explore.simulation.script import Cluster
-from tests.unit.raft.test_leadership import deliver, others, sent_by, settled, up
-from tests.unit.raft.test_snapshots import write
+from tests.support.raft.leadership import deliver, others, sent_by, settled, up
+from tests.support.raft.snapshots import write
 
 
 class Serving:

@@ -9,24 +9,11 @@ from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.hard_state import HardState
 from quorumlog.storage.disk.procedure import Procedure
 from tests.explore.simulation.node import GROUP
-from tests.explore.simulation.script import Cluster
+from tests.support.raft.disks import slow_down, started
+from tests.support.raft.leadership import commit, others, up
 from tests.support.seeds import seed_for
-from tests.unit.raft.test_leadership import commit, others, settled, up
 
 DELAYS = [(0.5, 0.5), (2.0, 2.0), (0.2, 2.0)]
-
-
-def started(count=3, seed=1):
-    cluster = Cluster(count, seed=seed)
-    cluster.start()
-    settled(cluster)
-    cluster.run(1.0)
-    return cluster
-
-
-def slow_down(cluster, delay):
-    for node in cluster.nodes.values():
-        node.disk_delay = delay
 
 
 def terms(cluster):

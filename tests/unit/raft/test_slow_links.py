@@ -4,10 +4,9 @@ import itertools
 
 import pytest
 
+from tests.support.raft.disks import slow_down, started
+from tests.support.raft.leadership import term, up
 from tests.support.seeds import seed_for
-from tests.unit.raft.test_disk_handover import term
-from tests.unit.raft.test_repair import up
-from tests.unit.raft.test_slow_disks import slow_down, started
 
 
 def write_for(cluster, seconds):

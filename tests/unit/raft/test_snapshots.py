@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable
 from functools import partial
 
 import pytest
@@ -13,51 +12,15 @@ from quorumlog.raft import snapshot
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.errors import EXIT_SYNC_FAILED, OutcomeUnknown
 from quorumlog.raft.base.proposal import Committed
-from quorumlog.raft.loop_guard import blocking_allowed
 from quorumlog.raft.progress import State
-from quorumlog.raft.replica import Replica
 from quorumlog.storage.format.frame import BadFrame
 from tests.explore.simulation.drops import start_at
 from tests.explore.simulation.network import Lost
 from tests.explore.simulation.script import Cluster, Node
+from tests.support.raft.leadership import up
+from tests.support.raft.membership import add, is_voter, join, settled
+from tests.support.raft.snapshots import Pieces, drop, left_behind, sends, settle, write
 from tests.support.simulated_disk import PowerCut
-from tests.unit.raft.test_membership import add, is_voter, join, settled
-
-
-def up(node: Node) -> Replica:
-    assert node.replica is not None
-    return node.replica
-
-
-def write(cluster: Cluster, count: int, size: int = 5000) -> None:
-    """Commit so many entries, under any leader."""
-    for _ in range(count):
-        outcomes = cluster.propose(cluster.await_leader(), size)
-        cluster.run_until(partial(bool, outcomes))
-        assert isinstance(outcomes[0], Committed), outcomes
-
-
-def drop(node: Node, segments: int = 1) -> int:
-    """Drop all sealed segments but the last few; return the new start."""
-    log = up(node).log
-    base = [base for base in log.bases if log.has_snapshot(base)][-segments]
-    with blocking_allowed():
-        log.drop_before(base)
-    return base
-
-
-def left_behind(cluster: Cluster, entries: int = 60) -> tuple[Node, Node, Node]:
-    """A leader and a follower that have dropped what a third node lacks, which is cut off."""
-    leader = settled(cluster)
-    write(cluster, 5)
-    cluster.run_until(cluster.converged)
-    away, other = [node for node in cluster.nodes.values() if node is not leader]
-    cluster.isolate(away.name)
-    write(cluster, entries)
-    cluster.run(1.0)
-    assert drop(leader) == drop(other)
-    assert up(leader).log.first_index > up(away).raft_log.last_index + 1
-    return leader, other, away
 
 
 def installs(node: Node) -> bool:
@@ -111,35 +74,6 @@ def _without_slots(node: Node, base: int) -> bytes:
     return data[:1024] + data[4096:]
 
 
-def sends(cluster: Cluster, see: Callable[[str, str, PeerMessage, bytes | None], bytes | None]) -> None:
-    """Let `see` look at every message; it returns the attachment that arrives, and raises Lost."""
-    before = cluster.network.tamper
-
-    def tamper(sender: str, receiver: str, message: PeerMessage, attachment: bytes | None) -> bytes | None:
-        attachment = see(sender, receiver, message, attachment)
-        return before(sender, receiver, message, attachment) if before is not None else attachment
-
-    cluster.network.tamper = tamper
-
-
-class Pieces:
-    """Counts the pieces of states that are sent, and does something at one of them."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self.positions: list[int] = []
-        self.bases: list[int] = []
-        self.events: dict[int, Callable[[bytes], bytes]] = {}  # at the n-th, from 1; gives what arrives
-        sends(cluster, self._see)
-
-    def _see(self, sender: str, receiver: str, message: PeerMessage, piece: bytes | None) -> bytes | None:
-        if message.WhichOneof("message") == "install_snapshot" and piece is not None:
-            self.positions.append(message.install_snapshot.position)
-            self.bases.append(message.install_snapshot.base)
-            event = self.events.pop(len(self.positions), None)
-            return event(piece) if event is not None else piece
-        return piece
-
-
 @pytest.fixture
 def pieces(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Pieces:
     """States go out in pieces so small that they are many."""
@@ -153,18 +87,6 @@ def lose(piece: bytes) -> bytes:
 
 def corrupt(piece: bytes) -> bytes:
     return bytes([piece[0] ^ 1]) + piece[1:]
-
-
-def settle(cluster: Cluster) -> None:
-    """All run, nothing is cut; everything heals and agrees."""
-    cluster.heal()
-    for node in cluster.nodes.values():
-        if not node.running:
-            node.start()
-    cluster.run_until(lambda: cluster.leader is not None and cluster.converged())
-    write(cluster, 2)
-    cluster.run_until(cluster.converged)
-    cluster.check()
 
 
 def test_it_goes_in_pieces_one_after_the_other(cluster: Cluster, pieces: Pieces) -> None:

@@ -7,7 +7,8 @@ import pytest
 from quorumlog.raft.base.proposal import Committed
 from quorumlog.raft.base.stages import EntryTimes, Stage, Stages
 from tests.explore.simulation.script import Cluster
-from tests.unit.raft.test_membership import settled, up
+from tests.support.raft.leadership import up
+from tests.support.raft.membership import settled
 
 
 class Clock:

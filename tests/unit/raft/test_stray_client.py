@@ -9,8 +9,8 @@ import pytest
 
 from quorumlog.raft.network.stray_client import PREFACE, StrayClient
 from quorumlog.raft.network.transport import Transport
+from tests.support.raft.transport import Pair, both_up, closed_by
 from tests.support.waiting import UNIT_S
-from tests.unit.raft.test_transport import Pair, both_up, closed_by
 
 
 @pytest.fixture

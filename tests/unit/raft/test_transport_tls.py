@@ -18,7 +18,7 @@ from quorumlog.proto.peer_pb2 import AppendEntries, Hello, PeerMessage
 from quorumlog.raft.network.transport import PROTOCOL
 from quorumlog.raft.network.wire import Decoder, encode
 from tests.support.certificates import EXPIRED, NOT_YET, TestAuthority, dialling
-from tests.unit.raft.test_transport import Pair, both_up, closed_by, every_turn, run
+from tests.support.raft.transport import Pair, both_up, closed_by, every_turn, run
 
 __all__ = ["run"]
 

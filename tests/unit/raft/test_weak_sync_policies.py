@@ -7,8 +7,8 @@ import pytest
 from quorumlog.proto import entry_pb2
 from quorumlog.raft.base.proposal import Committed
 from tests.explore.simulation.script import Cluster
-from tests.unit.raft.test_leadership import others
-from tests.unit.raft.test_membership import settled, up, write
+from tests.support.raft.leadership import others, up
+from tests.support.raft.membership import settled, write
 
 
 @pytest.mark.sample(2)

@@ -30,9 +30,9 @@ from quorumlog.raft.consensus import Consensus
 from quorumlog.storage.errors import Corrupt, SyncFailed
 from tests.explore.simulation.network import ProcessExit
 from tests.explore.simulation.script import Cluster
-from tests.unit.raft.test_leadership import others
-from tests.unit.raft.test_membership import settled, up
-from tests.unit.raft.test_snapshots import left_behind, write
+from tests.support.raft.leadership import others, up
+from tests.support.raft.membership import settled
+from tests.support.raft.snapshots import left_behind, write
 
 
 @pytest.fixture

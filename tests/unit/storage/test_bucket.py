@@ -23,7 +23,7 @@ from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from quorumlog.storage.tiering.bucket import Bucket, ObjectVersion
 from quorumlog.storage.tiering.download import download
 from tests.support.object_store import Seaweed
-from tests.unit.storage.test_archive import TOPIC, Shelf
+from tests.support.storage.archive import TOPIC, Shelf
 
 pytestmark = pytest.mark.slow  # boto3 takes long to load
 

@@ -18,7 +18,8 @@ from quorumlog.storage.lifecycle.quarantine import MAX_CORRUPTIONS
 from quorumlog.storage.lifecycle.recovery import LastSegment, Recovery
 from quorumlog.storage.log import Log, LogOptions
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.storage.model import (
+from tests.support.storage.corruption import path, three_segments
+from tests.support.storage.model import (
     GROUP,
     IDENTITY,
     OPTIONS,
@@ -32,26 +33,6 @@ from tests.unit.storage.model import (
     same,
     snapshot_of,
 )
-
-LOG = GROUP / "log"
-
-
-def path(base: int, suffix: str) -> Path:
-    return LOG / f"{base:020}.{suffix}"
-
-
-def three_segments() -> tuple[SimulatedDisk, list[Frame]]:
-    """Two sealed segments of two entries and an active one, all synced and under the watermark."""
-    disk = SimulatedDisk()
-    model = Model(disk)
-    for _ in range(3):
-        model.append(5, rolls=True)
-        model.append(9, rolls=False)
-    model.sync()
-    model.sync()
-    model.seal()
-    assert model.log.bases == (1, 3, 5)
-    return disk.copy(), model.maybe
 
 
 def try_all(disk: SimulatedDisk, frames: list[Frame]) -> bool:

@@ -11,7 +11,7 @@ import pytest
 from quorumlog.storage.errors import DirectoryGone, SyncFailed
 from quorumlog.storage.log import Log
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.storage.model import GROUP, IDENTITY, OPTIONS, fill, next_frame, open_log
+from tests.support.storage.model import GROUP, IDENTITY, OPTIONS, fill, next_frame, open_log
 
 
 def delete(path: Path) -> None:

@@ -11,7 +11,7 @@ import pytest
 from quorumlog.storage.errors import NoSpace, SyncFailed
 from quorumlog.storage.log import Log, LogOptions
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.storage.model import (
+from tests.support.storage.model import (
     OPTIONS,
     Model,
     contents,

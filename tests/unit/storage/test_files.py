@@ -14,7 +14,7 @@ import pytest
 from quorumlog.storage.disk.files import OsFiles, replace_file, write_all
 from quorumlog.storage.errors import Locked, SyncFailed
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
-from tests.unit.storage.model import fill
+from tests.support.storage.model import fill
 
 IDENTITY = LogIdentity(b"sixteen bytes id", 0)
 OPTIONS = LogOptions(segment_bytes=16 * 1024, segment_entries=3)

@@ -24,7 +24,7 @@ from quorumlog.storage.format.frame import (
     parse_frame,
     parse_header,
 )
-from tests.unit.storage.model import parse_frames
+from tests.support.storage.model import parse_frames
 
 
 def chained(payloads: list[list[bytes]], first: int = 1, term: int = 1, chain: int = 7) -> list[Frame]:

@@ -17,7 +17,7 @@ from quorumlog.storage.lifecycle.installation import Installation, temporary_nam
 from quorumlog.storage.log import Log
 from quorumlog.storage.segment import file_name
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
-from tests.unit.storage.model import (
+from tests.support.storage.model import (
     GROUP,
     IDENTITY,
     Model,

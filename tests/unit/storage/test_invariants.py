@@ -7,7 +7,7 @@ import pytest
 from quorumlog.storage.format.offset_index import ActiveOffsetIndex
 from quorumlog.storage.lifecycle.sealed_segments import SegmentSizes
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.storage.model import TOPIC, Model
+from tests.support.storage.model import TOPIC, Model
 
 
 def test_a_segment_whose_offsets_leave_a_gap_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

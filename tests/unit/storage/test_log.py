@@ -15,7 +15,7 @@ from quorumlog.storage.format.manifest import Manifest
 from quorumlog.storage.log import Log, LogIdentity, LogOptions
 from quorumlog.storage.segment import file_name
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.storage.model import (
+from tests.support.storage.model import (
     GROUP,
     IDENTITY,
     OPTIONS,

@@ -11,8 +11,8 @@ from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.format.watermark import encode_slot
 from quorumlog.storage.log import Log
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.storage.model import GROUP, Model, fill, open_log
-from tests.unit.storage.test_crashes import SCRIPTS, Script, run
+from tests.support.storage.crashes import SCRIPTS, Script, run
+from tests.support.storage.model import GROUP, Model, fill, open_log
 
 
 def lose_last_segment(disk: SimulatedDisk) -> int:

@@ -13,7 +13,7 @@ from quorumlog.storage.format.snapshot import encode_snapshot
 from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import Log
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
-from tests.unit.storage.model import Model, contents, open_log, same, snapshot_of
+from tests.support.storage.model import Model, contents, open_log, same, snapshot_of
 
 
 def without_snapshots(*, without_offset_indexes: bool = False) -> SimulatedDisk:

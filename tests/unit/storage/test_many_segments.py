@@ -19,7 +19,7 @@ from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
 from quorumlog.storage.log import Log
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.storage.model import GROUP, TOPIC, Model
+from tests.support.storage.model import GROUP, TOPIC, Model
 
 MANY = 20_000
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -17,42 +16,21 @@ from quorumlog.proto.batch import (
     Parts,
     Record,
     check_batch_header,
-    decode_batch,
     encode_batch,
 )
 from quorumlog.proto.checksum import key_id_of
-from quorumlog.storage.archive.merging import MERGED_BYTES, Merger, split
+from quorumlog.storage.archive.merging import MERGED_BYTES, Merger
 from quorumlog.storage.archive.request import RewriteResult
 from quorumlog.storage.archive.rewrite_check import RewriteMismatch
 from quorumlog.storage.archive.source import OpenFiles, TopicSource
 from quorumlog.storage.catalogue.batch_file import Batch
-from quorumlog.storage.format.keyring import Keyring
 from quorumlog.storage.format.offset_index import BatchRow
-from tests.unit.storage.test_archive import TOPIC, Shelf
-
-KEY = bytes(range(32))
-KEYS = Keyring([KEY])
+from tests.support.storage.archive import KEY, KEYS, TOPIC, Shelf, contents, random_record
 
 
 def stored(shelf: Shelf, rewritten: RewriteResult, partition: int = 0) -> list[Batch]:
     source = TopicSource(OpenFiles(shelf.directory, shelf.directory), rewritten.files, (), KEYS)
     return list(source.batches(TOPIC, partition, 0))
-
-
-def contents(batches: Sequence[Batch]) -> list[tuple[object, ...]]:
-    found: list[tuple[object, ...]] = []
-    for batch in batches:
-        for row, body in split(*batch) if batch[0].encoding == ENCODING_MERGED else [batch]:
-            columns = decode_batch(row.header(), body)
-            origin = row.base_offset, row.span, row.append_time_ms, row.raft_index
-            found.append((origin, list(columns.offset_deltas), columns.records()))
-    return found
-
-
-def random_record(dice: random.Random) -> Record:
-    value = dice.choice([None, b"", dice.randbytes(20), b"x" * dice.choice([200, 3_000])])
-    key = dice.choice([None, b"", *(b"%d" % dice.randrange(60) for _ in range(5))])
-    return Record(value, key, dice.choice([(), (("h", b"1"), ("h", b""))]), dice.randrange(-5, 10**13))
 
 
 @pytest.mark.sample(4)

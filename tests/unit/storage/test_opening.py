@@ -7,7 +7,7 @@ import pytest
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.log import Log
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.storage.model import GROUP, Model, contents, fill, open_log, same
+from tests.support.storage.model import GROUP, Model, contents, fill, open_log, same
 
 
 def with_segments(count: int) -> SimulatedDisk:
@@ -142,7 +142,7 @@ def test_several_missing_segments_are_noticed() -> None:
 
 def test_a_real_directory_is_opened_by_its_name(tmp_path: object) -> None:
     from quorumlog.storage.errors import Locked
-    from tests.unit.storage.model import IDENTITY, OPTIONS
+    from tests.support.storage.model import IDENTITY, OPTIONS
 
     directory = f"{tmp_path}/data/group-0"
     log = Log.open(directory, IDENTITY, options=OPTIONS)

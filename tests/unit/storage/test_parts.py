@@ -19,7 +19,7 @@ from quorumlog.storage.index import Index
 from quorumlog.storage.lifecycle.scan import WINDOW_BYTES, count_nonzero_tail
 from quorumlog.storage.store import Store
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.storage.model import IDENTITY
+from tests.support.storage.model import IDENTITY
 
 PATH = Path("/d/file")
 

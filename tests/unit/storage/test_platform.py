@@ -13,7 +13,7 @@ import pytest
 
 from quorumlog.storage.disk.files import OsFile, OsFiles
 from quorumlog.storage.disk.platform import Linux, PlainPosix, Platform, has_linux_calls
-from tests.unit.storage.model import Model
+from tests.support.storage.model import Model
 
 PLAIN = Path(__file__).parents[2] / "support" / "plain_posix"
 PLATFORMS = [PlainPosix(), *([Linux()] if has_linux_calls() else [])]
@@ -126,7 +126,7 @@ def test_a_log_does_all_that_it_does_on_a_simulated_disk(
     platform: Platform, tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Appends, rolls, syncs, seals, truncations, drops, an install, restarts: on real files."""
-    monkeypatch.setattr("tests.unit.storage.model.GROUP", tmp_path / "group-0")
+    monkeypatch.setattr("tests.support.storage.model.GROUP", tmp_path / "group-0")
     rng = random.Random(seed)
     files = OsFiles(platform)
     model = Model(files)

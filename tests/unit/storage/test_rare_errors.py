@@ -31,8 +31,8 @@ from quorumlog.storage.log import Log
 from quorumlog.storage.repair import copy
 from quorumlog.storage.repair.check import LogCheck, Neighbours, Source
 from tests.support.simulated_disk import SimulatedDisk
-from tests.unit.storage.model import GROUP, IDENTITY, OPTIONS, Model, open_log, row_of
-from tests.unit.storage.test_archive import TOPIC, Shelf
+from tests.support.storage.archive import TOPIC, Shelf
+from tests.support.storage.model import GROUP, IDENTITY, OPTIONS, Model, open_log, row_of
 
 
 @pytest.fixture

@@ -20,8 +20,8 @@ from quorumlog.storage.log import Log, LogOptions
 from quorumlog.storage.repair.check import FRAME_COST, PIECE_BYTES, PIECE_COST, FileCheck, Neighbours
 from quorumlog.storage.repair.copy import Copy
 from tests.support.simulated_disk import PowerCut, SimulatedDisk
-from tests.unit.storage.model import GROUP, IDENTITY, Model, contents, fill, open_log, same
-from tests.unit.storage.test_corruption import path, three_segments
+from tests.support.storage.corruption import path, three_segments
+from tests.support.storage.model import GROUP, IDENTITY, Model, contents, fill, open_log, same
 
 STEP = 64 * 1024
 

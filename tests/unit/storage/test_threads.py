@@ -14,7 +14,7 @@ import pytest
 from quorumlog.storage.disk.files import OsFile
 from quorumlog.storage.errors import OutOfLog, SyncFailed
 from quorumlog.storage.log import Log, LogOptions
-from tests.unit.storage.model import IDENTITY, fill, next_frame, offset_index_of, payload_of, snapshot_of
+from tests.support.storage.model import IDENTITY, fill, next_frame, offset_index_of, payload_of, snapshot_of
 
 OPTIONS = LogOptions(segment_bytes=32 * 1024, segment_entries=50, reserve_bytes=0, open_segments=2)
 

@@ -13,8 +13,8 @@ from quorumlog.storage.errors import Corrupt, StorageError
 from quorumlog.storage.lifecycle.quarantine import SealedFile
 from quorumlog.storage.log import Log, LogOptions
 from tests.support.simulated_disk import PowerCut, SimulatedDisk, Step
+from tests.support.storage.model import GROUP, Model, contents, header_of, open_log, snapshot_of
 from tests.support.transcript import check_transcript, described, short
-from tests.unit.storage.model import GROUP, Model, contents, header_of, open_log, snapshot_of
 
 DIRECTORY = Path(__file__).parent / "transcripts"
 OPTIONS = LogOptions(segment_bytes=16 * 1024, segment_entries=100, reserve_bytes=0)

@@ -138,3 +138,11 @@ class Kcat:
             finally:
                 process.kill()
                 reader.join()
+
+
+def described(client):
+    return client.describe_group(GROUP, consistency="linearizable")
+
+
+def committed(client):
+    return {each.partition: each.offset or 0 for each in described(client).partitions}

@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from tests.cluster.kafka.wire import batch, batches_of
+from tests.support.kafka.wire import batch, batches_of
 
 TRANSACTIONAL = 0x10
 

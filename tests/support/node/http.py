@@ -1,0 +1,37 @@
+"""Requests and traffic for the tests of a node's HTTP port."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+from urllib.parse import urlencode
+
+from quorumlog.client import AsyncClient, Job
+from tests.support.local_node import LocalNode
+from tests.support.web import Answer, get
+
+
+async def work_on(client: AsyncClient, topic: str, handle: Callable[[Job[bytes, bytes]], None]) -> None:
+    """Have a queue's only worker take what there is."""
+
+    async def work(job: Job[bytes, bytes]) -> None:
+        handle(job)
+
+    async with client.queue(topic, group="mailer", idle_ms=300, max_attempts=2, dead_letters=topic) as queue:
+        await queue.run(work)
+
+
+async def step(node: LocalNode, path: str = "", **asked: object) -> Answer:
+    return await get(node.node.http_address, f"/topics/users/records{path}?{urlencode(asked)}")
+
+
+async def search(node: LocalNode, **asked: object) -> list[dict[str, Any]]:
+    found = []
+    while True:
+        answer = await step(node, **asked)
+        assert answer.status == 200, answer.text
+        found += answer.json["records"]
+        if answer.json["cursor"] is None:
+            return found
+        assert asked.get("cursor") != answer.json["cursor"], "each step moves on"
+        asked["cursor"] = answer.json["cursor"]
