@@ -6,6 +6,7 @@ import ast
 import re
 import sys
 from collections.abc import Iterator
+from importlib.util import resolve_name
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +24,8 @@ TASKS: Final = "proto/tasks.py"
 FEATURES: Final = "proto/features.py"
 CONVERSIONS: Final = "node/base/conversion_budget.py"
 FORKING: Final = "quorumlog/client/base/forking.py"
+SUPPORT: Final = "tests/support"
+WAITING: Final = "tests/support/waiting.py"
 # They check the limits of a request before they parse it.
 PARSERS: Final = ("node/service/call.py", "node/service/appending/produce.py")
 # A line that may decide by an error's text needs a comment `# by text: WHY`.
@@ -141,6 +144,31 @@ def _compares_level(node: ast.Compare) -> bool:
     return is_level and any(side.isdigit() and int(side) > 1 for side in sides)
 
 
+def imports_of_tests(name: str, source: str) -> Iterator[str]:
+    """Yield a message for each import of a test module or a conftest.py, and for a second `until`."""
+    tree = ast.parse(source)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import | ast.ImportFrom) and any(map(_is_test_module, _imported(name, node))):
+            yield f"{name}:{node.lineno}: imports a test module or conftest.py: move the code to {SUPPORT}"
+    for node in tree.body:
+        if getattr(node, "name", "").lstrip("_") in ("until", "eventually") and name != WAITING:
+            yield f"{name}:{node.lineno}: use until() or eventually() of {WAITING}"
+
+
+def _imported(name: str, node: ast.Import | ast.ImportFrom) -> list[str]:
+    """Return the absolute names that an import may load as modules."""
+    if isinstance(node, ast.Import):
+        return [each.name for each in node.names]
+    package = ".".join(Path(name).parent.parts)
+    module = resolve_name("." * node.level + (node.module or ""), package)
+    return [module, *(f"{module}.{each.name}" for each in node.names)]
+
+
+def _is_test_module(module: str) -> bool:
+    path = ROOT / f"{module.replace('.', '/')}.py"
+    return path.name.startswith(("test_", "conftest.")) and path.exists()
+
+
 def main() -> int:
     """Print the problems of all files, and return the exit code."""
     paths = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
@@ -149,6 +177,8 @@ def main() -> int:
         found += text_matches(path.relative_to(ROOT).as_posix(), path.read_text())
     for path in sorted((ROOT / "node").rglob("*.py")):
         found += unbudgeted_conversions(path.relative_to(ROOT).as_posix(), path.read_text())
+    for path in sorted((ROOT / "tests").rglob("*.py")):
+        found += imports_of_tests(path.relative_to(ROOT).as_posix(), path.read_text())
     for problem in found:
         print(problem)
     return 1 if found else 0
