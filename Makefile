@@ -5,6 +5,8 @@ VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.runs
 STAMP := $(VENV)/.installed
+# The versions that CI tests.
+CONSTRAINTS := tools/ci/constraints.txt
 # Tests start thousands of processes; without bytecode files each takes twice as long to start.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -40,15 +42,17 @@ help:
 setup: $(STAMP)
 
 # The environment for running, without the packages for developers. `make setup` includes it.
-$(READY): pyproject.toml
+$(READY): pyproject.toml $(CONSTRAINTS)
 	@test -n "$(PYTHON)" || { echo 'python 3.11 or newer is needed: install it, or set PYTHON=' >&2; exit 1; }
-	@if [ $(STAMP) -nt pyproject.toml ]; then touch -r $(STAMP) $@; else \
+	@if [ $(STAMP) -nt pyproject.toml ] && [ $(STAMP) -nt $(CONSTRAINTS) ]; then touch -r $(STAMP) $@; else \
 		echo "making $(VENV) with $$($(PYTHON) --version)" >&2 \
 		&& $(PYTHON) tools/make_venv.py $(VENV) \
-		&& $(BIN)/python tools/install.py 'installing quorumlog' --editable '.[server,cli]' && touch $@; fi
+		&& $(BIN)/python tools/install.py 'installing quorumlog' --constraint $(CONSTRAINTS) \
+			--editable '.[server,cli]' && touch $@; fi
 
 $(STAMP): $(READY)
-	@$(BIN)/python tools/install.py 'installing what developers need' --upgrade pip 'setuptools>=80' wheel --editable '.[dev]'
+	@$(BIN)/python tools/install.py 'installing what developers need' --constraint $(CONSTRAINTS) \
+		--upgrade pip 'setuptools>=80' wheel --editable '.[dev]'
 	@touch $@
 
 run: $(READY)

@@ -18,7 +18,8 @@ RUN python3 -m venv --without-pip /opt/quorumlog \
     && if [ -d wheels ]; then \
         /opt/quorumlog/bin/python3 "$(echo wheels/pip-*.whl)/pip" install --no-index --find-links wheels "quorumlog[server,cli,kafka,otel,s3]"; \
     else \
-        python3 -m pip --python /opt/quorumlog/bin/python3 install --no-cache-dir ".[server,cli,kafka,otel,s3]"; \
+        python3 -m pip --python /opt/quorumlog/bin/python3 install --no-cache-dir \
+            --constraint tools/ci/constraints.txt ".[server,cli,kafka,otel,s3]"; \
     fi
 
 FROM ${BASE}

@@ -8,6 +8,8 @@
 # BASE     base image with python3 >= 3.11 (default python:3.12-slim; deploy/make_base_image.sh makes another)
 # PYTHON   interpreter with pip, for the wheels (default .venv/bin/python, else python3)
 # WHEEL    a wheel of quorumlog to install (default: build one from this checkout)
+#
+# Dependencies get the versions that CI tests, unless PIP_CONSTRAINT names another file.
 set -euo pipefail
 
 tag=${1:-quorumlog:latest}
@@ -25,6 +27,10 @@ for name in pyproject.toml README.md LICENSE quorumlog proto storage raft node; 
 done
 mkdir "$stage/source/deploy"
 cp -R "$top/deploy/systemd" "$stage/source/deploy/"
+
+# A copy, because pip splits this variable at spaces.
+cp "$top/tools/ci/constraints.txt" "$stage/"
+export PIP_CONSTRAINT=${PIP_CONSTRAINT:-$stage/constraints.txt}
 
 pip() { "$python" -m pip --quiet --disable-pip-version-check "$@"; }
 

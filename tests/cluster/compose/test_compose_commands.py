@@ -17,12 +17,14 @@ from pathlib import Path
 import docker
 import pytest
 import yaml
+from packaging.utils import canonicalize_name
 
 from quorumlog import Client
 from tests.support.compose import DEPLOY, NODES, ensure_base
 from tests.support.docs.pages import DOCS, blocks
 from tests.support.nodes import free_ports
 from tests.support.wheel import Environment, build_wheel
+from tools.ci.needs import CONSTRAINTS
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -121,6 +123,19 @@ def test_the_readme_test_needs_only_the_docker_extra(image: str, tmp_path: Path)
     assert "quorumlog[server]" in alone.run("pytest", "--tb=line").stdout  # for local processes
 
 
+def check_pinned(image):
+    program = "import importlib.metadata as m\nfor each in m.distributions(): print(each.name, each.version)"
+    output = run(["docker", "run", "--rm", "--entrypoint", "python3", image, "-c", program], TOP)
+    installed = {canonicalize_name(name): version for name, version in map(str.split, output.splitlines())}
+    del installed["quorumlog"]
+    assert "grpcio" in installed
+    assert installed.items() <= set(re.findall(r"^(\S+)==(\S+)", CONSTRAINTS.read_text(), re.MULTILINE))
+
+
+def test_the_image_has_the_versions_that_ci_tests(image):
+    check_pinned(image)
+
+
 def test_one_line_starts_a_single_node(image: str, tmp_path: Path) -> None:
     page = DOCS / "how-to" / "compose.md"
     (lines,) = (each.text for each in blocks(page) if each.text.startswith("docker run"))
@@ -146,6 +161,7 @@ def test_the_readme_builds_a_missing_image(
     tag = f"{base_with_pip}-built"
     try:
         check_readme(tag, compose_v2, clone, QUORUMLOG_BASE=base_with_pip)
+        check_pinned(tag)
     finally:
         if docker_engine.images.list(tag):
             docker_engine.images.remove(tag)
