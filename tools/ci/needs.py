@@ -49,6 +49,7 @@ _DEBIAN: Final = {
 }
 # Environments from conda-forge, for programs of which Debian has no recent version.
 _CONDA: Final = {
+    "actionlint": ("actionlint=1.7", "shellcheck"),
     "compose": ("docker-compose=5.5",),
     "grpcurl": ("grpcurl",),
     "kubernetes": (

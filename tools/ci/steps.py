@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tools.ci.needs import CONSTRAINTS, PYTHONS
+from tools.ci.needs import PYTHONS
 
 _COMPILER: Final = ("gcc", "libc6-dev")
 _DOCKER: Final = ("debootstrap", "base-image", "docker-compose", "compose-plugin", "iptables", "iproute2")
@@ -109,8 +109,7 @@ def _python(name: str, version: str, folders: str, tiers: str) -> Step:
 
 def _cluster(name: str, tier: str) -> Step:
     needs = *_COMPILER, *_DOCKER, *_GO, "protobuf-compiler", "grpcurl", "history", "kcat", "seaweedfs", "uv"
-    pinned = (("PIP_CONSTRAINT", str(CONSTRAINTS)),)  # for the image
-    return _pytest(name, "cluster", tier, *needs, "haproxy", "nginx", workers="3", variables=pinned)
+    return _pytest(name, "cluster", tier, *needs, "haproxy", "nginx", workers="3")
 
 
 def _suite(suite: str, tiers: str, suffix: str = "") -> Step:
@@ -124,6 +123,7 @@ def _always() -> Iterator[Step]:
     yield Step("check", ("make", "check"), ("venv", "make"))
     yield Step("run", ("make", "run", "ONCE=1"), ("venv", "make"))
     yield Step("test", ("make", "test"), ("venv", "make", "history", *_COMPILER), "PYTEST_ARGS")
+    yield Step("workflows", ("actionlint",), ("actionlint",))
     yield _python("newest-python", PYTHONS[-1], _CORE, "quick")
     yield _pytest("compat", "compat", "slow", "history", *_COMPILER, workers="3", by="worksteal")
     yield _pytest("unit", "unit explore", "slow", *_COMPILER, workers="3", by="worksteal")
