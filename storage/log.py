@@ -443,4 +443,6 @@ class Log(LogWriter):
         active.sync_data()
 
 
-__all__ = ["Log", "LogIdentity", "LogOptions", "PendingSync", "SegmentInfo"]
+Ticket = PendingSync  # deprecated
+
+__all__ = ["Log", "LogIdentity", "LogOptions", "PendingSync", "SegmentInfo", "Ticket"]
