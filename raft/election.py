@@ -22,6 +22,7 @@ from typing import Any, Final
 from quorumlog.proto.peer_pb2 import PeerMessage, PreVote, PreVoteReply, RequestVote, Vote
 from quorumlog.raft import quorum
 from quorumlog.raft.base.alarms import Alarm
+from quorumlog.raft.base.status import Role
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.raft.hard_state import SPARES
 from quorumlog.raft.transfer import Transfer
@@ -85,7 +86,10 @@ class Election:
 
     def saved(self, took_s: float) -> None:
         """Record that the term and vote have become durable, after `took_s`."""
-        if self._engine.term and self._engine.leader_id is None:
+        if self._members.current.voters == {self._node_id}:
+            if self._engine.role is Role.FOLLOWER:  # its campaign has waited only for this
+                self._engine.hasten_election(0.0, 0.0)
+        elif self._engine.term and self._engine.leader_id is None:
             self._saving_until = self._clock() + min(took_s, SAVING_S_MAX)
 
     @property

@@ -560,3 +560,11 @@ def test_a_silent_leader_sends_no_new_entry(cluster):
     assert up(leader).raft_log.last_index == last + 1
     assert [up(node).raft_log.last_index for node in others(cluster, leader)] == [last, last]
     assert outcomes == []
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_new_sole_voter_waits_for_no_election_timeout(seed):
+    cluster = Cluster(1, seed=seed)
+    cluster.start()
+    cluster.run(0.15)  # simulated; a repeated PreVote takes at least 0.2
+    assert cluster.leader is not None
