@@ -320,7 +320,7 @@ def _decode_view(raw: bytes) -> object:
 
 
 class _Bytes:
-    """storage.files.File, as far as an index reads it."""
+    """storage.disk.files.File, as far as an index reads it."""
 
     def __init__(self, raw: bytes) -> None:
         self._raw = raw

@@ -228,7 +228,7 @@ def test_a_segment_is_checked_while_it_arrives(
     for module in ("raft.maintenance.script_runner", "raft.maintenance.segment_server"):
         monkeypatch.setattr(f"quorumlog.{module}.CHUNK_BYTES", 1 << 9)
     for name in ("copy.SYNC_BYTES", "check.PIECE_BYTES", "backfill.PIECE_BYTES"):
-        monkeypatch.setattr(f"quorumlog.storage.{name}", 1 << 12)
+        monkeypatch.setattr(f"quorumlog.storage.repair.{name}", 1 << 12)
     read, flips = segment_server.ServedFile.read, [9 << 9] if is_damaged else []
 
     def flipping(served: segment_server.ServedFile, position: int) -> tuple[bytes, int] | None:

@@ -329,7 +329,7 @@ def test_a_newer_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = SimulatedDisk()
     open_log(disk).close()
     for name, version in (("manifest.MANIFEST_VERSION", 2), ("segment_header.VERSION", 1)):
-        monkeypatch.setattr(f"quorumlog.storage.{name}", 3)
+        monkeypatch.setattr(f"quorumlog.storage.format.{name}", 3)
         with pytest.raises(UnknownVersion, match=f"expected 3, got {version}"):
             open_log(disk)
         monkeypatch.undo()
