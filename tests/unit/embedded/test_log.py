@@ -6,6 +6,7 @@ import asyncio
 import os
 import signal
 import socket
+import stat
 import subprocess
 import sys
 from pathlib import Path
@@ -105,6 +106,8 @@ async def test_no_port_is_opened(open_log: Open, path: Path) -> None:
         found = set()
         for name in os.listdir("/dev/fd"):
             try:
+                if not stat.S_ISSOCK(os.fstat(int(name)).st_mode):
+                    continue
                 with socket.socket(fileno=os.dup(int(name))) as each:
                     if each.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
                         found.add(str(each.getsockname()))
