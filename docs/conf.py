@@ -69,8 +69,10 @@ _MADE_BY_PROGRAMS = ("Client", "AsyncClient", "Tls", "LocalCluster", "ProducerRe
 
 
 def _without_arguments(
-    _app: object, what: str, name: str, _of: object, _options: object, signature: str, annotation: str
+    _app: object, what: str, name: str, _of: object, _options: object, signature: str | None, annotation: str
 ) -> tuple[str, str] | None:
+    if signature is None:  # Sphinx cannot replace a missing one
+        return None
     made = name.rpartition(".")[2]
     if what not in ("class", "exception") or made in _MADE_BY_PROGRAMS or made.endswith("Serializer"):
         return None
