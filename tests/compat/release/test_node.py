@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import re
+import tempfile
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -42,10 +44,16 @@ def routes_of(build: Build, directory: Path) -> set[str]:
     return found
 
 
+@cache
+def of_checkout(extract):
+    with tempfile.TemporaryDirectory() as directory:
+        return extract(CHECKOUT, Path(directory, "new"))
+
+
 @pytest.mark.parametrize("extract", [settings_of, routes_of])
 @pytest.mark.parametrize("commit", COMMITS)
 def test_nothing_of_a_release_is_missing(commit: str, extract: Extract, tmp_path: Path) -> None:
-    missing = extract(released_build(commit), tmp_path / "old") - extract(CHECKOUT, tmp_path / "new")
+    missing = extract(released_build(commit), tmp_path / "old") - of_checkout(extract)
     # This default is now the minimum of a rate that follows the data: see docs/how-to/upgrade.md.
     assert missing <= {'log.scrub_mb_per_s = "4"'}
 
@@ -70,4 +78,4 @@ def test_nothing_of_a_release_is_missing(commit: str, extract: Extract, tmp_path
 )
 def test_a_break_is_found(extract: Extract, patch: str, missing: set[str], tmp_path: Path) -> None:
     broken = patched_build(tmp_path, patch)
-    assert extract(CHECKOUT, tmp_path / "old") - extract(broken, tmp_path / "new") == missing
+    assert of_checkout(extract) - extract(broken, tmp_path / "new") == missing
