@@ -65,7 +65,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print(f"quorumlog: {error}", file=sys.stderr)
         return EXIT_CANNOT_START
     if options.print_config:
-        print(effective(given))
+        # TOML is UTF-8 in every locale. The file names in its comments may be any bytes.
+        sys.stdout.buffer.write(f"{effective(given)}\n".encode(errors="backslashreplace"))
         return 0
     if config.limits.sizes.has_one_heap:
         use_one_heap()

@@ -23,6 +23,15 @@ FILE_BYTES_MAX: Final = 16 << 20  # of a file that is read whole: settings, keys
 _DEPTH_MAX: Final = 32  # our files need 4 levels
 # tomllib takes time quadratic in the parts of a dotted key. No host name has this many parts.
 _DEEP_KEY: Final = r"""(?:\.[ \t]*(?:[\w-]+|"(?:[^"\\\n]|\\.)*"|'[^'\n]*')[ \t]*){128}"""
+# TOML's comments and strings, which may hold any character; or a character that is allowed nowhere else.
+_TEXT_OR_FOREIGN: Final = (
+    r"#.*"
+    r'|"""(?:[^"\\]|\\[\s\S]|"(?!""))*+"{0,5}'
+    r"|'''(?:[^']|'(?!''))*+'{0,5}"
+    r'|"(?:[^"\\\n]|\\.)*+"?'
+    r"|'[^'\n]*+'?"
+    r"|(?P<foreign>[^\x00-\x7f])"
+)
 
 
 class BadText(ValueError):
@@ -112,10 +121,22 @@ def toml_of(content: bytes) -> dict[str, Any]:
     except RecursionError:
         document = None
     except ValueError as error:
-        raise BadText(str(error)) from None
+        raise BadText(f"{error}{_foreign_character(text)}") from None
     if document is None or _is_deeper(document, _DEPTH_MAX):
         raise BadText(f"the TOML document is nested more than {_DEPTH_MAX} levels deep")
     return document
+
+
+def _foreign_character(toml: str) -> str:
+    """Name the first character that is not TOML syntax, such as a pasted no-break space; or return ""."""
+    import unicodedata
+
+    for match in re.finditer(_TEXT_OR_FOREIGN, toml):
+        if character := match["foreign"]:
+            line = toml.count("\n", 0, match.start()) + 1
+            name = f"U+{ord(character):04X} ({unicodedata.name(character, 'unnamed').lower()})"
+            return f"; line {line} has {name}: use only ASCII outside strings and comments"
+    return ""
 
 
 def _is_deeper(value: object, levels: int) -> bool:

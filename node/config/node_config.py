@@ -510,9 +510,10 @@ class _Builder:
             raise self._wrong("log.retention_bytes", "at least log.segment_bytes")
         if retention_age_s is not None and retention_age_s < _RETENTION_AGE_S_MIN:
             raise self._wrong("log.retention_age", "at least 1s")
-        scrub_mb_per_s = self._optional("log.scrub_mb_per_s", int)
+        scrub_bytes_per_s = self._optional("log.scrub_mb_per_s", int)
         scrub_period_s = self._required("log.scrub_period", float)
-        clean_mb_per_s = self._required("log.clean_mb_per_s", int)
+        clean_rate = SETTINGS["log.clean_mb_per_s"]
+        clean_bytes_per_s = self._required(clean_rate.key, int)
         return LogConfig(
             segment_bytes=size,
             segment_entries=entries,
@@ -524,10 +525,10 @@ class _Builder:
                 self._required("log.clean_undo", float),
                 self._required("tiering.grace_period", float),
             ),
-            scrub_bytes_per_s=None if scrub_mb_per_s is None else 10**6 * scrub_mb_per_s,
+            scrub_bytes_per_s=scrub_bytes_per_s,
             scrub_period_s=scrub_period_s,
-            clean_bytes_per_s=10**6 * clean_mb_per_s,
-            is_clean_rate_default=str(clean_mb_per_s) == SETTINGS["log.clean_mb_per_s"].default,
+            clean_bytes_per_s=clean_bytes_per_s,
+            is_clean_rate_default=clean_bytes_per_s == clean_rate.parse(clean_rate.default),
         )
 
     def _limits(self) -> Limits:

@@ -120,6 +120,14 @@ def parse_count(value: object) -> int:
     raise BadValue("a whole number")
 
 
+def parse_rate(value: object) -> int:
+    """Parse a number of MB/s, such as `32` or `12.5`, into bytes per second."""
+    try:
+        return size_bytes(f"{value}MB")
+    except ValueError:
+        raise BadValue("a number of MB/s without a unit, such as 32 or 12.5") from None
+
+
 def parse_text(value: object) -> str:
     """Parse non-empty text without control characters."""
     if isinstance(value, str) and value and value.isprintable():

@@ -17,6 +17,7 @@ from quorumlog.node.config.parse import (
     parse_duration,
     parse_name,
     parse_peers,
+    parse_rate,
     parse_size,
     parse_switch,
     parse_text,
@@ -169,13 +170,11 @@ _TABLE = (
     ),
     Setting(
         "log.scrub_mb_per_s",
-        parse_count,
+        parse_rate,
         None,
         "rate of background checksum verification in MB/s; 0 disables it (default: 4 to 32, by data size)",
     ),
-    Setting(
-        "log.clean_mb_per_s", parse_count, "32", "maximum compaction rate in MB/s; 0 disables compaction"
-    ),
+    Setting("log.clean_mb_per_s", parse_rate, "32", "maximum compaction rate in MB/s; 0 disables compaction"),
     Setting("log.scrub_period", parse_duration, "24h", "minimum time between checksum scans of the log"),
     Setting(
         "tiering.grace_period",

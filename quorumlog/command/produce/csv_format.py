@@ -10,6 +10,7 @@ from itertools import pairwise
 from typing import Final
 
 from quorumlog.client.producer.outgoing import ProducerRecord
+from quorumlog.command.produce.key_field import key_field_in
 
 _DELIMITERS: Final = ",;\t|"
 
@@ -26,6 +27,7 @@ class CsvFormat:
         self._given, self._key_field, self._row_size_max = delimiter, key_field, row_size_max
         self._delimiter = delimiter
         self._names: list[str] = []
+        self._key_column: str | None = None  # as this file spells it
         self._open: list[str] = []  # the lines of a row that ends within quotes so far
         self._open_size = 0
         self._is_padded = False  # the header has a space next to each delimiter
@@ -91,10 +93,8 @@ class CsvFormat:
             names.pop()
         if twice := [name for name, count in Counter(names).items() if count > 1]:
             raise ValueError(f"several columns have the name {twice[0][:40]!r}")
-        if self._key_field not in (None, *names):
-            raise ValueError(
-                f"--key-field: unknown column {self._key_field!r}; the columns are {str(names)[:200]}"
-            )
+        if self._key_field is not None:
+            self._key_column = key_field_in(names, self._key_field)
         self._names = names
         if len(names) == 1:  # spreadsheets pad a title with delimiters
             self._delimiter = self._given
@@ -111,7 +111,7 @@ class CsvFormat:
         if len(fields) < count or any(fields[count:]):
             raise ValueError(f"expected {count} fields, as in the header row, got {len(fields)}")
         value = dict(zip(self._names, fields, strict=False))
-        key = None if self._key_field is None else value[self._key_field].encode()
+        key = None if self._key_column is None else value[self._key_column].encode()
         return ProducerRecord(json.dumps(value, ensure_ascii=False).encode(), key)
 
     def _unpadded(self, row: str, delimiter: str) -> str:

@@ -14,6 +14,7 @@ from quorumlog.client.base.arguments import TIMESTAMP_MS_MAX
 from quorumlog.client.base.errors import UnknownOption
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.command.produce.csv_format import CsvFormat
+from quorumlog.command.produce.key_field import key_field_in
 from quorumlog.command.produce.lines import LineSplitter
 from quorumlog.command.shell.exact_json import Number, dumps, loads
 from quorumlog.command.shell.ignored_options import given, warn_ignored
@@ -79,9 +80,9 @@ class KeyedJson:
     def parse(self, line: bytes) -> ProducerRecord:
         """Parse a line. Raises ValueError, with a message for the user."""
         given = loads(line)
-        if not isinstance(given, dict) or self._field not in given:
+        if not isinstance(given, dict):
             raise ValueError(f"expected an object with the field {self._field!r}")
-        return ProducerRecord(line, _bytes(given[self._field]))
+        return ProducerRecord(line, _bytes(given[key_field_in(given, self._field)]))
 
 
 def _json_header(given: object) -> tuple[str, bytes]:

@@ -72,6 +72,6 @@ def use_blocking_output() -> None:
 def _whole(stream: TextIO, *, line_buffering: bool) -> TextIO:
     stream.flush()
     writer = io.BufferedWriter(BlockingOutput(stream.fileno()))
-    return io.TextIOWrapper(
-        writer, encoding=stream.encoding, errors=stream.errors, line_buffering=line_buffering
-    )
+    # An ASCII locale cannot print names and values in other scripts. UTF-8 changes no ASCII output.
+    encoding = "utf-8" if stream.encoding == "ascii" else stream.encoding
+    return io.TextIOWrapper(writer, encoding=encoding, errors=stream.errors, line_buffering=line_buffering)

@@ -6,7 +6,7 @@ import pytest
 
 from quorumlog.command.group.offsets import parse_offsets
 from quorumlog.command.produce.csv_format import BadTable, CsvFormat
-from quorumlog.command.produce.line_parser import LineEnds
+from quorumlog.command.produce.line_parser import KeyedJson, LineEnds
 from quorumlog.command.shell.exact_json import dumps, loads
 from quorumlog.command.shell.passwords import read_secret
 from quorumlog.command.shell.profiles import parse_profiles
@@ -164,3 +164,39 @@ def test_a_bare_cr_ends_a_line_or_is_reported(is_structured, content, text, caps
     stream = LineEnds(is_structured=is_structured)
     assert b"".join(stream.feed(bytes([byte])) for byte in content) + stream.feed(b"", final=True) == text
     assert capsys.readouterr().err.count("warning") == (not is_structured)
+
+
+@pytest.mark.parametrize("character", "\u00a0\u200b\u201c\u2212\ufeff")
+@pytest.mark.parametrize("before", ["# ö\n", 'a = "\\"ö"\n', "a = 'ö'\n", 'a = """\nö"""', "a = '''\nö'''"])
+def test_a_pasted_character_in_toml_is_named_with_its_line(before, character):
+    with pytest.raises(BadText, match=rf"line 3 has U\+{ord(character):04X}"):
+        toml_of(f"{before}\nb ={character}1".encode())
+
+
+def csv_key(names):
+    table = CsvFormat(None, "id", 1000)
+    table.parse(",".join(names).encode())
+    return table.parse(b"0,1").key
+
+
+def json_key(names):
+    return KeyedJson("id").parse(json.dumps({name: at for at, name in enumerate(names)}).encode()).key
+
+
+@pytest.mark.parametrize("key_of", [csv_key, json_key])
+def test_a_key_field_matches_in_another_case_unless_that_is_ambiguous(key_of):
+    assert key_of(["name", "ID"]) == b"1"
+    assert key_of(["ID", "id"]) == b"1"
+    for names in (["ID", "Id"], ["name", "ids"]):
+        with pytest.raises((BadTable, ValueError), match="--key-field"):
+            key_of(names)
+
+
+@pytest.mark.slow
+async def test_the_cli_prints_utf_8_in_an_ascii_locale(node, client, monkeypatch):
+    await client.create_topic("t")
+    await client.commit_offsets("Köln", {("t", 0): 0})
+    monkeypatch.setenv("LC_ALL", "C")
+    monkeypatch.setenv("PYTHONUTF8", "0")
+    done = await run(None, "-s", node.address, "group", "ls", "-o", "json")
+    assert (done.code, "Köln" in done.out) == (0, True), done.err

@@ -256,3 +256,29 @@ def test_the_command_prints_its_configuration_and_refuses_a_bad_one(tmp_path: Pa
     assert refused.returncode == 2
     assert refused.stderr.startswith("quorumlog: --node-id: node_id: expected 1 to 64 letters")
     assert not (tmp_path / "data").exists()
+
+
+@pytest.mark.slow
+def test_the_printed_configuration_is_utf_8_in_an_ascii_locale(tmp_path, monkeypatch):
+    file = tmp_path / "knöten.toml"
+    file.write_text('node_id = "n1"\ndata = "Köln"\n')
+    monkeypatch.setenv("LC_ALL", "C")
+    monkeypatch.setenv("PYTHONUTF8", "0")
+    shown = run_node("--config", str(file), "--print-config")
+    assert shown.returncode == 0, shown.stderr
+    assert load(tmp_path, shown.stdout).data == Path("Köln")
+
+
+@pytest.mark.parametrize(
+    ("given", "rate"), [("12.5", 12_500_000), ('" 0.1"', 100_000), ("0", 0), ("32.0", 32e6)]
+)
+def test_a_rate_may_have_a_fraction(tmp_path, given, rate):
+    log = load(tmp_path, f"{MINIMAL}log.clean_mb_per_s = {given}\nlog.scrub_mb_per_s = {given}").log
+    assert log.clean_bytes_per_s == log.scrub_bytes_per_s == rate
+    assert log.is_clean_rate_default == (rate == 32e6)
+
+
+@pytest.mark.parametrize("given", ["-1", "nan", "inf", "true", '"12,5"', '"1G"', '""', '"0.0000001"'])
+def test_an_invalid_rate_is_refused(tmp_path, given):
+    with pytest.raises(ConfigError, match="clean_mb_per_s"):
+        load(tmp_path, f"{MINIMAL}log.clean_mb_per_s = {given}")
