@@ -39,7 +39,7 @@ LIMITS: Final[Mapping[str, entry_pb2.LogLimit]] = {
     "log.clean_undo": entry_pb2.LOG_CLEAN_UNDO_MS,
     "tiering.grace_period": entry_pb2.LOG_TIERING_GRACE_MS,
 }
-DEFAULT: Final = "default"  # the nodes' configurations apply again
+DEFAULT: Final = "default"  # the nodes' configurations apply again, or else the built-in default
 NONE: Final = "none"  # no limit
 _RETENTION: Final = ("log.retention_bytes", "log.retention_age")
 _AGE_MS_MIN: Final = 1_000
@@ -198,6 +198,8 @@ class SettingsService:
 
 
 def _sync(value: str) -> entry_pb2.Operation:
+    if value == DEFAULT:
+        value = "always"
     if value not in _POLICIES:
         raise BadValue(f"one of {', '.join(_POLICIES)}")
     return entry_pb2.Operation(set_sync_policy=entry_pb2.SetSyncPolicy(policy=_POLICIES[value]))

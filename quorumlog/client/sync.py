@@ -1950,8 +1950,9 @@ class Client(Surface):
         """Change a cluster-wide setting, such as "log.retention_age" to "7d". Raises InvalidRequest.
 
         Only settings that settings() reports as `replicated` can be changed. `value` is written as in a
-        configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration. If
-        a wrong clock has pushed append times into the future, set "log.time" to "now" to reset them.
+        configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration, or
+        else to the built-in default. If a wrong clock has pushed append times into the future, set "log.time"
+        to "now" to reset them.
         """
         self._thread.run(self._client.set_setting(key, value), _write(self._client))
 

@@ -78,8 +78,9 @@ class AsyncClusterAdmin(Surface):
         """Change a cluster-wide setting, such as "log.retention_age" to "7d". Raises InvalidRequest.
 
         Only settings that settings() reports as `replicated` can be changed. `value` is written as in a
-        configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration. If
-        a wrong clock has pushed append times into the future, set "log.time" to "now" to reset them.
+        configuration file; "none" removes a limit, and "default" reverts to the nodes' own configuration, or
+        else to the built-in default. If a wrong clock has pushed append times into the future, set "log.time"
+        to "now" to reset them.
         """
         request = arguments.request(service_pb2.SetSettingRequest, key=key, value=value)
         await self._connection.write(request)
