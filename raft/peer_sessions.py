@@ -34,6 +34,7 @@ class PeerSessions:
         self.why_refused = ""
         self.is_foreign = False
         self.on_handshake: list[Callable[[], None]] = []
+        self.on_disconnect: list[Callable[[], None]] = []
         self._replica = replica
         self._fail_stop = fail_stop
         self._on_event = on_event  # calls into the replica, handles fatal errors, and rearms the timer
@@ -89,6 +90,8 @@ class PeerSessions:
         self.connected.discard(peer_id)
         self._heard.discard(peer_id)
         self._on_event(lambda: self._replica.peer_disconnected(peer_id, session))
+        for listener in self.on_disconnect:
+            listener()
 
     def message_received(
         self, peer_id: str, session: int, message: PeerMessage, attachment: Buffer | None

@@ -216,7 +216,7 @@ class StatusCollector:
                 peer.client_address, service_pb2.StatusRequest(local=True), timeout_s
             )
         except grpc.aio.AioRpcError as error:
-            return _unreachable(peer, f"{error.code().name}: {error.details()}"), 0
+            return _unreachable(peer, _why_no_status(peer, error.code())), 0
         (node,) = status.nodes
         return node, status.feature_level if status.cluster_id == self._machine.birth_id else 0
 
@@ -251,6 +251,25 @@ def _peer_status(peer: PeerState, last_index: int) -> service_pb2.PeerStatus:
         lag_unknown=lag is None,
         refused=peer.refused,
     )
+
+
+def _why_no_status(peer: PeerState, code: grpc.StatusCode) -> str:
+    """Say what a failed status request means to an operator."""
+    match code:
+        case grpc.StatusCode.UNAVAILABLE if peer.connected:
+            return "no connection to its client port: check client.advertised, the firewall and TLS"
+        case grpc.StatusCode.UNAVAILABLE:
+            return "no connection: the node is down or cut off"
+        case grpc.StatusCode.DEADLINE_EXCEEDED:
+            return "no response in time: the node is down, frozen, overloaded or cut off"
+        case grpc.StatusCode.RESOURCE_EXHAUSTED | grpc.StatusCode.CANCELLED:
+            return "the node is overloaded or stopping"
+        case grpc.StatusCode.UNAUTHENTICATED | grpc.StatusCode.PERMISSION_DENIED:
+            return "the node refuses its peer: check the certificates and the list of members"
+        case grpc.StatusCode.UNIMPLEMENTED:
+            return "another service responds at the node's client address"
+        case _:
+            return "the node did not report its status: see its log"
 
 
 def _unreachable(peer: PeerState, why: str) -> service_pb2.NodeStatus:

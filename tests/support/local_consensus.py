@@ -80,6 +80,7 @@ class LocalConsensus:
         self.is_awaited: Callable[[], bool] = lambda: False
         self.supervisor = Supervisor(lambda alarm, problem: self.set_alarm(alarm, problem))
         self.on_handshake: list[Callable[[], None]] = []
+        self.on_disconnect: list[Callable[[], None]] = []
         self.on_leader_ready: list[Callable[[], None]] = []
         self.on_role: list[Callable[[Role, int, str | None], None]] = []
         self.on_voting: list[Callable[[], None]] = []

@@ -28,7 +28,8 @@ AskPeers = Callable[[], Awaitable[Mapping[str, service_pb2.Figures]]]
 class NodeSampler:
     """Samples this node's counters, and records cluster changes as events.
 
-    Elections and alarms are recorded immediately, other changes at the next sample.
+    Elections, alarms and lost connections are recorded immediately. Other changes wait for the next sample,
+    so that a peer that reconnects ten times a second does not evict all older events.
     """
 
     def __init__(self, consensus: Consensus, cleaner: CleanerStats, events: Events) -> None:
@@ -45,6 +46,7 @@ class NodeSampler:
         self._durations: dict[str, tuple[int, float]] = {}  # count and sum at the last sample
         consensus.on_role.append(self._on_role)
         consensus.on_alarms.append(self._on_alarms)
+        consensus.on_disconnect.append(self._note_peers)
 
     def sample(self, archive_bytes: int) -> None:
         """Add a point to the node's time series, and record the events since the last sample."""
@@ -71,6 +73,9 @@ class NodeSampler:
         return 1000 * (sum_s - sum_before_s) / (count - count_before) if count > count_before else math.nan
 
     def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
+        # Either may have caused this election, and must then precede it.
+        self._note_members()
+        self._note_peers()
         before, self._leader = self._leader, None if leader_id is None else (leader_id, term)
         if self._leader not in (None, before):
             self._events.add("election", f"{leader_id} became leader in term {term}", "good")

@@ -57,6 +57,17 @@ function summary(group) {
   ];
 }
 
+/** A seek would also repeat every job that has succeeded. */
+function suggestion({ queue, dead_letters }, name) {
+  if (queue?.dead && dead_letters) {
+    return [heading("Requeue dead letters", "fix their cause first"), command(["group", "redrive"], [name])];
+  }
+  return [
+    heading("Reset offsets", "this command is a dry run; add --execute to apply it"),
+    command(["group", "seek", "--to", "start"], [name]),
+  ];
+}
+
 export function groupView({ group: name }) {
   const top = make("div"), rest = make("div");
   const history = charts([{ title: "Lag", lines: { lag: "records" }, format: brief }]);
@@ -73,8 +84,7 @@ export function groupView({ group: name }) {
         shown ? table(POSITIONS, group.positions) : empty("No partitions to show."),
         heading("Members"),
         group.consumers.length ? table(MEMBERS, group.consumers) : empty("No consumer is connected."),
-        heading("Reset offsets", "this command is a dry run; add --execute to apply it"),
-        command(["group", "seek", "--to", "start"], [name]),
+        suggestion(group, name),
         heading("Events"),
         eventList(group.events.map((event) => ({ ...event, text: [event.member, event.reason].filter(Boolean).join(": ") }))));
     },

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 
+import grpc
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from quorumlog import Client
 from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import eventually
@@ -74,3 +76,25 @@ def test_three_nodes_and_a_failover_over_http(start_cluster: StartCluster) -> No
     assert eventually(reachable, "no leader in the status") == [left]
     assert metric(at[left], "has_leader") == 0
     cluster[left].stop()
+
+
+@pytest.mark.sample(2)
+def test_a_dead_leader_is_described_plainly_and_before_the_election(start_cluster):
+    cluster = start_cluster(settings={"http.listen": "127.0.0.1:0"})
+    at = addresses(cluster)
+    dead = cluster.wait_for_leader()
+    cluster[dead].kill()
+    successor = cluster.wait_for_leader()
+
+    newest_first = fetch(at[successor], "/events").json["events"]
+    events = [(each["kind"], each["level"]) for each in newest_first]
+    assert events.index(("member", "warn")) > events.index(("election", "good"))
+
+    (on_page,) = (
+        each["error"] for each in fetch(at[successor], "/status").json["nodes"] if each["node_id"] == dead
+    )
+    with Client(cluster.bootstrap_servers) as client:
+        in_cli = client.status().node(dead).error
+    for error in (on_page, in_cli):
+        assert "down" in error
+        assert not any(code.name in error for code in grpc.StatusCode)

@@ -219,6 +219,22 @@ async def test_a_paused_queue_without_a_worker(visit: Visit, pair: tuple[LocalNo
     await tab.is_sound("queue")
 
 
+async def test_a_queue_with_dead_letters_suggests_redrive(visit, pair):
+    leader, _ = pair
+    async with AsyncClient(leader.address) as client:
+        await client.create_topic("mails")
+        await client.create_topic("failed")
+        async with client.queue("mails", group="sender", dead_letters="failed") as queue:
+            await queue.send(b"nobody")
+            job = await anext(aiter(queue))
+            await job.term("no address")
+    tab = await visit(leader, "#group=sender")
+    await tab.shows("Dead letters\n1", "quorumlog group")
+    assert (
+        await tab.ask("document.querySelector('pre.command').textContent") == "quorumlog group redrive sender"
+    )
+
+
 @pytest.mark.parametrize(
     ("name", "quoted"), [("plain", "plain"), ("it's $HOME *", r"'it'\''s $HOME *'"), ("-x", "-- -x")]
 )

@@ -48,7 +48,8 @@ async def test_all_nodes_are_asked_and_those_that_do_not_answer_are_listed_with_
     own, second, third, fourth = response.nodes
     assert (second.role, second.leader_id, second.applied_index) == ("follower", "n1", 2)
     assert not third.reachable
-    assert "UNAVAILABLE" in third.error
+    assert third.error
+    assert "UNAVAILABLE" not in third.error
     assert not fourth.reachable
     assert "never connected" in fourth.error
     assert [(each.node_id, each.state, each.match_index, each.lag) for each in own.peers] == [
@@ -161,3 +162,11 @@ async def test_a_status_can_wait_for_the_successor_of_a_leader(start_node):
     await node.cluster.Status(service_pb2.StatusRequest(local=True))
     node.engine.follow("n3", "127.0.0.1:2")
     assert (await waiting).leader_id == "n3"
+
+
+async def test_every_cluster_setting_returns_to_its_default(node: LocalNode) -> None:
+    described = await node.cluster.DescribeSettings(service_pb2.DescribeSettingsRequest(), timeout=TIMEOUT_S)
+    assert (await change(node, "log.sync", "os")).value == "os"
+    for setting in described.settings:
+        if setting.replicated:
+            assert await change(node, setting.key, "default") == setting
