@@ -125,7 +125,7 @@ CASES = (
     Case(("bystander-kafka-scan",), overload.kafka_scan),
     Case(("idle-queues",), idle_objects.queues),
     Case(("idle-groups",), idle_objects.groups),
-    Case(("random-reads-1e5", "random-reads-1e7"), random_reads.random_reads, timeout_s=180),
+    Case(("random-reads-1e4", "random-reads-1e7"), random_reads.random_reads, timeout_s=180),
     Case(("aged-backup",), aged_backup.one_record, timeout_s=300),
     Case(("aged-compaction",), aged_compaction.one_partition),
     Case(("compact-1e6",), compaction.million_keys),

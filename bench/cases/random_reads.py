@@ -21,7 +21,7 @@ from bench.sides import Ours, Side
 from quorumlog.client.aio import connection_of
 from quorumlog.proto import service_pb2
 
-_SMALL = 100_000
+_SMALL = 10_000
 _LARGE = 10_000_000
 _READS = 400
 _BATCH_BYTES = 64 * 1024  # a read returns a whole batch; with full ones it would mostly copy 1 MiB
@@ -29,17 +29,12 @@ _AT_A_TIME = 10_000
 
 
 async def random_reads(run: Run) -> Sequence[Result]:
-    """Measure two topics in one log, one of them a hundred times as long. Peers have only the short one."""
+    """Measure two clusters in turn, one with a log a thousand times as long. Peers have the short log."""
     async with AsyncExitStack() as stack:
         sides = await stack.enter_async_context(run.sides("nats"))
         ours = sides.ours
-        topics = {count: await _filled(ours, count) for count in (_SMALL, _LARGE)}
-        await ours.settled()
-        follower = (await ours.followers())[0]
-        fetch = partial(connection_of(ours.client).call, node=follower.client_address)
-        works: dict[str, Once] = {
-            str(count): partial(_read, fetch, topic, count) for count, topic in topics.items()
-        }
+        long_log = await stack.enter_async_context(run.ours())
+        works = {str(_SMALL): await _of_ours(ours, _SMALL), str(_LARGE): await _of_ours(long_log, _LARGE)}
         for side in sides.peers:
             works[side.name] = await _of_peer(stack, side)
         series = await run.in_turn(works)
@@ -47,7 +42,7 @@ async def random_reads(run: Run) -> Sequence[Result]:
         large = {ours.name: series[str(_LARGE)]}
         alone = Sides(ours, absent=["peers have the short log only: filling this one takes them minutes"])
         return [
-            _result(run, sides, "random-reads-1e5", _SMALL, small),
+            _result(run, sides, "random-reads-1e4", _SMALL, small),
             _result(run, alone, "random-reads-1e7", _LARGE, large),
         ]
 
@@ -62,13 +57,17 @@ def _result(run: Run, sides: Sides, case: str, count: int, series: AllSeries) ->
     return run.result(case, "ms", "lower", series, sides, what, limit=run.limits.call())
 
 
-async def _filled(ours: Ours, count: int) -> str:
+async def _of_ours(ours: Ours, count: int) -> Once:
+    """Fill a topic, and return a function that reads it from a follower."""
     topic = await ours.target()
     values = [bytes(100)] * _AT_A_TIME
     async with ours.client.producer(max_batch_size=_BATCH_BYTES) as producer:
         for _ in range(count // _AT_A_TIME):
             await producer.submit_many(topic, values)
-    return topic
+    await ours.settled()
+    follower = (await ours.followers())[0]
+    fetch = partial(connection_of(ours.client).call, node=follower.client_address)
+    return partial(_read, fetch, topic, count)
 
 
 async def _of_peer(stack: AsyncExitStack, side: Side) -> Once:
