@@ -9,7 +9,7 @@
 # a listener for each, because a Kafka client connects to the addresses that the brokers advertise.
 # Status pages, probes and metrics are at http://localhost:9652, 9662 and 9672. They show records, so the ports are open
 # on loopback only.
-# Peers do not encrypt their connections: do not add other containers to this network, or use TLS (docs/security.md).
+# Without TLS (docs/security.md), every container in this network has full access: add only those that you trust.
 
 x-node: &node
   # The tag changes with the version and with the settings below, which an older image would refuse.
