@@ -28,7 +28,8 @@ class Result:
     """The result of one case.
 
     In the file, `ratio` and `limit_ratio` are above 1 if our value is better than the best peer or the
-    limit, no matter if higher or lower is better.
+    limit, no matter if higher or lower is better. `value` is the median of the repeats in `values`, and
+    the percentiles are those of single operations. `figures` has other observations, such as CPU time.
     """
 
     case: str

@@ -13,6 +13,7 @@ import argparse
 import json
 import re
 import sys
+from collections import defaultdict
 from typing import Any
 
 from tools.generate import ROOT, CannotGenerate, Files, refresh
@@ -34,18 +35,13 @@ _SYSTEMS = ("nats", "etcd", "postgres")  # the peers with the same durability, a
 _LIMITS = {"produce-pipelined-1k": "plain files", "failover-frozen": "the election alone"}
 _FLOOR = "plain asyncio"  # ends the description of a limit that bench/floor.py has measured
 _VERSION = re.compile(r"\b(?:nats-server|etcd|PostgreSQL|Valkey) \d[\d.]*")
+_SET_UPS = ("direct", "balancer", "forked", "login", "kafka")
 _HEADLINES = {
     "produce-per-record": "pipelined writes, one call per record",
-    "produce-batches": "bulk writes, 1,000 records per call",
-    "consume-follower": "reads of records that were written in bulk",
     "replay-singles": "replay of records that were written one at a time",
     "produce-concurrent": "64 coroutines that each await their write",
-    "produce-processes": "8 processes that each await their write",
     "grpc-leader-64": "64 writers over [plain gRPC](docs/performance.md#plain-grpc), with h2load",
     "produce-awaited": "one write at a time, over the [fast wire](docs/wire.md)",
-    "produce-production": "the same with TLS and access control",
-    "produce-at-rate": "one write, at 100 per second",
-    "failover": "pause of writes when the leader is killed",
     "failover-frozen": "pause of writes when the leader freezes",
     "memory-idle": "memory of an idle node",
 }
@@ -73,7 +69,10 @@ def row(result: dict[str, Any], work: str) -> str:
         for name, each in {"": result, **systems}.items()
         if systems and not case.startswith(("memory", "failover"))
     ]
-    return f"| `{case}` | {work} | {ours} | {'; '.join(others)} | {'; '.join(loads)} |"
+    cells = [f"`{case}`", work, ours, "; ".join(others), "; ".join(loads)]
+    while not cells[-1]:  # so that a table can omit columns that none of its cases fills
+        cells.pop()
+    return f"| {' | '.join(cells)} |"
 
 
 def headlines(results: dict[str, Any]) -> str:
@@ -86,6 +85,26 @@ def headlines(results: dict[str, Any]) -> str:
         shown = [number(each) if each else "" for each in values]
         cells = [f"**{each}**" if each == best else each for each in shown]
         lines.append(f"| {work}, {result['unit']} | {' | '.join(cells)} |")
+    short, long = (number(results[f"random-reads-{size}"]["value"]) for size in ("1e4", "1e7"))
+    by_offset = (
+        f"A read by offset takes {short} ms in a log of 10,000 records, and {long} ms in one of 10 million."
+    )
+    return "\n".join([*lines, "", by_offset, ""])
+
+
+def longest_pauses(table: str) -> str:
+    """Reduce the pauses beside a sick node to one row per fault, with the longest of each set-up."""
+    titles, _, *rows = ([cell.strip() for cell in line.split("|")[1:-1]] for line in table.splitlines())
+    pauses: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+    for set_up, fault, node, *cells in rows:
+        for client, cell in zip(titles[3:], cells, strict=True):
+            if cell:
+                column = client if client == "kafka" else set_up
+                pauses[f"{node}: {fault}"][column].append(float(cell))
+    lines = [f"| fault | {' | '.join(_SET_UPS)} |", "|---|" + "--:|" * len(_SET_UPS)]
+    for fault, by_column in pauses.items():
+        longest = [str(max(by_column[column])) for column in _SET_UPS]
+        lines.append(f"| {fault} | {' | '.join(longest)} |")
     return "\n".join(lines) + "\n"
 
 
@@ -145,6 +164,7 @@ def files() -> Files:
     sections["grpc"] = grpc_table(json.loads(GRPC_RESULTS.read_text()))
     for path in RESULTS.parent.glob("*.txt"):
         sections[path.stem] = "".join(re.findall(r"(?m)^\|.*\n", path.read_text()))
+    sections["sick_nodes"] = longest_pauses(sections["sick_nodes"])
     for path in (PAGE, README):
         text = _SECTION.sub(lambda match: match[1] + sections[match[2]] + match[3], path.read_text())
         if path == PAGE:
