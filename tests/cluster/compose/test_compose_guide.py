@@ -93,7 +93,7 @@ def test_a_cluster_is_upgraded_repaired_and_restored(shop):
         shop.run(shop.block("check-stop"))
         producer.send("orders", b"new")
         shop.run("docker compose exec n1 quorumlog cluster upgrade")
-        assert [client.status(node).node(node).version for node in NODES] == [__version__] * 3
+        assert [client.status(node=node).node(node).version for node in NODES] == [__version__] * 3
         assert client.status().feature_level == CHECKOUT.level
 
         shop.run(shop.block("cluster remove"))
