@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import re
-
 from quorumlog.proto.identity import ROLES
 from quorumlog.proto.methods import Method, Scope, Streaming
 from quorumlog.proto.reason import Reason, Status
 from tools.generate import DOCS, Files, with_sections, with_values
-from tools.generate.proto import PROTO, SERVICES
 
 PAGE = DOCS / "grpc.md"
 
 
-def _row(method: Method, description: str) -> str:
+def _row(method: Method) -> str:
     permission = method.permission
     roles = " or ".join(role for role in ROLES if role in permission.roles)
     role = "none" if permission.scope is Scope.OPEN else "any" if permission.roles == set(ROLES) else roles
@@ -27,20 +24,12 @@ def _row(method: Method, description: str) -> str:
         "per node": method.is_per_node,
     }
     noted = ", ".join(note for note, applies in notes.items() if applies)
-    return f"| `{method.service}/{method.short_name}` | {description} | {role} | {noted} | {method.number} |"
-
-
-def _description(method: Method) -> str:
-    """Return the comment above a method in its .proto file."""
-    text = "".join((PROTO / name).read_text() for name in SERVICES)
-    service = text[text.index(f"service {method.service} {{") :]
-    comment = re.findall(rf"((?: +//.*\n)*) +rpc {method.short_name}\(", service)[0]
-    return " ".join(comment.replace("//", "").split())
+    return f"| `{method.service}/{method.short_name}` | {role} | {noted} | {method.number} |"
 
 
 def files() -> Files:
     """Yield the page."""
-    rows = [_row(method, _description(method)) for method in Method]
-    table = "\n".join(["| Method | Description | Role | Notes | No. |", "|---|---|---|---|---|", *rows])
+    rows = [_row(method) for method in Method]
+    table = "\n".join(["| Method | Role | Notes | No. |", "|---|---|---|---|", *rows])
     codes = {f"`{reason.value}`": Status(reason.status).name for reason in Reason}
     yield PAGE, with_values(with_sections(PAGE.read_text(), {"methods": f"\n{table}\n\n"}), codes, "[A-Z_]+")
