@@ -20,7 +20,7 @@ from quorumlog.proto.features import Feature
 
 Outcome: TypeAlias = Literal["ok", "warning", "failed", "unknown"]
 
-LAG_MAX = 1_000  # entries, which a follower catches up with in a moment; /readyz has the same limit
+LAG_MAX = 1_000  # entries, which a follower catches up with in a moment
 ROUND_TRIP_S_MAX = 0.05  # more slows every write, and risks elections
 CLOCK_S_MAX, CLOCK_S_FAILED = 1.0, 60.0  # only timestamps and retention by age depend on clocks
 FSYNC_S_MAX, FSYNC_S_FAILED = 0.1, 1.0  # every write waits for a sync; a second delays heartbeats
