@@ -123,9 +123,12 @@ def parse_count(value: object) -> int:
 def parse_rate(value: object) -> int:
     """Parse a number of MB/s, such as `32` or `12.5`, into bytes per second."""
     try:
-        return size_bytes(f"{value}MB")
+        rate = size_bytes(f"{value}MB")
     except ValueError:
         raise BadValue("a number of MB/s without a unit, such as 32 or 12.5") from None
+    if rate == 0 and re.search("[1-9]", str(value)):  # rounding must not turn the work off
+        raise BadValue("0, or at least one byte per second")
+    return rate
 
 
 def parse_text(value: object) -> str:
