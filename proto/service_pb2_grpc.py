@@ -26,9 +26,7 @@ if _version_not_supported:
 
 
 class LogStub(object):
-    """The comment above each method is its description in docs/grpc.md.
-
-    """
+    """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
         """Constructor.
@@ -74,9 +72,7 @@ class LogStub(object):
 
 
 class LogServicer(object):
-    """The comment above each method is its description in docs/grpc.md.
-
-    """
+    """Missing associated documentation comment in .proto file."""
 
     def Produce(self, request, context):
         """Appends batches, each with its own result.
@@ -174,9 +170,7 @@ def add_LogServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Log(object):
-    """The comment above each method is its description in docs/grpc.md.
-
-    """
+    """Missing associated documentation comment in .proto file."""
 
     @staticmethod
     def Produce(request,
@@ -484,7 +478,7 @@ class TopicsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def MeasureTopic(self, request, context):
-        """Returns the size and time range of a topic on this node. Reads the index of each of its segments.
+        """Returns the size and time range of a topic on this node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1425,7 +1419,7 @@ class ClusterServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Upgrade(self, request, context):
-        """Raises the log's feature level. Fails while a member runs a release that lacks it.
+        """Raises the log's feature level, at most to the highest that all members support.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
