@@ -68,8 +68,8 @@ def shop(compose, image, old_image, tmp_path):
     (tmp_path / "quorumlog").symlink_to(TOP)
     directory = tmp_path / f"quorumlog-test-{uuid.uuid4().hex[:8]}"
     directory.mkdir()
-    app = f"{image}\n    entrypoint: [sleep, infinity]\n    stop_signal: SIGKILL\n    healthcheck: {{test: 'true'}}"
-    app += "\n    tmpfs: [/var/lib/quorumlog]"
+    idle = ["entrypoint: [sleep, infinity]", "stop_signal: SIGKILL", "healthcheck: {test: 'true'}"]
+    app = "\n    ".join([image, *idle])
     images = {"quorumlog:latest": old_image, "quorumlog:next": image, "my-app:latest": app}
     shop = Repository(directory, compose, images)
     shop.run(shop.block("cp ../quorumlog"))
