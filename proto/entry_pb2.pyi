@@ -963,7 +963,7 @@ class Member(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., peer_address: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., learner: bool = ..., number: _Optional[int] = ...) -> None: ...
 
 class StateSnapshot(_message.Message):
-    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "key_counts", "users", "previous_state_bytes", "rewinds", "clock_steps", "epoch_starts", "partition_transactions", "pending_offsets", "bucket", "restored_folder", "lost")
+    __slots__ = ("raft_index", "time_ms", "feature_level", "sync_policy", "next_producer_id", "topics", "producers", "membership", "log_start", "groups", "archived", "deleted_before", "redactions", "quotas", "birth_id", "deleted_ms", "log_limits", "grants", "roles", "key_id", "key_counts", "users", "previous_state_bytes", "rewinds", "clock_steps", "epoch_starts", "partition_transactions", "pending_offsets", "bucket", "restored_folder", "lost", "first_producer_id")
     RAFT_INDEX_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
@@ -995,6 +995,7 @@ class StateSnapshot(_message.Message):
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     RESTORED_FOLDER_FIELD_NUMBER: _ClassVar[int]
     LOST_FIELD_NUMBER: _ClassVar[int]
+    FIRST_PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     raft_index: int
     time_ms: int
     feature_level: int
@@ -1026,7 +1027,8 @@ class StateSnapshot(_message.Message):
     bucket: str
     restored_folder: bytes
     lost: _containers.RepeatedCompositeFieldContainer[LostRange]
-    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., key_counts: _Optional[_Iterable[_Union[KeyCount, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ..., rewinds: _Optional[_Iterable[_Union[Rewind, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ..., epoch_starts: _Optional[_Iterable[_Union[EpochStart, _Mapping]]] = ..., partition_transactions: _Optional[_Iterable[_Union[PartitionTransactions, _Mapping]]] = ..., pending_offsets: _Optional[_Iterable[_Union[PendingOffset, _Mapping]]] = ..., bucket: _Optional[str] = ..., restored_folder: _Optional[bytes] = ..., lost: _Optional[_Iterable[_Union[LostRange, _Mapping]]] = ...) -> None: ...
+    first_producer_id: int
+    def __init__(self, raft_index: _Optional[int] = ..., time_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., sync_policy: _Optional[_Union[SyncPolicy, str]] = ..., next_producer_id: _Optional[int] = ..., topics: _Optional[_Iterable[_Union[TopicState, _Mapping]]] = ..., producers: _Optional[_Iterable[_Union[ProducerState, _Mapping]]] = ..., membership: _Optional[bytes] = ..., log_start: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[GroupState, _Mapping]]] = ..., archived: _Optional[_Iterable[_Union[ArchivedTopicState, _Mapping]]] = ..., deleted_before: _Optional[int] = ..., redactions: _Optional[_Iterable[_Union[RedactedTopic, _Mapping]]] = ..., quotas: _Optional[_Iterable[_Union[SetQuota, _Mapping]]] = ..., birth_id: _Optional[bytes] = ..., deleted_ms: _Optional[int] = ..., log_limits: _Optional[_Iterable[_Union[SetLogLimit, _Mapping]]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[NamedRole, _Mapping]]] = ..., key_id: _Optional[int] = ..., key_counts: _Optional[_Iterable[_Union[KeyCount, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., previous_state_bytes: _Optional[int] = ..., rewinds: _Optional[_Iterable[_Union[Rewind, _Mapping]]] = ..., clock_steps: _Optional[_Iterable[_Union[ClockStep, _Mapping]]] = ..., epoch_starts: _Optional[_Iterable[_Union[EpochStart, _Mapping]]] = ..., partition_transactions: _Optional[_Iterable[_Union[PartitionTransactions, _Mapping]]] = ..., pending_offsets: _Optional[_Iterable[_Union[PendingOffset, _Mapping]]] = ..., bucket: _Optional[str] = ..., restored_folder: _Optional[bytes] = ..., lost: _Optional[_Iterable[_Union[LostRange, _Mapping]]] = ..., first_producer_id: _Optional[int] = ...) -> None: ...
 
 class PartitionTransactions(_message.Message):
     __slots__ = ("topic_id", "partition", "open", "aborted")
@@ -1447,7 +1449,7 @@ class GroupMember(_message.Message):
     def __init__(self, member_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., joined_ms: _Optional[int] = ..., kafka_id: _Optional[str] = ..., rebalance_ms: _Optional[int] = ..., metadata: _Optional[bytes] = ..., assignment: _Optional[bytes] = ..., matched: _Optional[int] = ..., regex: _Optional[str] = ..., assignor: _Optional[str] = ..., rack: _Optional[str] = ..., epoch: _Optional[int] = ..., previous_epoch: _Optional[int] = ..., announced: _Optional[int] = ..., acknowledged: _Optional[int] = ..., has_deleted: bool = ...) -> None: ...
 
 class GroupPartitions(_message.Message):
-    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs")
+    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs", "assignment_epochs")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1481,6 +1483,7 @@ class GroupPartitions(_message.Message):
     DEAD_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_FIELD_NUMBER: _ClassVar[int]
     LEADER_EPOCHS_FIELD_NUMBER: _ClassVar[int]
+    ASSIGNMENT_EPOCHS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     offsets: _containers.RepeatedScalarFieldContainer[int]
     commit_ms: _containers.RepeatedScalarFieldContainer[int]
@@ -1493,7 +1496,8 @@ class GroupPartitions(_message.Message):
     dead: int
     expired: int
     leader_epochs: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ...) -> None: ...
+    assignment_epochs: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ..., assignment_epochs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SettledRecords(_message.Message):
     __slots__ = ("runs", "failed")

@@ -51,6 +51,9 @@ class Feature(enum.Enum):
     LOST_RECORDS = 5, "gaps in place of lost objects"
     UNCOMMITTED_TOPICS = 5, "an empty group with offsets keeps the topics in which it has none"
 
+    ASSIGNMENT_EPOCHS = 6, "commits of Kafka's consumer protocol are fenced by partition (KIP-1251)"
+    PRODUCER_RANGES = 6, "a restored cluster has its own range of producer ids, and fences all others"
+
     def __init__(self, level: int, _description: str) -> None:
         self.level = level
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from quorumlog.node.machine import settings as settings_module
 from quorumlog.node.machine import topics as topics_module
-from quorumlog.node.machine.feature_level import UnknownEntry
+from quorumlog.node.machine.feature_level import NEWEST_LEVEL, UnknownEntry
 from quorumlog.node.machine.result import (
     Appended,
     CommandResult,
@@ -201,8 +201,8 @@ def test_time_never_falls(node: MachineOnLog) -> None:
 
 
 def test_what_this_build_does_not_know_stops_the_node(node: MachineOnLog) -> None:
-    with pytest.raises(UnknownEntry, match="feature level: expected at most 5, got 6"):
-        node.entry(create("orders"), level=6)
+    with pytest.raises(UnknownEntry, match=f"feature level: expected at most {NEWEST_LEVEL}"):
+        node.entry(create("orders"), level=NEWEST_LEVEL + 1)
 
 
 def test_an_unknown_operation_stops_the_node(node: MachineOnLog) -> None:
