@@ -24,8 +24,8 @@ from quorumlog.backup.tiered_restorer import TieredRestorer
 from quorumlog.node.config.data_directory import open_directory
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.leader_epochs import RESTORE_INDEX_GAP
+from quorumlog.node.machine.producer.ids import fence_producers
 from quorumlog.node.machine.producer.kafka_transactions import EXHAUSTED_EPOCH
-from quorumlog.node.machine.producer.producers import RESTORE_IDS
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.birth_id import origin_of
 from quorumlog.proto.features import Feature
@@ -39,7 +39,6 @@ from quorumlog.storage.tiering.bucket import URL_FORM, is_valid_url
 # Added to the epochs, to skip every value that the old cluster has issued since the backup.
 EPOCHS_LATER: Final = 1 << 16
 
-_UINT32_MAX: Final = 2**32 - 1
 _DRAFT: Final = ".restoring"  # the directory without its records; it also marks a restore as unfinished
 _GROUP: Final = "group-0"
 _IDENTITY: Final = "node-id"
@@ -186,14 +185,10 @@ def restored_state(
         state.restored_folder = inherited.folder
     if bucket is not None:
         _set_bucket(state, bucket)
-    if state.lost:
-        state.feature_level = max(state.feature_level, Feature.LOST_RECORDS.level)
+    _raise_level(state)
     state.previous_state_bytes = 0
-    state.next_producer_id = (state.next_producer_id // RESTORE_IDS + 1) * RESTORE_IDS
+    fence_producers(state)
     abort_open_transactions(state)
-    for producer in state.producers:
-        if producer.name and not producer.HasField("transactional"):
-            producer.epoch = min(producer.epoch + EPOCHS_LATER, _UINT32_MAX)
     for group in state.groups:
         group.emptied_ms = 0  # the backup may be old: a group must not expire before it is used again
         # Kafka consumers do not check the cluster's identity: this makes them rejoin at the restored offsets.
@@ -209,8 +204,6 @@ def restored_state(
     state.deleted_before = state.deleted_ms = 0
     for topic in state.topics:
         topic.restores.add(raft_index=next_base, ends=[each.next_offset for each in topic.partitions])
-        # Nodes of a lower feature level would forget where the topics ended.
-        state.feature_level = max(state.feature_level, Feature.TOPIC_HISTORY.level)
     topics = {topic.topic_id: topic for topic in state.topics}
     for backed in backup.topics:
         kept = (inherited.topics if inherited else {}).get(
@@ -235,6 +228,13 @@ def restored_state(
     return state
 
 
+def _raise_level(state: entry_pb2.StateSnapshot) -> None:
+    """Upgrade to the feature level that fences producers. As always, the size limit keeps its rule."""
+    if state.feature_level and not Feature.INDEXES_COUNT.is_in(state.feature_level):
+        state.log_limits.add(limit=entry_pb2.LOG_RETENTION_OMITS_INDEXES, value=1)
+    state.feature_level = max(state.feature_level, Feature.PRODUCER_RANGES.level)
+
+
 def _set_bucket(state: entry_pb2.StateSnapshot, url: str) -> None:
     state.bucket = "" if url == "none" else url.rstrip("/")
     if url == "none":
@@ -243,8 +243,6 @@ def _set_bucket(state: entry_pb2.StateSnapshot, url: str) -> None:
             topic.settings.ClearField("local_retention_bytes")
     elif not is_valid_url(state.bucket):
         raise BackupError(f"--bucket: expected {URL_FORM}, or none")
-    elif advice := Feature.TIERING.why_missing(state.feature_level, "--bucket"):
-        raise BackupError(advice)
 
 
 def _resume_redactions(state: entry_pb2.StateSnapshot, *, is_unredacted: bool) -> None:

@@ -47,7 +47,7 @@ _OLD_PREFIX: Final = "v3_and_below_"  # of AddPartitionsToTxn's fields; later ve
 async def init_producer_id(call: KafkaCall, request: Fields) -> Fields:
     """Give a producer an id and an epoch. With a transactional id, this fences its earlier instances."""
     if request["transactional_id"] is None:
-        work, area = _new_producer(call), CLUSTER
+        work, area = _new_producer(call, request), CLUSTER
     else:
         work, area = _init_transactions(call, request), _FENCING if call.version >= 4 else TRANSACTIONS
     response = await outcome(work, area, producer_id=-1, producer_epoch=-1)
@@ -59,11 +59,26 @@ async def init_producer_id(call: KafkaCall, request: Fields) -> Fields:
     return response
 
 
-async def _new_producer(call: KafkaCall) -> Fields:
+async def _new_producer(call: KafkaCall, request: Fields) -> Fields:
     """Allocate a new producer id. As in Kafka, it is new even if the producer sends an existing id."""
+    await _check_previous_id(call, request.get("producer_id", -1))
     opening = service_pb2.OpenProducerRequest(kafka=True)
     opened = await call.native(Method.OPEN_PRODUCER, opening, service_pb2.OpenProducerResponse)
     return {"producer_id": opened.producer_id, "producer_epoch": opened.epoch}
+
+
+async def _check_previous_id(call: KafkaCall, producer_id: int) -> None:
+    """Raise Refusal if a producer from before a restore asks to continue under a new id or epoch."""
+    machine = call.context.raft_group.machine
+    if producer_id <= 0:
+        return
+    if machine.producer_ids.why_fenced(producer_id):
+        await ReadBarrier(call)()  # this node may not have applied the entry that issued the id
+    fenced = machine.producer_ids.why_fenced(producer_id)
+    if fenced is None:
+        fenced = machine.producers.why_not_proposed(producer_id)
+    if fenced is not None:
+        raise Refusal.of(fenced)
 
 
 async def _init_transactions(call: KafkaCall, request: Fields) -> Fields:
@@ -81,6 +96,7 @@ async def _init_transactions(call: KafkaCall, request: Fields) -> Fields:
         raise KafkaError(
             ErrorCode.invalid_transaction_timeout, f"{problem}; see kafka.max_transaction_timeout"
         )
+    await _check_previous_id(call, producer_id)
     init = entry_pb2.InitTransactions(
         name=name,
         identity=identity.name if identity is not None else "",

@@ -22,6 +22,7 @@ from typing import Any, Final, Self
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.offsets import GroupOffsets
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
+from quorumlog.node.machine.producer.ids import ProducerIds
 from quorumlog.node.machine.producer.kafka import check_sequence
 from quorumlog.node.machine.producer.producer import FrozenProducer, Producer, Sequenced, StreamKey
 from quorumlog.node.machine.producer.producers import (
@@ -113,6 +114,7 @@ class KafkaTransactions(Part):
     def __init__(self, parts: Parts) -> None:
         self._topics = parts[Topics]
         self._producers = parts[Producers]
+        self._ids = parts[ProducerIds]
         self._index = parts[TransactionIndex]
         self._offsets = parts[GroupOffsets]
         self._adopt(())
@@ -140,6 +142,8 @@ class KafkaTransactions(Part):
         return self._by_name.get(name)
 
     def _find(self, name: str, producer_id: int, epoch: int) -> TransactionalProducer | Refused:
+        if fenced := self._ids.why_fenced(producer_id):
+            return fenced
         producer = self._by_name.get(name)
         if producer is None or producer.producer_id != producer_id:
             problem = f"transactional id {name[:249]!r} does not have the producer id {producer_id}"
@@ -201,6 +205,10 @@ class KafkaTransactions(Part):
     def _check_init(
         self, init: entry_pb2.InitTransactions, context: Context
     ) -> TransactionalProducer | Refused | None:
+        if refused := self._ids.why_not_ready():
+            return refused
+        if init.producer_id and (fenced := self._ids.why_fenced(init.producer_id)):
+            return fenced
         producer = self._by_name.get(init.name)
         if producer is None:
             return why_bad_name(init.name, init.identity) or self._why_no_id(init.name, context)
@@ -229,7 +237,7 @@ class KafkaTransactions(Part):
             if len(self) >= MAX_IDS:
                 self._forget(next(iter(self._idle.values())))
             producer = TransactionalProducer(
-                self._producers.new_id(), 0, name=init.name, identity=init.identity, is_kafka=True
+                self._ids.allocate(context.time_ms), 0, name=init.name, identity=init.identity, is_kafka=True
             )
             self._by_name[init.name] = producer
         elif given is not None and given == producer.previous:  # a retry
@@ -238,7 +246,7 @@ class KafkaTransactions(Part):
             self._fence(producer, context)
             if producer.epoch == EXHAUSTED_EPOCH:
                 del self._idle[producer.producer_id]
-                producer.producer_id, producer.epoch = self._producers.new_id(), 0
+                producer.producer_id, producer.epoch = self._ids.allocate(context.time_ms), 0
         producer.timeout_ms, producer.previous, producer.outcome = (
             init.timeout_ms,
             given,

@@ -24,7 +24,7 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.reserved_topics import queue_id_of
 from quorumlog.node.base.yield_budget import SLICE_US, YieldBudget
 from quorumlog.node.config.node_config import Limits
-from quorumlog.node.machine.producer.producers import RESTORE_IDS
+from quorumlog.node.machine.producer.ids import RESTORE_IDS
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -276,10 +276,11 @@ class AppendRequest:
         self._end_scan(contents.batch)
 
     def _check_producer(self, raft_group: RaftGroup) -> None:
-        producers = raft_group.machine.producers
-        if producers.next_producer_id >= RESTORE_IDS and producers.predates_restore(self.header.producer_id):
-            problem = f"producer {self.header.producer_id} was opened before the cluster was restored"
-            raise Refusal(Reason.FENCED_PRODUCER, f"{problem}: restart the producer")
+        machine = raft_group.machine
+        if machine.producer_ids.next < RESTORE_IDS:  # the usual case, without a call
+            return
+        if fenced := machine.producers.why_not_proposed(self.header.producer_id):
+            raise Refusal.of(fenced)
 
     def operation(self, raft_group: RaftGroup) -> entry_pb2.Operation:
         """Return the log operation that appends this batch to its partition."""

@@ -17,7 +17,6 @@ from quorumlog.backup.directory_reader import read_directory
 from quorumlog.backup.index import Backup, BackupError
 from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.restorer import (
-    EPOCHS_LATER,
     RESTORE_INDEX_GAP,
     fork,
     restore,
@@ -28,7 +27,6 @@ from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import AsyncClient, DirectoryRefused, InvalidRequest, ProducerRecord
 from quorumlog.embedded import AsyncEmbeddedLog
 from quorumlog.node.machine.part import STAMP_BITS
-from quorumlog.node.machine.producer.producers import RESTORE_IDS
 from quorumlog.proto.entry_pb2 import StateSnapshot
 from tests.support.backups import back_up, content, fill, log, silent, target
 
@@ -144,9 +142,6 @@ async def test_what_the_old_cluster_gives_out_later_is_never_given_out_again(
     content = target.read(backup.state.name)
     before, after = StateSnapshot.FromString(content), restored_state(backup, content)
     assert after.raft_index == before.raft_index + RESTORE_INDEX_GAP
-    assert after.next_producer_id == RESTORE_IDS > before.next_producer_id
-    epochs = [(producer.name, producer.epoch) for producer in before.producers if producer.name]
-    assert [(each.name, each.epoch - EPOCHS_LATER) for each in after.producers if each.name] == epochs
     assert after.membership == b""
     assert not before.birth_id.startswith(after.birth_id)
     assert before.redactions

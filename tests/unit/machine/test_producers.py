@@ -6,6 +6,7 @@ import pytest
 
 from quorumlog.node.machine.part import Parts
 from quorumlog.node.machine.producer import producers as producers_module
+from quorumlog.node.machine.producer.ids import ProducerIds
 from quorumlog.node.machine.producer.producer import Producer, Sequenced, Stream
 from quorumlog.node.machine.producer.producers import MAX_EPOCH, MAX_SEQUENCE, Producers
 from quorumlog.node.machine.result import Appended, Refused
@@ -201,7 +202,9 @@ def test_a_snapshot_restores_everything_order_of_use_included(side: Side) -> Non
     side.append(2, 0, 5)
     side.append(1, 0, 1, key=(9, 3))
     snapshot = saved(side.producers)
-    restored = Producers(Parts([]))
+    parts = Parts([])
+    parts[ProducerIds].next = 3
+    restored = Producers(parts)
     restored.load(snapshot)()
     assert saved(restored) == snapshot
     assert [each.producer_id for each in snapshot.producers] == [2, 1]
