@@ -91,10 +91,13 @@ def incremental_group(call: KafkaCall, name: str) -> Group | None:
 
 
 def incremental_member(group: Group, kafka_id: str, epoch: int, stale: ErrorCode) -> Member:
-    """Return the member that a request about offsets names. Raises `stale` unless it has this epoch."""
+    """Return the member that a request about offsets names. Raises `stale` for an impossible epoch.
+
+    Whether an older epoch may commit depends on the partitions, and the state machine decides that.
+    """
     if (member := group.with_kafka_id(kafka_id)) is None:
         raise KafkaError(ErrorCode.unknown_member_id)
-    if epoch != member.epoch or epoch < 0:
+    if not 0 < epoch <= member.epoch:
         raise KafkaError(stale)
     return member
 

@@ -109,7 +109,8 @@ async def _committer(call: KafkaCall, request: Fields) -> tuple[int, int]:
         if call.version < 9 and group.with_kafka_id(request["member_id"]) is not None:
             raise KafkaError(ErrorCode.unsupported_version)
         known = incremental_member(group, request["member_id"], generation, ErrorCode.stale_member_epoch)
-        call.context.services.group_manager.on_heartbeat(known)  # slow commits can hold up its heartbeats
+        if generation in (known.epoch, known.previous_epoch):  # slow commits can hold up its heartbeats
+            call.context.services.group_manager.on_heartbeat(known)
         return known.member_id, generation
     rebalancer, group = manager.rebalancer(name), call.context.raft_group.machine.groups.named(name)
     if generation < 0 and not rebalancer.members:
@@ -177,7 +178,9 @@ async def _committed(call: KafkaCall, request: Fields, barrier: ReadBarrier, *, 
     machine = call.context.raft_group.machine
     group = machine.groups.named(request["group_id"])
     if group is not None and group.is_incremental and (epoch := request.get("member_epoch", -1)) >= 0:
-        incremental_member(group, request["member_id"] or "", epoch, ErrorCode.stale_member_epoch)
+        member = incremental_member(group, request["member_id"] or "", epoch, ErrorCode.stale_member_epoch)
+        if epoch != member.epoch:
+            raise KafkaError(ErrorCode.stale_member_epoch)
     ownerships = group.topics if group is not None else {}
     asked = request["topics"]
 

@@ -11,6 +11,9 @@ heartbeats, so each of its partitions passes through these stages:
 A partition is revoked only after it was acknowledged. Before that, a heartbeat that omits it may come from a
 member that is about to take it. As in Kafka, a member revokes before it gets further partitions, and its
 epoch rises with each release and each announcement.
+
+A commit may cross the response that raises the epoch. So, as in KIP-1251, an older epoch stays valid for each
+partition that the member has owned ever since. A partition's *assignment epoch* is the one that announced it.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.group.classic import is_open_to_kafka
 from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.group.groups import Groups
@@ -99,6 +103,7 @@ class Heartbeats(Part):
 
     def __init__(self, parts: Parts) -> None:
         self._groups = parts[Groups]
+        self._level = parts[FeatureLevel]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {"consumer_heartbeat": Handler(self._check, self._apply, feature=Feature.CONSUMER_PROTOCOL)}
@@ -169,10 +174,13 @@ class Heartbeats(Part):
 
     def _announce(self, group: Group, member: Member, known: int, context: Context, *, is_due: bool) -> None:
         """Store a member, in a new epoch if one is due or it can be sent further partitions."""
-        if _may_announce(member, Holding.of(group, member)):
+        held = Holding.of(group, member)
+        if _may_announce(member, held):
             member, is_due = member._replace(announced=context.stamp), True
         if is_due:
             group.generation = max(group.generation, member.epoch + 1)
+            if self._level.has(Feature.ASSIGNMENT_EPOCHS):
+                _set_assignment_epochs(group, member, held)
             # The epoch that it knows stays valid, however many responses are lost.
             member = member._replace(epoch=group.generation, previous_epoch=known)
         group.members[member.member_id] = member
@@ -207,6 +215,29 @@ def has_effect(beat: ConsumerHeartbeat, member: Member, held: Holding) -> bool:
     """Return whether a valid heartbeat changes its group, so that it must be replicated."""
     is_same = _Report.of(beat, member, held) == (False, set(), member.has_deleted)
     return beat.epoch <= JOINS or beat.HasField("member") or not is_same or _may_announce(member, held)
+
+
+def has_owned_since(group: Group, member: Member, epoch: int, key: PartitionKey) -> bool:
+    """Return whether a member had a partition in one of its epochs, and has not released it since."""
+    topic_id, partition = key
+    ownership = group.topics.get(topic_id)
+    return (
+        ownership is not None
+        and 0 < ownership.assignment_epoch(partition) <= epoch <= member.epoch
+        and ownership.owners[partition] == member.member_id
+        and ownership.granted_at[partition] <= member.announced
+    )
+
+
+def _set_assignment_epochs(group: Group, member: Member, held: Holding) -> None:
+    """Record the assignment epochs of a member whose epoch is about to become the group's generation."""
+    if _may_announce(member, held):
+        for topic_id, partition in held.unannounced:
+            group.topics[topic_id].set_assignment_epoch(partition, group.generation)
+    for topic_id, partition in held.assignment | held.revoking:
+        ownership = group.topics[topic_id]
+        if not ownership.assignment_epoch(partition):  # it was announced at a lower feature level
+            ownership.set_assignment_epoch(partition, member.epoch)
 
 
 def _may_announce(member: Member, held: Holding) -> bool:

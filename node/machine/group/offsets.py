@@ -8,8 +8,9 @@ from itertools import groupby, repeat
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from quorumlog.node.machine.group.classic import is_open_to_kafka
-from quorumlog.node.machine.group.group import MAX_EVENTS, Group
+from quorumlog.node.machine.group.group import MAX_EVENTS, Group, Member
 from quorumlog.node.machine.group.groups import FAIR_METADATA_BYTES, MAX_ALL_METADATA, Groups
+from quorumlog.node.machine.group.incremental import has_owned_since
 from quorumlog.node.machine.group.memberships import unknown_member
 from quorumlog.node.machine.group.pending import PendingOffset, PendingOffsets
 from quorumlog.node.machine.part import STAMP_BITS, CommandPosition, Context, Handler, Part, Parts
@@ -45,6 +46,7 @@ class GroupOffsets(Part):
 
     - A native consumer may commit only partitions that it owns, with their current assignment generation.
     - A Kafka consumer of the current generation or epoch may commit any partition, even beyond its end.
+      With an older epoch, it may commit those that it has owned since; see incremental.py.
     - The last commit wins, even with a lower offset, so a consumer can rewind.
     - A reset starts a new assignment generation, which fences commits for records fetched before the reset.
     - At the cluster's limit on offset metadata, Kafka commits fail, and native commits lose their metadata.
@@ -78,7 +80,7 @@ class GroupOffsets(Part):
                 f"group {group.name}: {problem}",
             )
         if group.is_kafka or commit.generation:
-            refused = _why_not_current(group, commit) or self._why_no_metadata(group, commit.topics)
+            refused = _why_not_current(group, [commit]) or self._why_no_metadata(group, commit.topics)
             return refused or self._check(group, commit.topics, context)
         for each in commit.topics:
             if len(each.granted_at) != (len(each.partitions) if commit.member_id else 0):
@@ -98,7 +100,7 @@ class GroupOffsets(Part):
             return group
         if not is_open_to_kafka(group):
             return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name} is in use by non-Kafka consumers")
-        if commits[0].member_id and (refused := _why_not_current(group, commits[0])) is not None:
+        if commits[0].member_id and (refused := _why_not_current(group, commits)) is not None:
             return refused
         topics, known = (
             [each for commit in commits for each in commit.topics],
@@ -299,16 +301,17 @@ def _why_bad(topic: Topic, step: _Step, is_kafka: bool) -> Refused | None:
     return Refused(Reason.BAD_REQUEST, f"{topic.name}/{step.partition}: {problem}")
 
 
-def _why_not_current(group: Group, commit: entry_pb2.CommitOffsets) -> Refused | None:
+def _why_not_current(group: Group, commits: Sequence[entry_pb2.CommitOffsets]) -> Refused | None:
     """Return an error unless the committer is a current member of the Kafka group, or the group is empty."""
+    commit = commits[0]  # all have the same member and generation
     if not commit.member_id:
         if group.members and not commit.deletes:
             return Refused(Reason.GROUP_NOT_EMPTY, f"group {group.name} has Kafka consumers: stop them first")
         return None
     if not group.is_kafka or commit.member_id not in group.members:
         return unknown_member(group, commit.member_id)
-    member, last = group.members[commit.member_id], group.classic
-    if commit.generation != (member.epoch if group.is_incremental else last and last.number):
+    member = group.members[commit.member_id]
+    if not all(_has_valid_generation(group, member, each) for each in commits):
         return Refused(
             Reason.FENCED_MEMBER, f"group {group.name}: generation {commit.generation} is outdated"
         )
@@ -317,6 +320,15 @@ def _why_not_current(group: Group, commit: entry_pb2.CommitOffsets) -> Refused |
     if member.has_deleted and any(each.topic_id > member.announced >> STAMP_BITS for each in commit.topics):
         return Refused(Reason.UNKNOWN_MEMBER, f"group {group.name}: the topic was recreated")
     return None
+
+
+def _has_valid_generation(group: Group, member: Member, commit: entry_pb2.CommitOffsets) -> bool:
+    if not group.is_incremental:
+        return group.classic is not None and commit.generation == group.classic.number
+    if commit.generation == member.epoch:
+        return True
+    keys = [(step.topic_id, step.partition) for step in _steps(commit.topics)]
+    return bool(keys) and all(has_owned_since(group, member, commit.generation, key) for key in keys)
 
 
 def _why_not_owner(group: Group, member_id: int, topic: Topic, step: _Step) -> Refused | None:

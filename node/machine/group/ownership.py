@@ -26,7 +26,16 @@ class Ownership:
     reset. All jobs before the committed offset are done; `settled` holds the outcomes of later ones.
     """
 
-    __slots__ = (*_COLUMNS, "dead", "expired", "leader_epochs", "metadata", "settled", "stopped_at")
+    __slots__ = (
+        *_COLUMNS,
+        "assignment_epochs",
+        "dead",
+        "expired",
+        "leader_epochs",
+        "metadata",
+        "settled",
+        "stopped_at",
+    )
 
     offsets: array[int]
     commit_ms: array[int]
@@ -40,6 +49,7 @@ class Ownership:
         self.metadata: dict[int, str] = {}  # commit metadata by partition
         # Of the record before a Kafka consumer's offset, plus one. It grows only as far as it is needed.
         self.leader_epochs = array("I")
+        self.assignment_epochs = array("I")  # see incremental.py; it grows likewise
         self.stopped_at: dict[int, int] = {}  # the offset whose record was deleted, until a seek
         self.settled: dict[int, Settled] = {}  # of a queue, by partition; empty ones are left out
         self.dead = 0  # a queue's records that were given up
@@ -71,6 +81,14 @@ class Ownership:
         self.offsets[partition] = offset + 1
         self.commit_ms[partition] = time_ms
 
+    def assignment_epoch(self, partition: int) -> int:
+        """Return the member epoch in which a Kafka consumer was last sent the partition; 0 if unknown."""
+        return self.assignment_epochs[partition] if partition < len(self.assignment_epochs) else 0
+
+    def set_assignment_epoch(self, partition: int, epoch: int) -> None:
+        self.assignment_epochs.extend([0] * (partition + 1 - len(self.assignment_epochs)))
+        self.assignment_epochs[partition] = epoch
+
     def grant(self, partition: int, member_id: int, stamp: int) -> None:
         """Assign a partition to a member (0: to none), ending its previous assignment."""
         self.owners[partition] = member_id
@@ -95,6 +113,7 @@ class Ownership:
         copied.metadata, copied.stopped_at = dict(self.metadata), dict(self.stopped_at)
         copied.settled = {partition: settled.copy() for partition, settled in self.settled.items()}
         copied.leader_epochs = self.leader_epochs[:]
+        copied.assignment_epochs = self.assignment_epochs[:]
         copied.dead, copied.expired = self.dead, self.expired
         return copied
 
@@ -110,6 +129,7 @@ class Ownership:
                 for partition, settled in self.settled.items()
             },
             leader_epochs=self.leader_epochs.tolist(),
+            assignment_epochs=self.assignment_epochs.tolist(),
             dead=self.dead,
             expired=self.expired,
             **columns,
@@ -127,5 +147,6 @@ class Ownership:
             for partition, settled in state.settled.items()
         }
         made.leader_epochs = array("I", state.leader_epochs)
+        made.assignment_epochs = array("I", state.assignment_epochs)
         made.dead, made.expired = state.dead, state.expired
         return made
