@@ -52,6 +52,8 @@ class Feature(enum.Enum):
     UNCOMMITTED_TOPICS = 5, "an empty group with offsets keeps the topics in which it has none"
 
     ASSIGNMENT_EPOCHS = 6, "commits of Kafka's consumer protocol are fenced by partition (KIP-1251)"
+    FORMER_BUCKETS = 6, "the state names the former buckets in which objects stayed behind"
+    LOST_JOBS = 6, "a queue has an event for the jobs that it skips in a gap"
     PRODUCER_RANGES = 6, "a restored cluster has its own range of producer ids, and fences all others"
 
     def __init__(self, level: int, _description: str) -> None:

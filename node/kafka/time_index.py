@@ -19,7 +19,7 @@ from quorumlog.node.base.decoding import longest_us, usual_us
 from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import MAX_BYTES, Isolation, TopicPartition
+from quorumlog.node.reading.reader import MAX_BYTES, Isolation, TopicPartition, ignore_lost
 from quorumlog.proto.batch import ENCODING_COLUMNS, BatchError, decode_checked_batch
 from quorumlog.storage.format.offset_index import NO_TIMESTAMP, BatchRow, Span
 
@@ -147,7 +147,7 @@ class TimeIndex:
             return []
         found: list[TimestampedOffset] = []
         for stored, body in await self._reader.batches(
-            await self._reader.select(place, first, 0, Isolation.UNCOMMITTED)
+            await self._reader.select(place, first, 0, Isolation.UNCOMMITTED, on_lost=ignore_lost)
         ):
             async with self._raft_group.conversions.reads.permit(longest_us(stored, body)) as permit:
                 decode = partial(_timestamps, stored, body, first)

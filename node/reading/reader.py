@@ -106,6 +106,18 @@ class TopicPartition:
         """Topic id and partition."""
         return self.topic.topic_id, self.number
 
+    def describe(self, offsets: range) -> str:
+        """Name a range of this partition's offsets in a message."""
+        return f"{self.topic.name}/{self.number}: offsets {offsets.start} to {offsets.stop - 1}"
+
+
+# Called with the lost offsets that a read skips.
+OnLost: TypeAlias = Callable[[TopicPartition, range], None]
+
+
+def ignore_lost(_place: TopicPartition, _offsets: range) -> None:
+    """The `OnLost` of a read that delivers no records to a consumer, or whose result lists the gaps itself."""
+
 
 @dataclass(slots=True)
 class Selection:
@@ -119,6 +131,7 @@ class Selection:
     place: TopicPartition
     offset: int
     isolation: Isolation
+    on_lost: OnLost | None
     located: Sequence[Located]
     applied_index: int  # when they were selected
     body_bytes: int
@@ -315,18 +328,23 @@ class Reader:
         *,
         waits: bool = True,
         max_batches: int = MAX_BATCHES,
+        on_lost: OnLost | None = None,
     ) -> Selection:
         """Return a partition's batches, starting with the one that holds `offset`; none at the end.
 
         Remote batches are downloaded first, so that no caller holds buffer space while the store is slow.
-        Raises Refusal if the offset cannot be read (see check_offset), Corrupt, or StoreUnavailable.
+        Raises Refusal if the offset is out of range, or lost without `on_lost`; Corrupt; StoreUnavailable.
         """
-        lookup = partial(self._select, place, offset, max_bytes, isolation, min(max_batches, MAX_BATCHES))
+        lookup = partial(
+            self._select, place, offset, max_bytes, isolation, min(max_batches, MAX_BATCHES), on_lost
+        )
         return await self.look_up(lookup, waits=waits)
 
     async def select_rows(self, place: TopicPartition, offset: int, isolation: Isolation) -> Selection:
         """Like `select`, for a caller that reads no bodies and must not wait for the object store."""
-        lookup = partial(self._select, place, offset, _ANY_BYTES, isolation, with_bodies=False)
+        lookup = partial(
+            self._select, place, offset, _ANY_BYTES, isolation, on_lost=ignore_lost, with_bodies=False
+        )
         return await self.look_up(lookup, waits=False)
 
     def select_now(
@@ -342,6 +360,7 @@ class Reader:
         max_bytes: int,
         isolation: Isolation,
         max_batches: int = MAX_BATCHES,
+        on_lost: OnLost | None = None,
         *,
         with_bodies: bool = True,
     ) -> Selection:
@@ -349,14 +368,24 @@ class Reader:
         if (
             newest is not None
             and self._is_same(newest, place, offset, isolation)
+            and newest.on_lost is on_lost
             and newest.body_bytes <= max_bytes
         ):
             return newest
         self.check_offset(place, offset)
+        partition = place.partition
+        end = isolation.end_of(partition)
+        lost_records = self._machine.lost_records
+        if lost_records.gaps and (gap := lost_records.next_gap(place.key, offset)):
+            if offset in gap:
+                if on_lost is None:
+                    raise self._lost(place, gap)
+                on_lost(place, range(offset, gap.stop))
+                return self._selection(place, offset, isolation, on_lost, (), gap.stop)
+            end = min(end, gap.start)
         located: Sequence[Located] = ()
         gap_end = last_index = 0
-        partition = place.partition
-        if offset < (end := isolation.end_of(partition)):
+        if offset < end:
             before = end if end < partition.next_offset else None
             try:
                 located = self._machine.offset_indexes.rows(
@@ -371,33 +400,25 @@ class Reader:
             gap_end, last_index = (0, located[-1][1].raft_index) if located else (end, 0)
             if located and place.topic.has_transactions:
                 located, gap_end = self._visible(place, located, isolation)
-        selected = self._selection(place, offset, isolation, located, gap_end)
+        selected = self._selection(place, offset, isolation, on_lost, located, gap_end)
         selected.last_index = last_index
         return selected
 
     def _with_offsets(self, error: ObjectLost, place: TopicPartition, offset: int) -> ObjectLost:
         end = self._log.archive.files_of(place.topic.topic_id).summaries[error.stub].ends[place.number]
-        lost = f"{place.topic.name}/{place.number}: offsets {offset} to {end - 1} are unreadable"
+        lost = f"{place.describe(range(offset, end))} are unreadable"
         return ObjectLost(error.file, error.position, f"{error.reason}; {lost}", error.stub, end)
 
-    def stop_at_gap(self, selected: Selection) -> None:
-        """End a selection before the next declared gap. Raises Refusal if it begins in one."""
-        place, offset = selected.place, selected.offset
-        gap = next((x for x in self._machine.lost_records.gaps.get(place.key, ()) if x.stop > offset), None)
-        if gap is not None and offset in gap:
-            raise Refusal(
-                Reason.OFFSET_OUT_OF_RANGE,
-                f"{place.topic.name}/{place.number}: offsets {gap.start} to {gap.stop - 1} are lost; "
-                f"continue at offset {gap.stop}",
-                earliest=gap.stop,
-                latest=place.partition.next_offset,
-                partition=place.number,
-                lost_from=gap.start,
-                token=token_at(self._machine, self._machine.applied_index),
-            )
-        if gap is not None and selected.next_offset > gap.start:
-            selected.located = [each for each in selected.located if each[1].base_offset < gap.start]
-            selected.gap_end = gap.start
+    def _lost(self, place: TopicPartition, gap: range) -> Refusal:
+        return Refusal(
+            Reason.OFFSET_OUT_OF_RANGE,
+            f"{place.describe(gap)} are lost; continue at offset {gap.stop}",
+            earliest=gap.stop,
+            latest=place.partition.next_offset,
+            partition=place.number,
+            lost_from=gap.start,
+            token=token_at(self._machine, self._machine.applied_index),
+        )
 
     def _visible(
         self, place: TopicPartition, located: Sequence[Located], isolation: Isolation
@@ -414,6 +435,7 @@ class Reader:
         place: TopicPartition,
         offset: int,
         isolation: Isolation,
+        on_lost: OnLost | None,
         located: Sequence[Located],
         gap_end: int,
     ) -> Selection:
@@ -433,7 +455,17 @@ class Reader:
         applied_index = self._machine.applied_index
         hidden = self._machine.redactions.hidden(*place.key)
         selected = Selection(
-            place, offset, isolation, located, applied_index, body_bytes, records, traffic, hidden, gap_end
+            place,
+            offset,
+            isolation,
+            on_lost,
+            located,
+            applied_index,
+            body_bytes,
+            records,
+            traffic,
+            hidden,
+            gap_end,
         )
         selected.has_kafka_batches = ENCODING_KAFKA in encodings
         selected.has_merged_batches = ENCODING_MERGED in encodings
@@ -551,7 +583,11 @@ class Reader:
                 return await asyncio.get_running_loop().run_in_executor(self._executor, prepare())
             except OutOfLog:  # retention deleted them meanwhile, or they moved to the archive
                 again = await self.select(
-                    selected.place, selected.offset, selected.body_bytes, selected.isolation
+                    selected.place,
+                    selected.offset,
+                    selected.body_bytes,
+                    selected.isolation,
+                    on_lost=selected.on_lost,
                 )
                 selected.located, selected.gap_end = again.located, again.gap_end
                 selected.body_bytes, selected.records = again.body_bytes, again.records

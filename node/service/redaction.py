@@ -14,7 +14,7 @@ from typing import Final
 from quorumlog.node.base.decoding import total_us, usual_us
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.transaction_index import TransactionIndex
-from quorumlog.node.reading.reader import Batches, Isolation, Reader, Selection, TopicPartition
+from quorumlog.node.reading.reader import Batches, Isolation, Reader, Selection, TopicPartition, ignore_lost
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
@@ -36,7 +36,7 @@ async def offsets_to_redact(
     """Return the offsets to redact, ascending, and `warn` of malformed batches. Raises Refusal, Corrupt."""
     start = place.partition.start_offset  # the batch there may contain a trimmed offset
     reader.check_offset(place, max(offset, start))
-    selected = await reader.select(place, max(offset, start), 0, Isolation.UNCOMMITTED)
+    selected = await reader.select(place, max(offset, start), 0, Isolation.UNCOMMITTED, on_lost=ignore_lost)
     is_absent = offset >= start and all(row.base_offset > offset for _, row in selected.located)
     if is_absent and place.topic.has_transactions:
         problem = f"offset {offset} has no record; it may be a transaction marker"
@@ -82,7 +82,9 @@ async def _earlier_records(
     unsearched = offset  # the first malformed batch, if it is earlier
     position = place.partition.start_offset
     while position < offset:
-        selected = await reader.select(place, position, _READ_BYTES, Isolation.UNCOMMITTED)
+        selected = await reader.select(
+            place, position, _READ_BYTES, Isolation.UNCOMMITTED, on_lost=ignore_lost
+        )
         keys, malformed = await _read_keys(reader, selected)
         position, start = max(selected.next_offset, position + 1), place.partition.start_offset
         found += [each for each, other in keys.items() if other == key and start <= each < offset]

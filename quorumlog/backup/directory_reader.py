@@ -25,7 +25,7 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.data_directory import ADOPTED, Identity, identity_of
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.machine import LogMachine
-from quorumlog.node.reading.reader import MAX_BYTES, Isolation, Reader, TopicPartition
+from quorumlog.node.reading.reader import MAX_BYTES, Isolation, Reader, TopicPartition, ignore_lost
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.storage.archive.merging import MERGED_RECORDS
 from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
@@ -108,7 +108,9 @@ class DirectoryReader:
         place = TopicPartition(found, partition)
         while (offset := self._after_lost_gap(place, offset)) < end:
             try:
-                selected = await self._reader.select(place, offset, MAX_BYTES, Isolation.UNCOMMITTED)
+                selected = await self._reader.select(
+                    place, offset, MAX_BYTES, Isolation.UNCOMMITTED, on_lost=ignore_lost
+                )
                 message = await self._reader.message(selected, as_stored=True, merged_records=MERGED_RECORDS)
             except ObjectLost as error:
                 if (until := min(end, error.end)) <= offset:

@@ -75,7 +75,7 @@ export class RecordBrowser {
     const { time, ...asked } = Object.fromEntries(new FormData(this.#form));
     // The field has whole seconds; going backwards, all of that second counts.
     if (time) asked.time_ms = Math.max(0, new Date(time).getTime() + (asked.order ? 0 : 999));
-    this.#reset({ asked, found: 0, scanned: 0, unreadable: 0, too_large: 0 }, asked);
+    this.#reset({ asked, found: 0, scanned: 0, unreadable: 0, lost: 0, too_large: 0 }, asked);
     this.#resume();
   }
 
@@ -89,7 +89,7 @@ export class RecordBrowser {
         this.#note.textContent = "Searching … " + this.#progress();
         const step = await get(topicPath(this.#topic.name) + "/records", { ...search.asked, cursor: search.cursor, limit: goal - search.found });
         if (turn !== this.#turn) return;
-        for (const name of ["scanned", "unreadable", "too_large"]) search[name] += step[name];
+        for (const name of ["scanned", "unreadable", "lost", "too_large"]) search[name] += step[name];
         Object.assign(search, { cursor: step.cursor, left: step.left, found: search.found + step.records.length });
         this.#list.append(...this.#rows(step.records));
         while (this.#list.children.length > ROWS_MAX) this.#list.firstChild.remove();
@@ -102,12 +102,13 @@ export class RecordBrowser {
   }
 
   #progress() {
-    const { found, scanned, left, unreadable, too_large } = this.#search;
+    const { found, scanned, left, unreadable, lost, too_large } = this.#search;
     if (left === undefined) return "";
     return [
       found === scanned ? plural(found, "record") : `${plural(found, "match", "matches")} in ${plural(scanned, "record")}`,
       left ? `up to ${count(left)} more records to search` : "reached the end",
       unreadable && `${count(unreadable)} could not be decoded`,
+      lost && `${count(lost)} lost with an object of tiered storage`,
       too_large && `${count(too_large)} too large for the JSON filter`,
     ].filter(Boolean).join(" · ");
   }

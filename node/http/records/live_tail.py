@@ -131,9 +131,16 @@ class LiveTails:
         return list(heapq.merge(*by_partition, key=lambda record: record["time_ms"])), skipped
 
     async def _read(self, place: TopicPartition, first: int, count: int) -> tuple[list[Json], int]:
-        selected = await self._reader.select(place, first, _READ_BYTES, Isolation.COMMITTED)
+        notes: list[Json] = []
+
+        def on_lost(_place: TopicPartition, lost: range) -> None:
+            notes.append(
+                _note(place.number, first, place.topic.created_ms, f"{place.describe(lost)} are lost")
+            )
+
+        selected = await self._reader.select(place, first, _READ_BYTES, Isolation.COMMITTED, on_lost=on_lost)
         if not selected.located:
-            return [], selected.gap_end or first
+            return notes, selected.gap_end or first
         oldest = selected.located[0]
         if oldest[1].body_size > _BATCH_BYTES:
             return [_unread(place, oldest)], oldest[1].next_offset
@@ -142,7 +149,9 @@ class LiveTails:
         async with self._reader.conversions.reads.permit(work_us) as permit:
             decode = partial(_decoded, place.number, message, first, count)
             records, next_offset = await permit.run_in_thread(decode, work_us)
-        return records, next_offset if len(records) >= count else selected.next_offset  # past redacted ones
+        return notes + records, next_offset if len(
+            records
+        ) >= count else selected.next_offset  # past redacted ones
 
 
 def _decoded(partition: int, message: bytes, first: int, count: int) -> tuple[list[Json], int]:

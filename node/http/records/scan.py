@@ -23,7 +23,7 @@ from quorumlog.node.base.yield_budget import TimedYieldBudget
 from quorumlog.node.http.records.record_filter import RecordFilter
 from quorumlog.node.http.records.record_json import origin_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import Isolation, Selection, TopicPartition
+from quorumlog.node.reading.reader import Isolation, Selection, TopicPartition, ignore_lost
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchColumns, BatchError, Record, decode_batch
 from quorumlog.storage.format.offset_index import BatchRow
@@ -54,6 +54,8 @@ class PartitionCursor:
         self._transactions = raft_group.machine.transaction_index
         self._end = place.partition.next_offset
         self.position = min(position, self._end)
+        self._origin = self.position
+        self._lost_records = raft_group.machine.lost_records
         self._span = 64  # the expected number of offsets in a window
         self._selected: Selection | None = None
         self._batches: list[service_pb2.FetchedBatch] = []  # a stack: the next batch is last
@@ -63,6 +65,13 @@ class PartitionCursor:
         """The number of offsets still to scan in this partition. Retention may reduce it at any time."""
         start = self.place.partition.start_offset
         return max(0, self.position - start if self.backwards else self._end - max(start, self.position))
+
+    @property
+    def lost(self) -> int:
+        """The number of lost offsets that the cursor has passed."""
+        first, end = sorted((self._origin, self.position))
+        first = max(first, self.place.partition.start_offset)
+        return sum(map(len, self._lost_records.between(self.place.key, first, end)))
 
     async def next_time_ms(self, budget: TimedYieldBudget) -> int | None:
         """Return the next batch's append time without reading the batch, or None at the end."""
@@ -105,7 +114,9 @@ class PartitionCursor:
 
     async def _select_after(self) -> int | None:
         self.position = max(self.position, await self._reader.earliest(self.place))
-        selected = await self._reader.select(self.place, self.position, WINDOW_BYTES, Isolation.UNCOMMITTED)
+        selected = await self._reader.select(
+            self.place, self.position, WINDOW_BYTES, Isolation.UNCOMMITTED, on_lost=ignore_lost
+        )
         if not selected.located:
             self.position = selected.next_offset
             return None
@@ -119,7 +130,9 @@ class PartitionCursor:
         wrong guess the result is None, and the caller must try again.
         """
         first = max(await self._reader.earliest(self.place), self.position - self._span)
-        selected = await self._reader.select(self.place, first, WINDOW_BYTES, Isolation.UNCOMMITTED)
+        selected = await self._reader.select(
+            self.place, first, WINDOW_BYTES, Isolation.UNCOMMITTED, on_lost=ignore_lost
+        )
         rows = [each for each in selected.located if each[1].base_offset < self.position]
         if selected.next_offset < self.position:
             self._span = max(1, (self.position - first) // 2)

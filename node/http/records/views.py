@@ -74,6 +74,7 @@ class RecordViews:
                 "records": scan.records,
                 "scanned": scan.scanned,
                 "unreadable": scan.unreadable,
+                "lost": sum(cursor.lost for cursor in cursors),
                 "too_large": wanted.too_large,
                 "left": left,
                 "cursor": ".".join(map(str, numbers)) if left else None,

@@ -239,6 +239,8 @@ async def _select(
     """
     size, rows, is_ready, budget = 0, 0, False, YieldBudget()
     reader, redirect = call.context.raft_group.reader, _redirect_error(call)
+    lost_records = call.context.raft_group.machine.lost_records
+    on_lost = partial(_report_lost, call)
     for each in wanted:
         await budget.spend(_PARTITION_US)
         each.selected, each.error = None, each.error or redirect
@@ -252,8 +254,10 @@ async def _select(
                 continue
             call.caller.require(place.topic.name)  # the permission may have been revoked during the wait
             most = min(each.max_bytes, bytes_left - size)
-            selected = await reader.select(place, each.offset, max(0, most), each.isolation, waits=False)
-            if batches.hides_markers(call.version):
+            selected = await reader.select(
+                place, each.offset, max(0, most), each.isolation, waits=False, on_lost=on_lost
+            )
+            if batches.hides_markers(call.version) or place.key in lost_records.gaps:
                 selected = await _past_gap(call, each, selected, max(0, most))
         except StillDownloading as missed:
             downloads.update(missed.downloads)
@@ -271,6 +275,12 @@ async def _select(
     return is_ready or size >= min_bytes
 
 
+def _report_lost(call: KafkaCall, place: TopicPartition, lost: range) -> None:
+    """Log that a consumer skips a gap. OFFSET_OUT_OF_RANGE would send it to the partition's start or end."""
+    problem = f"{place.describe(lost)} are lost, so the client skips them"
+    call.context.unserved.report(call.client_id, call.client.peer, problem, f"gaps of {place.topic.name}")
+
+
 async def _past_gap(call: KafkaCall, wanted: _Wanted, selected: Selection, max_bytes: int) -> Selection:
     """Continue a selection without records up to the next visible batch, or to the partition's end.
 
@@ -285,7 +295,9 @@ async def _past_gap(call: KafkaCall, wanted: _Wanted, selected: Selection, max_b
         gaps[key] = range(wanted.offset, end)
         await yield_now()
         reader = call.context.raft_group.reader
-        selected = await reader.select(place, end, max_bytes, wanted.isolation, waits=False)
+        selected = await reader.select(
+            place, end, max_bytes, wanted.isolation, waits=False, on_lost=selected.on_lost
+        )
     return selected
 
 

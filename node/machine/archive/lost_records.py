@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from bisect import bisect_right
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
+from operator import attrgetter
 from typing import Final
 
 from quorumlog.node.machine.part import Context, Part, Parts, Saved
@@ -21,6 +23,18 @@ class LostRecords(Part):
     def __init__(self, parts: Parts) -> None:
         self._topics = parts[Topics]
         self.gaps: Mapping[PartitionKey, tuple[range, ...]] = {}  # replaced as a whole
+
+    def next_gap(self, key: PartitionKey, offset: int) -> range | None:
+        """Return the gap that holds an offset, or else the first one after it."""
+        gaps = self.gaps.get(key, ())
+        number = bisect_right(gaps, offset, key=attrgetter("stop"))
+        return gaps[number] if number < len(gaps) else None
+
+    def between(self, key: PartitionKey, first: int, end: int) -> Iterator[range]:
+        """Yield the lost offsets from `first` to before `end`."""
+        while first < end and (gap := self.next_gap(key, first)) and gap.start < end:
+            yield range(max(first, gap.start), min(end, gap.stop))
+            first = gap.stop
 
     def has_space(self, count: int) -> bool:
         """Return whether this many more gaps fit."""

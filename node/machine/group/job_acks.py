@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from quorumlog.node.machine.archive.lost_records import LostRecords
+from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.groups import Groups
 from quorumlog.node.machine.group.ownership import Ownership
@@ -41,6 +43,8 @@ class JobAcks(Part):
     def __init__(self, parts: Parts) -> None:
         self._groups = parts[Groups]
         self._topics = parts[Topics]
+        self._lost = parts[LostRecords]
+        self._level = parts[FeatureLevel]
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
         return {"settle": Handler(self._check, self._settle, CommandPosition.CHANGE, feature=Feature.GROUPS)}
@@ -106,6 +110,8 @@ class JobAcks(Part):
         offset = ownership.offset(partition) or 0
         settled = ownership.settled.get(partition) or Settled()
         before = settled.done_count + offset
+        if self._lost.gaps and self._level.has(Feature.LOST_JOBS):
+            self._report_lost(settle, found, settled, context)
         offset = _follow(settled, offset, settle, found.runs, context.time_ms)
         if settled:
             ownership.settled[partition] = settled
@@ -119,6 +125,20 @@ class JobAcks(Part):
         if self._groups.settles is not None:
             self._groups.settles.append(settle)
         return RecordsSettled(offset)
+
+    def _report_lost(
+        self, settle: entry_pb2.Settle, found: _Finding, settled: Settled, context: Context
+    ) -> None:
+        """Add an event if open jobs in a declared gap are about to count as done, as for trimmed ones."""
+        key = settle.topic_id, settle.partition
+        offset = found.ownership.offset(settle.partition) or 0
+        count = 0
+        for first, end in found.runs:
+            for gap in self._lost.between(key, max(first, offset), end):
+                count += len(gap) - (settled.count_below(gap.stop) - settled.count_below(gap.start))
+        if count:
+            place = {"topic_id": settle.topic_id, "partition": settle.partition, "partitions": 1}
+            found.group.add_event(context, "skipped", **place, reason=f"{count} records are lost")
 
     def _count(self, settle: entry_pb2.Settle, found: _Finding, count: int, context: Context) -> None:
         """Count jobs that expired or became dead letters, and add an event for `group explain`."""

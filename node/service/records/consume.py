@@ -163,8 +163,6 @@ class RecordConsumeService:
         max_bytes = min(_GROWTH * DEFAULT_BYTES, call.share())
         await call.reserve(selected.size)
         batches = await self._reader.batches(selected, merges=True)
-        if self._machine.lost_records.gaps:  # the read may have selected again
-            self._reader.stop_at_gap(selected)
         if is_restricted_in(call.caller, cursor.place.topic):
             jobs = [service_pb2.FetchedBatch(header=row.header(), body=body) for row, body in batches]
             async with self._raft_group.conversions.reads.permit(total_us(batches)) as permit:

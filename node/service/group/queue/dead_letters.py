@@ -74,8 +74,14 @@ class DeadLetters:
         """Read a job's record and add `headers`. If it is unreadable, return a placeholder that says why."""
         reader = self._raft_group.reader
         problem = "the record was redacted, or removed by compaction"
+
+        def on_lost(_place: TopicPartition, _offsets: range) -> None:
+            nonlocal problem
+            problem = "the record was lost with an object of tiered storage"
+
         try:
-            message = await reader.message(await reader.select(place, offset, 1, Isolation.COMMITTED))
+            selected = await reader.select(place, offset, 1, Isolation.COMMITTED, on_lost=on_lost)
+            message = await reader.message(selected)
             for fetched in service_pb2.FetchResponse.FromString(message).batches:
                 check_batch(fetched.header, fetched.body)
                 work_us = longest_us(fetched.header, fetched.body)

@@ -1,4 +1,4 @@
-"""Finds the offsets in a queue's topics without a job: redacted, compacted or aborted records, and markers.
+"""Finds the offsets in a queue's topics without a job: markers, and removed, aborted or lost records.
 
 No worker can acknowledge such an offset, so the leader marks it as done. Records that are deleted by
 retention or a trim are not handled here: the state machine advances the queue's committed offset past them.
@@ -6,8 +6,10 @@ retention or a trim are not handled here: the state machine advances the queue's
 
 from __future__ import annotations
 
+import logging
 from bisect import bisect_left
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from quorumlog.node.base.decoding import longest_us, parse_batch
@@ -18,7 +20,14 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import check_batch
 from quorumlog.proto.delays import PREFIX
 
+logger = logging.getLogger(__name__)
+
 _BATCHES_KEPT: Final = 32  # workers take a large batch in many small ranges: it is decoded once
+
+
+def report_lost_jobs(queue: str, place: TopicPartition, lost: range) -> None:
+    """Log that a queue passes a declared gap. The state machine adds that to the queue's events."""
+    logger.warning("queue %s skips lost jobs: %s", queue, place.describe(lost))
 
 
 class Gaps:
@@ -35,6 +44,7 @@ class Gaps:
         hidden = self._machine.redactions.hidden(*place.key)
         return (
             bisect_left(hidden, first) < bisect_left(hidden, end)
+            or place.key in self._machine.lost_records.gaps
             or place.topic.has_transactions
             or not self._reader.look_up_now(
                 lambda: not self._machine.offset_indexes.is_archived(*place.key, first)
@@ -42,14 +52,15 @@ class Gaps:
             or place.topic.name.startswith(PREFIX)  # a batch of delayed jobs is copied with its gaps
         )
 
-    async def find(self, place: TopicPartition, first: int, end: int) -> Settled:
+    async def find(self, queue: str, place: TopicPartition, first: int, end: int) -> Settled:
         """Return the offset ranges from `first` to `end` that have no record. The last may exceed `end`.
 
         Raises the errors of Reader, and BatchError.
         """
         gaps, offset = Settled(), first
+        on_lost = partial(report_lost_jobs, queue)
         while offset < end:
-            selected = await self._reader.select(place, offset, 1, Isolation.COMMITTED)
+            selected = await self._reader.select(place, offset, 1, Isolation.COMMITTED, on_lost=on_lost)
             row = selected.located[0][1] if selected.located else None
             if row is None or row.base_offset > offset:
                 present = following = selected.gap_end if row is None else row.base_offset

@@ -22,6 +22,7 @@ from quorumlog.node.reading.reader import DEFAULT_BYTES, Isolation, TopicPartiti
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
+from quorumlog.node.service.group.queue.gaps import report_lost_jobs
 from quorumlog.node.service.group.requests import group_named, settings_of
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.delays import PARTITIONS, lane_of, stay_ms, topic_of
@@ -74,7 +75,7 @@ class Lanes:
             lambda: offset_indexes.rows(topic.topic_id, lane, offset, 0, 1)
         )
         if not head or self._left_ms(where, head[0][1]) is not None:
-            task = self._moving[where] = self._spawn(self._move(where, topic, offset))
+            task = self._moving[where] = self._spawn(self._move(dispatcher.group.name, where, topic, offset))
             task.add_done_callback(lambda _: self._moving.pop(where))
 
     def _left_ms(self, where: AckTarget, row: BatchRow) -> int | None:
@@ -85,14 +86,15 @@ class Lanes:
             return None
         return max(0, wait_ms - waited_ms)
 
-    async def _move(self, where: AckTarget, topic: Topic, offset: int) -> None:
+    async def _move(self, queue: str, where: AckTarget, topic: Topic, offset: int) -> None:
         """Move delayed jobs to the partition for their remaining delay, or for ready jobs if they are due.
 
         Raises Refusal, Corrupt, raft.errors.
         """
         reader = self._raft_group.reader
+        on_lost = partial(report_lost_jobs, queue)
         selected = await reader.select(
-            TopicPartition(topic, where.place[1]), offset, DEFAULT_BYTES, Isolation.COMMITTED
+            TopicPartition(topic, where.place[1]), offset, DEFAULT_BYTES, Isolation.COMMITTED, on_lost=on_lost
         )
         message = await reader.message(selected)
         fetched = {each.base_offset: each for each in service_pb2.FetchResponse.FromString(message).batches}

@@ -281,7 +281,7 @@ class QueueManager:
         """Deliver a range of jobs, but auto-acknowledge the offsets that compaction or redaction removed."""
         offsets = range(job.records.first, job.records.first + job.records.count)
         try:
-            gaps = await self._gaps.find(place, offsets.start, offsets.stop)
+            gaps = await self._gaps.find(dispatcher.group.name, place, offsets.start, offsets.stop)
         except Exception:  # the member reads from any replica, and reports what it cannot read
             logger.debug(
                 "queue %s: failed to check whether jobs were compacted or redacted; delivering them anyway",
