@@ -116,17 +116,19 @@ class Cursor:
                 f"{place}: tombstones after offset {self.fetched} were removed before they were read"
             )
 
-    def begin_later(self, earliest: int) -> bool:
-        """Skip deleted records up to `earliest`, if this cursor tolerates gaps. Return whether it moved."""
+    def begin_later(self, earliest: int, *, is_lost: bool = False) -> bool:
+        """Skip missing records up to `earliest`, if this cursor may. Return whether it moved.
+
+        All that was fetched must have been decoded. Lost records are skipped only with a call of `on_gap`.
+        """
         if earliest <= self.fetched:
             return False
-        if self.on_gap is not None:
-            first, self.fetched = self.fetched, earliest  # `position` follows once the buffer is decoded
-            self.on_gap(self.topic_partition, first, earliest)
-            return True
-        if not self.may_begin_later:
+        if self.on_gap is None and (is_lost or not self.may_begin_later):
             return False
-        self.position = self.fetched = earliest
+        first = self.fetched
+        self.position = self.fetched = earliest  # the next batch may begin before it
+        if self.on_gap is not None:
+            self.on_gap(self.topic_partition, first, earliest)
         return True
 
     def unpack(self, response: service_pb2.FetchResponse) -> Iterator[RecordBatch]:

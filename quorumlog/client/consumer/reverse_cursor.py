@@ -120,6 +120,13 @@ class ReverseCursor:
         if self.position <= self.bare:
             self.position = self.fetched
 
+    def stay_above(self, gap_end: int) -> bool:
+        """Make the next request start at the end of a gap. Return False if the read has reached that gap."""
+        if gap_end >= self.fetched:
+            return False
+        self.step = self.fetched - gap_end
+        return True
+
     def begin_later(self, earliest: int) -> bool:
         """Try to end the backward read at `earliest`, as older records are deleted; return True if done."""
         if not self.may_begin_later or earliest <= self.end:

@@ -165,18 +165,8 @@ class Reader:
                     await self._fetch(cursor)
                 is_renewed = False  # it worked: the next failure is a new one
             except QuorumlogError as error:
-                if (
-                    isinstance(error, errors.OffsetOutOfRange)
-                    and error.is_lost
-                    and not isinstance(cursor, Cursor)
-                ):
-                    raise  # a backward reader would take the gap for the partition's start
-                if isinstance(error, errors.OffsetOutOfRange) and isinstance(cursor, Cursor):
-                    await self._fetching.admission.delivered(cursor)  # the gap is reported in its place
-                if isinstance(error, errors.OffsetOutOfRange) and cursor.begin_later(error.earliest):
+                if isinstance(error, errors.OffsetOutOfRange) and await self._continues_after(error):
                     cursor.token = cursor.token.merged(error.token)
-                    if error.is_lost:  # the position must pass the gap even if no record follows
-                        self._fetching.arrived(cursor, service_pb2.FetchResponse(next_offset=error.earliest))
                     continue
                 if self._fetching.tolerates(cursor.topic, error):
                     await asyncio.sleep(_TOLERATED_S)
@@ -187,6 +177,18 @@ class Reader:
                 if cursor.fetched != fetched or worked:
                     self._retry = self._new_retry()
                 await self._pause_after(error)
+
+    async def _continues_after(self, error: errors.OffsetOutOfRange) -> bool:
+        """Move the cursor out of deleted or lost records. Return False if the application gets the error."""
+        cursor = self._cursor
+        if isinstance(cursor, ReverseCursor):
+            return cursor.stay_above(error.earliest) if error.is_lost else cursor.begin_later(error.earliest)
+        await self._fetching.admission.delivered(cursor)  # the gap is reported in its place
+        if not cursor.begin_later(error.earliest, is_lost=error.is_lost):
+            return False
+        if error.is_lost:  # wake the consumer, because no record may follow
+            self._fetching.arrived(cursor, service_pb2.FetchResponse(next_offset=error.earliest))
+        return True
 
     def _new_retry(self) -> Retry:
         deadline_s = time.monotonic() + self._connection.options.request_timeout_ms / 1000
