@@ -45,9 +45,9 @@ _CONVERTERS: Final = frozenset(
 )
 _BUDGET: Final = re.compile(r"permit\.(spend|run)|permit: Permit|\.allowance\b")
 UNBUDGETED: Final = {
-    "node/reading/reader.py:_merged": "merging small batches costs less than sending each",
-    "node/reading/reader.py:_redact": "only a batch with a redacted record, until it is rewritten",
-    "node/reading/reader.py:_trim": "only the first batch of a partition's backup",
+    "node/reading/batch_loader.py:merged": "merging small batches costs less than sending each",
+    "node/reading/batch_loader.py:_redact": "only a batch with a redacted record, until it is rewritten",
+    "node/reading/batch_loader.py:_trim": "only the first batch of a partition's backup",
     "node/security/audit_topic.py:_write_batch": "the node's own events, one small batch at a time",
     "node/service/group/queue/dead_letters.py:_append": "one record",
 }

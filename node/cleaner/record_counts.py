@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorumlog.node.base.yield_budget import yield_now
-from quorumlog.node.reading.reader import Isolation, Reader, Selection, TopicPartition
+from quorumlog.node.reading.reader import Reader
+from quorumlog.node.reading.selection import Isolation, Selection, TopicPartition
 from quorumlog.storage.format.offset_index import BatchRow
 
 _STEPS: Final = 64  # index lookups per call and direction; until all batches are counted, more is retained

@@ -24,7 +24,7 @@ from quorumlog.node.cleaner.record_counts import CountedRange
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.topics import UNLIMITED, Topic, TopicSettings
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import TopicPartition
+from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.proto.features import Feature
 from quorumlog.storage.archive.archive import Differences, archive_file
 from quorumlog.storage.catalogue.archived import FileSummary, TopicFiles

@@ -10,7 +10,8 @@ from typing import Final, NamedTuple
 
 from quorumlog.node.base.conversion_budget import Permit
 from quorumlog.node.base.decoding import HEADER_US, RECORD_US, parse_batch, total_us
-from quorumlog.node.reading.reader import Batches, Selection
+from quorumlog.node.reading.batch_loader import Batches
+from quorumlog.node.reading.selection import Selection
 from quorumlog.proto.batch import (
     ENCODING_KAFKA,
     ENCODING_MERGED,

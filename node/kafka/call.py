@@ -25,7 +25,7 @@ from quorumlog.node.kafka.unserved import UnservedLog
 from quorumlog.node.machine.producer.producers import why_bad_name, why_not_owner
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import Isolation, TopicPartition
+from quorumlog.node.reading.selection import Isolation, TopicPartition
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services

@@ -46,7 +46,7 @@ from quorumlog.node.kafka.quota_mute import QuotaMute
 from quorumlog.node.kafka.request_order import RequestOrder
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
-from quorumlog.node.reading.reader import Isolation
+from quorumlog.node.reading.selection import Isolation
 from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.node.service.response_budget import ResponseSlot
 from quorumlog.node.service.throttle import ASKING

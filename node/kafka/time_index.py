@@ -19,7 +19,7 @@ from quorumlog.node.base.decoding import longest_us, usual_us
 from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import MAX_BYTES, Isolation, TopicPartition, ignore_lost
+from quorumlog.node.reading.selection import MAX_BYTES, Isolation, TopicPartition, ignore_lost
 from quorumlog.proto.batch import ENCODING_COLUMNS, BatchError, decode_checked_batch
 from quorumlog.storage.format.offset_index import NO_TIMESTAMP, BatchRow, Span
 
@@ -39,6 +39,7 @@ class TimeIndex:
     def __init__(self, raft_group: RaftGroup) -> None:
         self._raft_group = raft_group
         self._reader = raft_group.reader
+        self._encoder = raft_group.encoder
         self._offset_indexes = raft_group.machine.offset_indexes
 
     async def first_at(self, place: TopicPartition, timestamp_ms: int) -> TimestampedOffset | None:
@@ -146,7 +147,7 @@ class TimeIndex:
         if not row.count or (first := max(row.base_offset, place.partition.start_offset)) >= row.next_offset:
             return []
         found: list[TimestampedOffset] = []
-        for stored, body in await self._reader.batches(
+        for stored, body in await self._encoder.batches(
             await self._reader.select(place, first, 0, Isolation.UNCOMMITTED, on_lost=ignore_lost)
         ):
             async with self._raft_group.conversions.reads.permit(longest_us(stored, body)) as permit:

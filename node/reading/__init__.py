@@ -8,7 +8,10 @@ When a read may start:
 
 What it returns:
 
-    reader.py          finds the batches, through storage/offset_index_set.py, and reads them
+    reader.py          selects the batches, through storage/offset_index_set.py; it has the rules for gaps
+    selection.py       the batches that answer one read
+    encoder.py         turns a selection into a response, on the event loop or in a thread
+    batch_loader.py    reads, checks, decrypts and redacts the batches
     coalescing.py      reads a run of small batches as one
     conversion.py      converts batches for readers that need another form
     lookups.py         offsets by time, and the sizes of partitions

@@ -12,8 +12,10 @@ from typing import Final
 from quorumlog.node.base.decoding import usual_us
 from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.reading.conversion import AppendTimes
-from quorumlog.node.reading.reader import Reader, TopicPartition
+from quorumlog.node.reading.encoder import Encoder
+from quorumlog.node.reading.reader import Reader
 from quorumlog.node.reading.remote_cache import RemoteBatchFile
+from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.storage.archive.merging import first_append_time_ms
@@ -34,8 +36,9 @@ class Lookups:
     It reads records only to find a time inside a batch that was merged from several for storage.
     """
 
-    def __init__(self, reader: Reader, offset_indexes: OffsetIndexSet) -> None:
+    def __init__(self, reader: Reader, encoder: Encoder, offset_indexes: OffsetIndexSet) -> None:
         self._reader = reader
+        self._encoder = encoder
         self._offset_indexes = offset_indexes
         self._append_times: OrderedDict[Hashable, AppendTimes] = OrderedDict()  # least recently used first
 
@@ -111,7 +114,7 @@ class Lookups:
 
     async def _times_of(self, located: Located) -> AppendTimes:
         def load() -> AppendTimes:
-            return AppendTimes(*self._reader.read_batch(located))
+            return AppendTimes(*self._encoder.loader.read_batch(located))
 
         holder, row = located
         assert not isinstance(holder, int), "only archive files may hold batches merged from several appends"
@@ -119,7 +122,7 @@ class Lookups:
         times = kept.pop(key, None)
         if times is None:
             work_us = usual_us(row.count, row.body_size)
-            async with self._reader.conversions.reads.permit(work_us) as permit:
+            async with self._encoder.conversions.reads.permit(work_us) as permit:
                 times = await permit.run_in_thread(load, work_us)
         kept[key] = times
         if len(kept) > _APPEND_TIMES_KEPT:

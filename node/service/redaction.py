@@ -13,8 +13,10 @@ from typing import Final
 
 from quorumlog.node.base.decoding import total_us, usual_us
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.machine.transaction_index import TransactionIndex
-from quorumlog.node.reading.reader import Batches, Isolation, Reader, Selection, TopicPartition, ignore_lost
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.reading.batch_loader import Batches
+from quorumlog.node.reading.encoder import Encoder
+from quorumlog.node.reading.selection import Isolation, Selection, TopicPartition, ignore_lost
 from quorumlog.proto.extras import MissingExtra
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
@@ -26,14 +28,15 @@ _READ_BYTES: Final = 1 << 20
 
 
 async def offsets_to_redact(
-    reader: Reader,
-    transactions: TransactionIndex,
+    raft_group: RaftGroup,
     place: TopicPartition,
     offset: int,
     level: int,
     warn: Callable[[str], None],
 ) -> list[int]:
     """Return the offsets to redact, ascending, and `warn` of malformed batches. Raises Refusal, Corrupt."""
+    reader = raft_group.reader
+    transactions = raft_group.machine.transaction_index
     start = place.partition.start_offset  # the batch there may contain a trimmed offset
     reader.check_offset(place, max(offset, start))
     selected = await reader.select(place, max(offset, start), 0, Isolation.UNCOMMITTED, on_lost=ignore_lost)
@@ -52,11 +55,11 @@ async def offsets_to_redact(
     if not any(row.base_offset <= offset and (is_by_key or row.span > 1) for _, row in selected.located):
         return [offset]
     # Read it unconverted: a valid Kafka batch may have no native form.
-    keys, malformed = await _read_keys(reader, selected)
+    keys, malformed = await _read_keys(raft_group.encoder, selected)
     if malformed and malformed[0].base_offset <= offset:
         return _whole_batch(place, malformed[0], level, warn)
     if is_by_key and (key := keys.get(offset)) is not None:
-        return [*await _earlier_records(reader, place, offset, key, warn), offset]
+        return [*await _earlier_records(raft_group, place, offset, key, warn), offset]
     return [offset]
 
 
@@ -75,17 +78,17 @@ def _whole_batch(place: TopicPartition, row: BatchRow, level: int, warn: Callabl
 
 
 async def _earlier_records(
-    reader: Reader, place: TopicPartition, offset: int, key: bytes, warn: Callable[[str], None]
+    raft_group: RaftGroup, place: TopicPartition, offset: int, key: bytes, warn: Callable[[str], None]
 ) -> list[int]:
     """Return the offsets of a key's records before `offset`."""
     found: list[int] = []
     unsearched = offset  # the first malformed batch, if it is earlier
     position = place.partition.start_offset
     while position < offset:
-        selected = await reader.select(
+        selected = await raft_group.reader.select(
             place, position, _READ_BYTES, Isolation.UNCOMMITTED, on_lost=ignore_lost
         )
-        keys, malformed = await _read_keys(reader, selected)
+        keys, malformed = await _read_keys(raft_group.encoder, selected)
         position, start = max(selected.next_offset, position + 1), place.partition.start_offset
         found += [each for each, other in keys.items() if other == key and start <= each < offset]
         if malformed:
@@ -103,9 +106,9 @@ async def _earlier_records(
     return found
 
 
-async def _read_keys(reader: Reader, selected: Selection) -> tuple[dict[int, bytes | None], list[BatchRow]]:
-    batches = await reader.batches(selected)
-    async with reader.conversions.writes.permit(total_us(batches)) as permit:  # a redaction is a write
+async def _read_keys(encoder: Encoder, selected: Selection) -> tuple[dict[int, bytes | None], list[BatchRow]]:
+    batches = await encoder.batches(selected)
+    async with encoder.conversions.writes.permit(total_us(batches)) as permit:  # a redaction is a write
         decode = partial(_keys, selected.place, batches)
         return await permit.run_in_thread(decode, usual_us(selected.records, selected.body_bytes))
 

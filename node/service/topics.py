@@ -16,7 +16,7 @@ from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, check
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import COMMITTED_READ, WAIT_S
-from quorumlog.node.reading.reader import TopicPartition
+from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.service.authorization import require_changeable, require_topic
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.redaction import offsets_to_redact
@@ -138,7 +138,7 @@ class TopicService:
                 archived = self._machine.archives.topics.get(topic.topic_id)
                 archived_at = archived.raft_index if archived is not None else 0
                 offsets = await offsets_to_redact(
-                    self._reader, self._machine.transaction_index, place, each.offset, level, warnings.append
+                    self._raft_group, place, each.offset, level, warnings.append
                 )
                 who = str(call.caller.identity or "")
                 newest = offsets[-_AUDITED_OFFSETS:]

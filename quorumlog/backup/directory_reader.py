@@ -25,7 +25,9 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.data_directory import ADOPTED, Identity, identity_of
 from quorumlog.node.config.node_config import CLUSTER_ID_BYTES
 from quorumlog.node.machine.machine import LogMachine
-from quorumlog.node.reading.reader import MAX_BYTES, Isolation, Reader, TopicPartition, ignore_lost
+from quorumlog.node.reading.encoder import Encoder
+from quorumlog.node.reading.reader import Reader
+from quorumlog.node.reading.selection import MAX_BYTES, Isolation, TopicPartition, ignore_lost
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.storage.archive.merging import MERGED_RECORDS
 from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
@@ -54,7 +56,10 @@ class DirectoryReader:
         self._cluster = cluster
         self._log = log
         self._machine = LogMachine(log.offset_indexes)
-        self._reader = Reader(self._machine, log, executor, Encryption(self._machine, keyring))
+        self._reader = Reader(self._machine, log, executor)
+        self._encoder = Encoder(
+            self._reader, self._machine, log, executor, Encryption(self._machine, keyring)
+        )
         base, state = log.load_snapshot()
         self._machine.restore(base, state)
         for index in range(base, log.last_index + 1):
@@ -111,7 +116,7 @@ class DirectoryReader:
                 selected = await self._reader.select(
                     place, offset, MAX_BYTES, Isolation.UNCOMMITTED, on_lost=ignore_lost
                 )
-                message = await self._reader.message(selected, as_stored=True, merged_records=MERGED_RECORDS)
+                message = await self._encoder.message(selected, as_stored=True, merged_records=MERGED_RECORDS)
             except ObjectLost as error:
                 if (until := min(end, error.end)) <= offset:
                     raise

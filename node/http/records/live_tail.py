@@ -21,7 +21,7 @@ from quorumlog.node.base.decoding import usual_us
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.http.records.record_json import Json, record_preview
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import Isolation, TopicPartition
+from quorumlog.node.reading.selection import Isolation, TopicPartition
 from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, decode_batch
@@ -44,6 +44,7 @@ class LiveTails:
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._reader = raft_group.reader
+        self._encoder = raft_group.encoder
         self._tails = raft_group.tails
         self._count = 0
         self._stopping = False
@@ -144,14 +145,14 @@ class LiveTails:
         oldest = selected.located[0]
         if oldest[1].body_size > _BATCH_BYTES:
             return [_unread(place, oldest)], oldest[1].next_offset
-        message = await self._reader.message(selected)
+        message = await self._encoder.message(selected)
         work_us = usual_us(selected.records, selected.body_bytes)
-        async with self._reader.conversions.reads.permit(work_us) as permit:
+        async with self._encoder.conversions.reads.permit(work_us) as permit:
             decode = partial(_decoded, place.number, message, first, count)
             records, next_offset = await permit.run_in_thread(decode, work_us)
-        return notes + records, next_offset if len(
-            records
-        ) >= count else selected.next_offset  # past redacted ones
+        if len(records) < count:
+            next_offset = selected.next_offset  # past redacted ones
+        return notes + records, next_offset
 
 
 def _decoded(partition: int, message: bytes, first: int, count: int) -> tuple[list[Json], int]:

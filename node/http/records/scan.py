@@ -23,7 +23,7 @@ from quorumlog.node.base.yield_budget import TimedYieldBudget
 from quorumlog.node.http.records.record_filter import RecordFilter
 from quorumlog.node.http.records.record_json import origin_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import Isolation, Selection, TopicPartition, ignore_lost
+from quorumlog.node.reading.selection import Isolation, Selection, TopicPartition, ignore_lost
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchColumns, BatchError, Record, decode_batch
 from quorumlog.storage.format.offset_index import BatchRow
@@ -50,6 +50,7 @@ class PartitionCursor:
         self.backwards = backwards
         self.read_bytes = 0
         self._reader = raft_group.reader
+        self._encoder = raft_group.encoder
         self._lookups = raft_group.lookups
         self._transactions = raft_group.machine.transaction_index
         self._end = place.partition.next_offset
@@ -99,7 +100,7 @@ class PartitionCursor:
         return origin_of(batch) | ({"transaction": state} if state else {})
 
     async def _read(self, selected: Selection) -> None:
-        message = await self._reader.message(selected, split_bytes=WINDOW_BYTES)
+        message = await self._encoder.message(selected, split_bytes=WINDOW_BYTES)
         self.read_bytes += selected.size
         batches = service_pb2.FetchResponse.FromString(message).batches
         if not self.backwards:

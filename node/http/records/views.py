@@ -17,7 +17,7 @@ from quorumlog.node.http.records.record_json import record_detail, record_previe
 from quorumlog.node.http.records.scan import PartitionCursor, Scan
 from quorumlog.node.http.viewers import HttpCall
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import TopicPartition
+from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.services import Services
 from quorumlog.node.service.throttle import ASKING, READING

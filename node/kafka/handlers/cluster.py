@@ -11,7 +11,7 @@ from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import CLUSTER
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import admission, outcome
-from quorumlog.node.reading.reader import TopicPartition
+from quorumlog.node.reading.selection import TopicPartition
 
 _METADATA_TOPIC: Final = "__cluster_metadata"  # Kafka's name for the Raft log
 

@@ -14,7 +14,7 @@ from quorumlog.node.kafka.codec.errors import PARTITIONS
 from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, outcome
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import Isolation, TopicPartition, ignore_lost
+from quorumlog.node.reading.selection import Isolation, TopicPartition, ignore_lost
 from quorumlog.proto.batch import ENCODING_MERGED, decode_checked_batch
 from quorumlog.storage.archive.merging import parts_of
 
@@ -81,7 +81,7 @@ async def _first_offset_since(raft_group: RaftGroup, place: TopicPartition, raft
     if not is_merged:
         return found
     selected = await reader.select(place, found, 0, Isolation.UNCOMMITTED, on_lost=ignore_lost)
-    for row, body in await reader.batches(selected):
+    for row, body in await raft_group.encoder.batches(selected):
         async with raft_group.conversions.reads.permit(longest_us(row, body)) as permit:
             decode = partial(decode_checked_batch, row.header(), body)
             columns = await permit.run(decode, usual_us(row.count, len(body)))

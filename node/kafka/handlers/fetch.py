@@ -23,8 +23,8 @@ from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.reading.freshness import why_no_reads
-from quorumlog.node.reading.reader import MAX_BYTES, Isolation, Selection, TopicPartition
 from quorumlog.node.reading.remote_cache import Download, StillDownloading
+from quorumlog.node.reading.selection import MAX_BYTES, Isolation, Selection, TopicPartition
 from quorumlog.node.service.fetch import MAX_WAIT_S
 from quorumlog.node.service.throttle import READING
 from quorumlog.proto.batch import BatchError
@@ -315,7 +315,7 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
     for each, selected in chosen:
         try:
             framing = _framing(call, selected)
-            found = await raft_group.reader.batches(selected, merges=framing.allows_merging(selected))
+            found = await raft_group.encoder.batches(selected, merges=framing.allows_merging(selected))
             most = min(each.max_bytes, bytes_left - size)
             given = found, each.offset, selected.next_offset, selected.next_offset == each.limit, most
             async with raft_group.conversions.reads.permit(batches.framing_us(found)) as permit:

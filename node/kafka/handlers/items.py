@@ -10,7 +10,7 @@ from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.kafka.call import KafkaCall
 from quorumlog.node.kafka.codec.errors import CLUSTER, PARTITIONS, Area, KafkaError, failure
 from quorumlog.node.kafka.codec.schema import Fields
-from quorumlog.node.reading.reader import TopicPartition
+from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.raft.base.errors import NotConfirmed
 
 _ITEM_US = 20

@@ -16,7 +16,7 @@ from quorumlog.node.machine.group.group import Group, Member
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import TopicPartition
+from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.service.group.coordinator import MOVES_MAX, Coordinator, LeaseClock
 from quorumlog.node.service.group.expiry import expired, unused_names
 from quorumlog.node.service.group.queue.manager import QueueManager

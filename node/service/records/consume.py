@@ -10,7 +10,7 @@ from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import LINEARIZABLE_READ, WAIT_S
-from quorumlog.node.reading.reader import DEFAULT_BYTES, Selection, TopicPartition
+from quorumlog.node.reading.selection import DEFAULT_BYTES, Selection, TopicPartition
 from quorumlog.node.service.authorization import is_restricted_in, require_job_topics, require_topic
 from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.node.service.fetch import MAX_WAIT_S, STALE_STREAM_S, FetchService
@@ -45,6 +45,7 @@ class RecordConsumeService:
         self._raft_group = raft_group
         self._machine = raft_group.machine
         self._reader = raft_group.reader
+        self._encoder = raft_group.encoder
         self._fetches = fetches
         self._throttle = throttle
         self._unpacker = Unpacker(raft_group.conversions.reads)
@@ -162,7 +163,7 @@ class RecordConsumeService:
         call = cursor.call
         max_bytes = min(_GROWTH * DEFAULT_BYTES, call.share())
         await call.reserve(selected.size)
-        batches = await self._reader.batches(selected, merges=True)
+        batches = await self._encoder.batches(selected, merges=True)
         if is_restricted_in(call.caller, cursor.place.topic):
             jobs = [service_pb2.FetchedBatch(header=row.header(), body=body) for row, body in batches]
             async with self._raft_group.conversions.reads.permit(total_us(batches)) as permit:

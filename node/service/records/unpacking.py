@@ -10,7 +10,7 @@ from typing import Final
 from quorumlog.node.base.conversion_budget import ConversionQueue, Permit
 from quorumlog.node.base.decoding import HEADER_US, parse_batch, total_us
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.reading.reader import Batches
+from quorumlog.node.reading.batch_loader import Batches
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import ParsedBatch
 from quorumlog.proto.protocol import MIB

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorumlog.node.reading.reader import MAX_BATCHES
+from quorumlog.node.reading.selection import MAX_BATCHES
 from tests.support.kafka.transactional import Transactional
 from tests.support.kafka.wire import Wire, batch, batches_of
 

@@ -8,7 +8,7 @@ from kio.schema.errors import ErrorCode
 from quorumlog.client import Client
 from quorumlog.client.base import errors
 from quorumlog.local.addresses import free_ports
-from quorumlog.node.reading.reader import MAX_BATCHES
+from quorumlog.node.reading.selection import MAX_BATCHES
 from tests.support.cluster.disks import SMALL_SEGMENTS, small_disk
 from tests.support.kafka.transactional import TRANSACTIONAL, Transactional, read
 from tests.support.kafka.wire import LATEST, Closed, Record, Wire, batch, batches_of, roles, values_of

@@ -7,7 +7,7 @@ import pytest
 
 from quorumlog.node.cleaner import rewrite_process
 from quorumlog.node.reading import remote_cache
-from quorumlog.node.reading.reader import Isolation
+from quorumlog.node.reading.selection import Isolation
 from quorumlog.node.tiering import custody
 from quorumlog.storage.errors import Corrupt, StoreUnavailable
 from tests.support.tiered import NO_GRACE, value_of

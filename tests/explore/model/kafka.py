@@ -7,7 +7,7 @@ from kafka.record import MemoryRecords
 from quorumlog.node.kafka.batches import Framing, framed, framing_us
 from quorumlog.node.machine.producer.kafka_transactions import EXHAUSTED_EPOCH
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
-from quorumlog.node.reading.reader import TopicPartition
+from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.kafka import records
@@ -84,7 +84,7 @@ async def fetch_as_kafka(log, topic, partition, isolation, max_bytes):
     place = TopicPartition(raft_group.machine.topics.named(topic), partition)
     offset = place.partition.start_offset
     while selected := await raft_group.reader.select(place, offset, max_bytes, isolation):
-        batches, first = await raft_group.reader.batches(selected), offset
+        batches, first = await raft_group.encoder.batches(selected), offset
         is_end = selected.next_offset == isolation.end_of(place.partition)
         framing = Framing(12, False, lambda _: 0, 0)
         async with raft_group.conversions.reads.permit(framing_us(batches)) as permit:

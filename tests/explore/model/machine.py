@@ -36,7 +36,7 @@ from quorumlog.node import assembly
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.cleaner import planner
 from quorumlog.node.reading import object_store, remote_cache
-from quorumlog.node.reading.reader import Isolation
+from quorumlog.node.reading.selection import Isolation
 from quorumlog.proto.token import Token
 from quorumlog.storage.format.keyring import Keyring
 from quorumlog.storage.format.remote_file import ObjectName

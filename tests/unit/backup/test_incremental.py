@@ -12,7 +12,7 @@ from quorumlog.backup.index import BackupFile
 from quorumlog.backup.maker import TURNS, BackupMaker, Rotation
 from quorumlog.backup.target import DirectoryTarget
 from quorumlog.node.raft_group.backup_leases import HOLD_S_MAX
-from quorumlog.node.reading import reader
+from quorumlog.node.reading import encoder
 from quorumlog.proto.service_pb2 import LEASE_STEP_RENEW
 from quorumlog.storage.format import ARCHIVE_FOOTER, ARCHIVE_FOOTER_BYTES, OFFSET_INDEX_WITH_TIMESTAMPS
 from quorumlog.storage.mapped_index import OffsetIndexHeader
@@ -36,7 +36,7 @@ def target(tmp_path, monkeypatch):
     """Each batch gets a file of its own."""
     monkeypatch.setattr(maker, "SMALL_BYTES", 0)
     monkeypatch.setattr(maker, "FILE_BYTES", 1)
-    monkeypatch.setattr(reader, "allows_merging", lambda *_: False)
+    monkeypatch.setattr(encoder, "allows_merging", lambda *_: False)
     return Recording(tmp_path / "backups")
 
 

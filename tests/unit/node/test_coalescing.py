@@ -8,7 +8,7 @@ import pytest
 
 from quorumlog.client import AsyncClient, DataDamaged, UnreadableBatch
 from quorumlog.local.addresses import free_addresses
-from quorumlog.node.reading import reader
+from quorumlog.node.reading import encoder
 from quorumlog.node.reading.coalescing import read_merged, small_runs
 from quorumlog.proto import batch_pb2
 from quorumlog.proto.batch import (
@@ -191,7 +191,7 @@ async def test_readers_cannot_tell_a_merged_run(start_node, tmp_path, monkeypatc
         fetched = (await node.fetch(TOPIC, 3, encodings=[ENCODING_MERGED])).batches
         assert fetched[0].header.encoding == ENCODING_MERGED
         assert ENCODING_MERGED not in {each.header.encoding for each in (await node.fetch(TOPIC, 3)).batches}
-        monkeypatch.setattr(reader, "allows_merging", lambda *_: False)
+        monkeypatch.setattr(encoder, "allows_merging", lambda *_: False)
         assert await observe() == merged
 
 

@@ -21,7 +21,7 @@ from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner
 from quorumlog.node.http.records import scan
 from quorumlog.node.machine import feature_level
-from quorumlog.node.reading import reader
+from quorumlog.node.reading import encoder, reader, selection
 from quorumlog.proto import delays
 from quorumlog.proto.batch import ENCODING_COLUMNS, ENCODING_MERGED
 from quorumlog.storage.catalogue.batch_file import BatchFile
@@ -100,7 +100,8 @@ async def test_merging_is_invisible(
 async def test_a_split_response_continues_into_the_next_merged_batch(
     node: LocalNode, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reader, "MAX_BATCHES", 10)
+    for module in (encoder, reader, selection):
+        monkeypatch.setattr(module, "MAX_BATCHES", 10)
     await node.create(TOPIC)
     for _ in range(40):
         await node.produce(batch_of(TOPIC, [bytes(4_000)]))  # 16 fill a merged batch

@@ -12,7 +12,7 @@ from quorumlog.client.base.errors import OffsetOutOfRange
 from quorumlog.client.consumer.consumer import AsyncConsumer
 from quorumlog.client.consumer.fetching.locator import Locator
 from quorumlog.client.consumer.starts import StartAt
-from quorumlog.node.reading.reader import Reader
+from quorumlog.node.reading.encoder import Encoder
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.entry import command_fragment
 from quorumlog.proto.token import NO_TOKEN, Token
@@ -53,15 +53,15 @@ async def move_start(node: LocalNode, *, drop: bool = True) -> int:
 @pytest.fixture
 def overtaken(monkeypatch):
     """Holds streams at offset 1 until it is set. Flow control would let the node send all records at once."""
-    event, message = asyncio.Event(), Reader.message
+    event, message = asyncio.Event(), Encoder.message
 
-    async def held(reader, selected, **options):
-        made = await message(reader, selected, **options)
+    async def held(encoder, selected, **options):
+        made = await message(encoder, selected, **options)
         if selected.next_offset == 2:
             await event.wait()
         return made
 
-    monkeypatch.setattr(Reader, "message", held)
+    monkeypatch.setattr(Encoder, "message", held)
     return event
 
 

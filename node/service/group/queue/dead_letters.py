@@ -15,7 +15,7 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import Isolation, TopicPartition
+from quorumlog.node.reading.selection import Isolation, TopicPartition
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import (
@@ -81,7 +81,7 @@ class DeadLetters:
 
         try:
             selected = await reader.select(place, offset, 1, Isolation.COMMITTED, on_lost=on_lost)
-            message = await reader.message(selected)
+            message = await self._raft_group.encoder.message(selected)
             for fetched in service_pb2.FetchResponse.FromString(message).batches:
                 check_batch(fetched.header, fetched.body)
                 work_us = longest_us(fetched.header, fetched.body)

@@ -15,7 +15,7 @@ from typing import Final
 from quorumlog.node.base.decoding import longest_us, parse_batch
 from quorumlog.node.machine.group.settled import Settled
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import Isolation, Selection, TopicPartition
+from quorumlog.node.reading.selection import Isolation, Selection, TopicPartition
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import check_batch
 from quorumlog.proto.delays import PREFIX
@@ -35,6 +35,7 @@ class Gaps:
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self._reader = raft_group.reader
+        self._encoder = raft_group.encoder
         self._machine = raft_group.machine
         self._writes = raft_group.conversions.writes  # the leader writes that a gap is done
         self._deltas: dict[tuple[int, ...], Sequence[int]] = {}  # by place, base offset and checksum
@@ -88,7 +89,7 @@ class Gaps:
         key = *selected.place.key, row.base_offset, row.body_crc
         if key not in self._deltas:
             deltas: Sequence[int] = ()
-            for each in service_pb2.FetchResponse.FromString(await self._reader.message(selected)).batches:
+            for each in service_pb2.FetchResponse.FromString(await self._encoder.message(selected)).batches:
                 if each.base_offset == row.base_offset:
                     check_batch(each.header, each.body)
                     async with self._writes.permit(longest_us(each.header, each.body)) as permit:

@@ -18,7 +18,7 @@ from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import DEFAULT_BYTES, Isolation, TopicPartition
+from quorumlog.node.reading.selection import DEFAULT_BYTES, Isolation, TopicPartition
 from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
@@ -96,7 +96,7 @@ class Lanes:
         selected = await reader.select(
             TopicPartition(topic, where.place[1]), offset, DEFAULT_BYTES, Isolation.COMMITTED, on_lost=on_lost
         )
-        message = await reader.message(selected)
+        message = await self._raft_group.encoder.message(selected)
         fetched = {each.base_offset: each for each in service_pb2.FetchResponse.FromString(message).batches}
         moves, gaps = [], [(offset, selected.gap_end)]  # gaps: of redacted jobs
         for _, row in selected.located:

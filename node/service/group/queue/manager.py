@@ -18,7 +18,7 @@ from quorumlog.node.machine.group.settled import Failure, Settled
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.reader import TopicPartition
+from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.service.group.assignors import PartitionKey
 from quorumlog.node.service.group.coordinator import LeaseClock
 from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget

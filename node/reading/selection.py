@@ -1,0 +1,151 @@
+"""Selection: the stored batches that answer one read. Reader makes it, and Encoder turns it into bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, fields, replace
+from enum import Enum
+from typing import TypeAlias
+
+from quorumlog.node.machine.topics import Partition, Topic
+from quorumlog.node.reading.traffic import TopicTraffic
+from quorumlog.proto.batch import ENCODING_MERGED
+from quorumlog.storage.catalogue.located import Located
+
+DEFAULT_BYTES = 1024 * 1024  # where gRPC's throughput peaks
+MAX_BYTES = 8 * 1024 * 1024  # the size of the largest batch
+# 8 us of Python each: a message of tiny batches holds the interpreter for about 4 ms.
+MAX_BATCHES = 512
+# The approximate overhead of a message, and of each batch in it.
+_ROW_BYTES = 128
+
+
+class Isolation(Enum):
+    """Whether a reader sees the batches of open and aborted Kafka transactions."""
+
+    COMMITTED = "read_committed"  # it stops at the last stable offset, and skips aborted batches
+    UNCOMMITTED = "read_uncommitted"
+
+    def end_of(self, partition: Partition) -> int:
+        """Return the offset at which such a reader has to wait."""
+        return partition.stable_offset if self is Isolation.COMMITTED else partition.next_offset
+
+
+@dataclass(slots=True)
+class TopicPartition:
+    """A partition of an existing topic. Variables of this type are named `place`."""
+
+    topic: Topic
+    number: int
+
+    @property
+    def partition(self) -> Partition:
+        """The partition's current offset range."""
+        return self.topic.partitions[self.number]
+
+    @property
+    def key(self) -> tuple[int, int]:
+        """Topic id and partition."""
+        return self.topic.topic_id, self.number
+
+    def describe(self, offsets: range) -> str:
+        """Name a range of this partition's offsets in a message."""
+        return f"{self.topic.name}/{self.number}: offsets {offsets.start} to {offsets.stop - 1}"
+
+
+# Called with the lost offsets that a read skips.
+OnLost: TypeAlias = Callable[[TopicPartition, range], None]
+
+
+def ignore_lost(_place: TopicPartition, _offsets: range) -> None:
+    """The `OnLost` of a read that delivers no records to a consumer, or whose result lists the gaps."""
+
+
+@dataclass(slots=True)
+class Selection:
+    """The stored batches that were chosen to answer a fetch at `offset`. It is falsy if there are none.
+
+    If the records at `offset` were deleted, it starts with a later batch. If it ends with offsets that have
+    no visible record, `gap_end` is the offset to continue from. `message` caches the serialized response
+    until the next entry is applied.
+    """
+
+    place: TopicPartition
+    offset: int
+    isolation: Isolation
+    on_lost: OnLost | None
+    located: Sequence[Located]
+    applied_index: int  # when they were selected
+    body_bytes: int
+    records: int
+    traffic: TopicTraffic  # the topic's counters
+    hidden: Sequence[int] = ()  # offsets of redacted records
+    # No record is visible between the batches and here; 0: it ends with a batch, or is empty.
+    gap_end: int = 0
+    message: bytes | None = None
+    last_index: int = 0  # the Raft index of its last batch, even of a skipped one; 0: there is none
+    has_kafka_batches: bool = False
+    has_merged_batches: bool = False
+    cut_at: int = 0  # a translated message ends before this offset; 0: it has all batches
+
+    def __bool__(self) -> bool:
+        return bool(self.located or self.gap_end)
+
+    @property
+    def size(self) -> int:
+        """The approximate size of the fetch response, in bytes."""
+        return self.body_bytes + _ROW_BYTES * len(self.located)
+
+    @property
+    def next_offset(self) -> int:
+        """The offset to continue from."""
+        return self.cut_at or self.gap_end or (self.located[-1][1].next_offset if self.located else 0)
+
+    def limit_for_split(self, max_bytes: int) -> None:
+        """Limit a fetch's selected batches, and re-estimate their size, for a client of an older format.
+
+        Archiving merges small batches, which must be split again for such a client, into at most MAX_BATCHES.
+        """
+        if not self.has_merged_batches:
+            return
+        left, size = MAX_BATCHES, 0
+        for number, (_, row) in enumerate(self.located):
+            if not left:
+                self.located, self.gap_end = self.located[:number], 0
+                break
+            is_merged = row.encoding == ENCODING_MERGED
+            parts = min(row.count, row.next_offset - self.offset, left) if is_merged else 1
+            left -= parts
+            part_bytes = row.body_size // row.count if is_merged else row.body_size
+            size += max(part_bytes, min(part_bytes * parts, max_bytes))
+        self.body_bytes = size
+
+    def first_records(self, count: int) -> Selection:
+        """Return a selection without the batches that a reader of only `count` records does not need."""
+        if self.records <= count:
+            return self
+        records = body_bytes = 0
+        for number, (_, row) in enumerate(self.located):
+            if records >= count:
+                located = self.located[:number]
+                return replace(
+                    self, located=located, body_bytes=body_bytes, records=records, gap_end=0, message=None
+                )
+            records += max(0, row.count - max(0, self.offset - row.base_offset))
+            body_bytes += row.body_size
+        return self
+
+    def become(self, other: Selection) -> None:
+        """Take over a later selection for the same read, because the batches of this one have moved."""
+        for field in fields(self):
+            setattr(self, field.name, getattr(other, field.name))
+
+    def count(self) -> None:
+        """Add these batches to the topic's traffic counters."""
+        self.traffic.bytes_out += self.body_bytes
+        self.traffic.records_out += self.records
+
+
+def bounded_bytes(asked: int) -> int:
+    """Return the size limit of a fetch response: the requested one up to the maximum, or else the default."""
+    return min(asked, MAX_BYTES) if asked else DEFAULT_BYTES
