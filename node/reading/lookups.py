@@ -11,6 +11,7 @@ from typing import Final
 
 from quorumlog.node.base.decoding import usual_us
 from quorumlog.node.base.yield_budget import yield_now
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.reading.conversion import AppendTimes
 from quorumlog.node.reading.encoder import Encoder
 from quorumlog.node.reading.reader import Reader
@@ -36,11 +37,24 @@ class Lookups:
     It reads records only to find a time inside a batch that was merged from several for storage.
     """
 
-    def __init__(self, reader: Reader, encoder: Encoder, offset_indexes: OffsetIndexSet) -> None:
+    def __init__(self, reader: Reader, encoder: Encoder, machine: LogMachine) -> None:
         self._reader = reader
         self._encoder = encoder
-        self._offset_indexes = offset_indexes
+        self._offset_indexes = machine.offset_indexes
+        self._lost_records = machine.lost_records
         self._append_times: OrderedDict[Hashable, AppendTimes] = OrderedDict()  # least recently used first
+
+    async def position_at_time(
+        self, place: TopicPartition, time_ms: int, *, or_earlier: bool = False
+    ) -> tuple[int, int]:
+        """Like `offset_at_time`, for a reader. The times of lost records are unknown, so it must meet them.
+
+        If the time may fall into a declared gap, the offset is the last one of that gap.
+        """
+        offset, found_ms = await self.offset_at_time(place, time_ms, or_earlier=or_earlier)
+        if any(self._lost_records.between(place.key, offset - 1, offset)):
+            offset = max(offset - 1, place.partition.start_offset)
+        return offset, found_ms
 
     async def offset_at_time(
         self, place: TopicPartition, time_ms: int, *, or_earlier: bool = False, waits: bool = True

@@ -255,7 +255,7 @@ class GroupManager:
             return 0
         try:
             place = TopicPartition(topic, partition)
-            return (await self._raft_group.lookups.offset_at_time(place, time_ms, or_earlier=True))[0]
+            return (await self._raft_group.lookups.position_at_time(place, time_ms, or_earlier=True))[0]
         except Corrupt as error:
             logger.warning(
                 "topic %d/%d: starting at the earliest offset, because the lookup by time failed: %s",

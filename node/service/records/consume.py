@@ -114,7 +114,7 @@ class RecordConsumeService:
                 await self._raft_group.freshness.admit(LINEARIZABLE_READ, deadline)
             return request.offset
         if request.HasField("from_time_ms"):
-            offset, _ = await self._raft_group.lookups.offset_at_time(place, request.from_time_ms)
+            offset, _ = await self._raft_group.lookups.position_at_time(place, request.from_time_ms)
             return offset
         if request.from_end:
             return place.partition.next_offset
