@@ -1191,10 +1191,12 @@ class RepairObject(_message.Message):
     def __init__(self, name: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., covered: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., accepts_loss: bool = ...) -> None: ...
 
 class ChangeTieringResponse(_message.Message):
-    __slots__ = ("gaps",)
+    __slots__ = ("gaps", "groups")
     GAPS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
     gaps: _containers.RepeatedCompositeFieldContainer[OffsetRange]
-    def __init__(self, gaps: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ...) -> None: ...
+    groups: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, gaps: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ..., groups: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class MemberMessage(_message.Message):
     __slots__ = ("join", "alive", "commit", "leave", "want", "settle", "extend", "give_back")

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterator
+import logging
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -11,10 +12,11 @@ from typing import Final
 from google.protobuf.message import Message
 
 from quorumlog.node.base.refusal import Refusal, require
+from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.service.authorization import audit_request
-from quorumlog.node.service.call import Call, WriteRouter, handles, parse
+from quorumlog.node.service.call import Call, Caller, WriteRouter, handles, parse
 from quorumlog.node.tiering.bucket_check import OtherBucket
 from quorumlog.node.tiering.custody import Custody
 from quorumlog.node.tiering.inventory import Located, locate, take_inventory
@@ -25,6 +27,8 @@ from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.format.remote_file import ObjectName, refills_of
+
+logger = logging.getLogger(__name__)
 
 SHOWN_MAX: Final = 1_000  # lost objects, and gaps
 _RANGES_MAX: Final = 20_000  # of all lost objects in a response
@@ -54,7 +58,7 @@ class TieringService:
         if request.HasField("adopt"):
             work = partial(self._adopt, request.adopt)
         elif request.HasField("repair"):
-            work = partial(self._repair, request.repair)
+            work = partial(self._repair, request.repair, call.caller.calling(Method.LIST_GROUPS))
         elif request.purge:
             work = self._purge
         else:
@@ -136,7 +140,7 @@ class TieringService:
         await custody.keeper.sync()
         return pb.ChangeTieringResponse()
 
-    async def _repair(self, request: pb.RepairObject, custody: Custody) -> Message:
+    async def _repair(self, request: pb.RepairObject, caller: Caller, custody: Custody) -> Message:
         name = ObjectName.parse(request.name)
         if name is None or not all(
             x.startswith(refills_of(name.folder, name.topic_id)) for x in request.sources
@@ -163,9 +167,27 @@ class TieringService:
             raise Refusal(Reason.BAD_REQUEST, f"no source has {first}: name a backup, or accept the loss")
         if gaps:
             require(self._machine, Feature.LOST_RECORDS, "declaring a gap")
+        # Afterwards, waiting consumers pass the gaps and commit at once.
+        groups = await self._groups_before(name.topic_id, gaps)
         if problem := await asyncio.shield(custody.repairs.order(lost, sources)):
             raise Refusal(Reason.BAD_REQUEST, f"cannot repair {name}: {problem}")
-        return pb.ChangeTieringResponse(gaps=gaps)
+        if groups:
+            names = ", ".join(groups[:SHOWN_MAX])
+            logger.warning("%d groups will miss lost records of %s: %s", len(groups), lost.offsets, names)
+        return pb.ChangeTieringResponse(gaps=gaps, groups=filter(caller.sees_group, groups))
+
+    async def _groups_before(self, topic_id: int, gaps: Sequence[pb.OffsetRange]) -> list[str]:
+        """Return the groups that have yet to pass one of a topic's gaps. Kafka consumers cannot be told."""
+        names = []
+        budget = YieldBudget()
+        for group in list(self._machine.groups):
+            ownership = group.topics.get(topic_id)
+            if ownership is not None:
+                if any((ownership.offset(gap.partition) or 0) < gap.end for gap in gaps):
+                    names.append(group.name)
+                await budget.spend(len(gaps))
+            await budget.spend(1)
+        return sorted(names)
 
 
 def _count(sizes: Collection[int]) -> pb.ObjectCount:

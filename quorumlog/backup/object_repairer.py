@@ -8,21 +8,23 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Iterable
 from itertools import zip_longest
 
 from quorumlog.backup.checker import check_file
 from quorumlog.backup.index import Backup, BackupError, BackupFile
 from quorumlog.backup.target import S3Target, Target
-from quorumlog.client.admin.tiering import LostObject, OffsetRange, Repaired, ranges_of, repair_all
+from quorumlog.client.admin.tiering import (
+    LostObject,
+    Repaired,
+    order_repair,
+    repair_all,
+)
 from quorumlog.client.aio import AsyncClient, connection_of
 from quorumlog.client.base.errors import InvalidRequest
 from quorumlog.proto import service_pb2
 from quorumlog.proto.entry_pb2 import StateSnapshot
 from quorumlog.storage.format.remote_file import ObjectName, refills_of
 from quorumlog.storage.tiering.coverage import overlap, uncovered
-
-_REPAIR_MS = 600_000
 
 
 async def repair_from(client: AsyncClient, backup: Backup, target: Target, *, accepts_loss: bool) -> Repaired:
@@ -36,7 +38,7 @@ async def repair_from(client: AsyncClient, backup: Backup, target: Target, *, ac
         check_file(file, [content := target.read(file.name)])
         bucket.write(name, content)
 
-    async def repair(lost: LostObject) -> Iterable[OffsetRange]:
+    async def repair(lost: LostObject) -> service_pb2.ChangeTieringResponse:
         name = ObjectName.parse(lost.name)
         assert name is not None, f"{lost.name} must be the name of an object"
         if backup.raft_index < lost.redacted_at:
@@ -49,11 +51,7 @@ async def repair_from(client: AsyncClient, backup: Backup, target: Target, *, ac
             order = service_pb2.RepairObject(
                 name=lost.name, sources=names, covered=covered, accepts_loss=accepts_loss
             )
-            request, deadline = (
-                service_pb2.ChangeTieringRequest(repair=order),
-                connection.deadline(_REPAIR_MS),
-            )
-            return ranges_of((await connection.call(request, write=True, deadline=deadline)).gaps)
+            return await order_repair(connection, order)
         finally:
             for each in names:
                 await asyncio.to_thread(bucket.erase, each)

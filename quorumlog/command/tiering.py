@@ -154,13 +154,17 @@ def repair(options: Options) -> int:
 
 
 async def _repair(options: Options) -> int:
-    from quorumlog.client.admin.tiering import repair_all
+    from quorumlog.client.admin.tiering import order_repair, repair_all
+    from quorumlog.client.aio import connection_of
+    from quorumlog.proto.service_pb2 import RepairObject
 
     async with client_of(options) as client:
         with activity("repairing objects"):
             repaired = await repair_all(
                 client.describe_tiering,
-                lambda lost: client.repair_object(lost.name, accept_loss=options.accept_loss),
+                lambda lost: order_repair(
+                    connection_of(client), RepairObject(name=lost.name, accepts_loss=options.accept_loss)
+                ),
             )
     return _report(options, asdict(repaired))
 
@@ -172,6 +176,8 @@ def _report(options: Options, repaired: dict[str, Any]) -> int:
         print_result(f"replaced {pluralize(repaired['objects'], 'lost object')}")
         for gap in repaired["gaps"]:
             print_result(f"gap: {OffsetRange(**gap)}")
+        for group in repaired["groups"]:
+            print_result(f"affected group: {group}")
     for problem in repaired["problems"]:
         print_stderr(f"error: {problem}")
     return int(bool(repaired["problems"]))

@@ -23,7 +23,7 @@ from quorumlog.client.admin.describe import (
     members_of,
 )
 from quorumlog.client.admin.replicas import compare_nodes, sum_segments
-from quorumlog.client.admin.tiering import OffsetRange, TieringStatus, ranges_of, tiering_status
+from quorumlog.client.admin.tiering import OffsetRange, TieringStatus, order_repair, ranges_of, tiering_status
 from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User, grants_of, roles_of, wire_rights
 from quorumlog.client.base.arguments import duration_ms
@@ -338,11 +338,7 @@ class AsyncClusterAdmin(Surface):
         `quorumlog tiering repair --from`.
         """
         repair = arguments.request(service_pb2.RepairObject, name=name, accepts_loss=bool(accept_loss))
-        request, deadline = (
-            service_pb2.ChangeTieringRequest(repair=repair),
-            self._connection.deadline(timeout_ms),
-        )
-        return ranges_of((await self._connection.call(request, write=True, deadline=deadline)).gaps)
+        return ranges_of((await order_repair(self._connection, repair, timeout_ms)).gaps)
 
     # Members.
 

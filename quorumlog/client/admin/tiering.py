@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from quorumlog.client.base.errors import InvalidRequest
+from quorumlog.client.connection.connection import Connection
 from quorumlog.proto import service_pb2
 
 
@@ -90,11 +91,20 @@ class Repaired:
     objects: int
     gaps: list[OffsetRange]
     problems: list[str]  # one for each object that is still lost
+    groups: list[str] = field(default_factory=list)  # those that will miss the records of a gap
+
+
+async def order_repair(
+    connection: Connection, repair: service_pb2.RepairObject, timeout_ms: int = 600_000
+) -> service_pb2.ChangeTieringResponse:
+    """Have the leader replace one lost object."""
+    request = service_pb2.ChangeTieringRequest(repair=repair)
+    return await connection.call(request, write=True, deadline=connection.deadline(timeout_ms))
 
 
 async def repair_all(
     describe: Callable[[], Awaitable[TieringStatus]],
-    repair: Callable[[LostObject], Awaitable[Iterable[OffsetRange]]],
+    repair: Callable[[LostObject], Awaitable[service_pb2.ChangeTieringResponse]],
 ) -> Repaired:
     """Try to repair each lost object once. An object that is refused does not stop the others."""
     repaired, tried = Repaired(0, [], []), set[str]()
@@ -102,7 +112,9 @@ async def repair_all(
         for each in lost:
             tried.add(each.name)
             try:
-                repaired.gaps += await repair(each)
+                response = await repair(each)
+                repaired.gaps += ranges_of(response.gaps)
+                repaired.groups = sorted({*repaired.groups, *response.groups})
                 repaired.objects += 1
             except InvalidRequest as error:
                 repaired.problems.append(error.message)

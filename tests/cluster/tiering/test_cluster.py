@@ -1,5 +1,6 @@
 """Tiered storage on three node processes, through both protocols."""
 
+import asyncio
 import json
 from contextlib import ExitStack, suppress
 
@@ -8,8 +9,10 @@ from kio.schema.errors import ErrorCode
 
 from quorumlog.client import Client, QuorumlogError
 from tests.compat.previous.build import CHECKOUT, released_build
+from tests.support.command.running import run
 from tests.support.docs.running import TIERED_STORAGE, run_page
 from tests.support.kafka.admin import alter, set_configs
+from tests.support.kafka.consumer_protocol import Member
 from tests.support.kafka.wire import Wire, batch, creation, fetching
 from tests.support.nodes import NodeCluster
 from tests.support.object_store import FaultyRelay
@@ -221,8 +224,12 @@ def test_a_kafka_reader_gets_an_error_for_a_lost_object_and_skips_its_gap(nodes,
             seaweed.client.delete_object(Bucket=bucket, Key=key)
     with Wire(nodes[nodes.wait_for_leader()].addresses.kafka) as wire:
         assert wire.fetch("events", max_wait=60_000, min_bytes=1).error_code == ErrorCode.corrupt_message
-        for lost in client.describe_tiering().lost:
-            client.repair_object(lost.name, accept_loss=True)
+        for group, offset in ("behind", 1), ("ahead", COUNT):
+            assert not Member(wire, group).commit(
+                offset, topic="events", member_id="", generation_id_or_member_epoch=-1
+            )
+        words = "-s", nodes.bootstrap_servers[0], "tiering", "repair", "--accept-loss", "--yes", "-o", "json"
+        assert json.loads(asyncio.run(run(None, *words)).out)["groups"] == ["behind"]
         (gap,) = client.describe_tiering().gaps
         assert value_of(gap.end) in wire.fetch("events", max_wait=60_000, min_bytes=1).records
 
