@@ -88,13 +88,13 @@ class ThreadWorker:
         self._loop = asyncio.get_running_loop()
         self._fail_stop = guard
         self._queue: SimpleQueue[_Work | None] = SimpleQueue()
-        self._thread = Thread(target=self._run, name=name, daemon=True)
+        self.thread = Thread(target=self._run, name=name, daemon=True)
         self._started = False  # with the first work: the construction around it may still fail
 
     def submit(self, work: Callable[[], None], done: Callable[[BaseException | None], object]) -> None:
         if not self._started:
             self._started = True
-            self._thread.start()
+            self.thread.start()
         self._queue.put((work, done))
 
     def end(self) -> None:
@@ -105,7 +105,7 @@ class ThreadWorker:
         """Finish the submitted work, and return when the thread has ended."""
         self.end()
         if self._started:
-            self._thread.join()
+            self.thread.join()
 
     def _run(self) -> None:
         while (item := self._queue.get()) is not None:

@@ -50,7 +50,7 @@ NO_SPACE_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT}) | NO_DESCRIPTOR_ERRORS
 _PASSING_ERRORS = NO_DESCRIPTOR_ERRORS | {errno.ENOMEM, errno.EINTR}
 
 
-# Called before every fsync. It is empty in production: see raft/loop_guard.py.
+# Called before every fsync. In production it is empty until a node stops. See also raft/loop_guard.py.
 SYNC_CHECKS: list[Callable[[], None]] = []
 
 
@@ -58,6 +58,16 @@ def check_sync() -> None:
     """Assert that the calling thread may wait for the disk."""
     for check in SYNC_CHECKS:
         check()
+
+
+@contextlib.contextmanager
+def watching_syncs(listener: Callable[[], None]) -> Iterator[None]:
+    """Within the block, call `listener` before each fsync, in the thread that makes it."""
+    SYNC_CHECKS.append(listener)
+    try:
+        yield
+    finally:
+        SYNC_CHECKS.remove(listener)
 
 
 @dataclass(frozen=True, slots=True)

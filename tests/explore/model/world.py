@@ -158,6 +158,8 @@ class World(asyncio.BaseEventLoop):
 class _Worker:
     """Raft's worker thread: the work happens in the loop's next turn."""
 
+    thread = None
+
     def __init__(self, _name, guard):
         self._loop, self._guard = asyncio.get_running_loop(), guard
 

@@ -109,6 +109,8 @@ class Worker:
     on the disk long before that is known.
     """
 
+    thread = None
+
     def __init__(self, name: str, guard: Callable[[Callable[[], None]], None]) -> None:
         loop = get_running()
         assert isinstance(loop, NodeLoop)
