@@ -2,6 +2,9 @@
 
 The term and vote go first, then a roll or truncation, then the entries. An fsync of entries covers all that
 were appended before it.
+
+A step that a full disk has postponed is repeated until it succeeds. Meanwhile it counts as one running fsync,
+so the node behaves as with a hung disk.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from quorumlog.raft.base.histogram import Histogram
 from quorumlog.raft.base.host import Timer
 from quorumlog.raft.context import ReplicaContext
 from quorumlog.storage.disk.procedure import Procedure
-from quorumlog.storage.errors import NoSpace
+from quorumlog.storage.errors import NoSpace, Postponed
 from quorumlog.storage.log import PendingSync
 
 logger = logging.getLogger(__name__)
@@ -27,7 +30,7 @@ INTERVAL_S: Final = 1.0  # of the policy `interval`
 # A segment's watermark lags one fsync behind. This long after an fsync's end, another updates it, so
 # that recovery can tell corruption of the newest entries from a torn tail.
 IDLE_S: Final = 0.5
-RETRY_S: Final = 1.0  # after the disk had no space for the term and vote
+RETRY_S: Final = 1.0  # after the disk had no space for the term and vote, or for a postponed step
 
 
 class Syncer:
@@ -57,12 +60,15 @@ class Syncer:
         self._alarms = context.alarms
         self._worker = context.host.sync_worker
         self._clock = context.host.clock
+        self._wake = context.wake
         self._on_durable = on_durable
         self._on_saved = on_saved
         self._on_changed = on_changed
         self._ticket: PendingSync | None = None
         self._saving: Procedure | None = None
         self._save_at = -math.inf
+        self._postponed: Callable[[], None] | None = None  # submits the step again
+        self._repeat_at = math.inf
         self._began = self._save_began = self._clock()
         self._took_s = 0.0  # written by the worker, read when it is done
         self._mark_is_behind = False
@@ -90,6 +96,8 @@ class Syncer:
     def begin(self) -> None:
         """Begin the next fsync, unless one is running."""
         if self.busy:
+            if self._postponed is not None:
+                self.continue_changes()
             return
         if self._log.change is not None or not self._hard_state.is_saved:
             self.continue_changes()
@@ -101,7 +109,7 @@ class Syncer:
     def deadline(self) -> float:
         """Return when the next fsync is due; infinite if there is nothing to sync, or one is running."""
         if self.busy:
-            return math.inf
+            return self._repeat_at
         if self._log.change is not None or not self._hard_state.is_saved:
             return self.changes_deadline()
         if self._log.durable_index >= self._raft_log.last_index:
@@ -116,7 +124,7 @@ class Syncer:
     def changes_deadline(self) -> float:
         """Like `deadline`, but ignore the entries."""
         if self.busy:
-            return math.inf
+            return self._repeat_at
         if not self._hard_state.is_saved:
             return self._save_at
         return math.inf if self._log.change is None else -math.inf
@@ -126,6 +134,11 @@ class Syncer:
         now = self._clock()
         if self.changes_deadline() > now:
             return
+        if (repeat := self._postponed) is not None:
+            self._postponed = None
+            self._repeat_at = math.inf
+            repeat()
+            return
         if self._saving is None and not self._hard_state.is_saved:
             self._saving, self._save_began = Procedure(self._hard_state.saving()), now
             self._saving.advance()
@@ -134,7 +147,18 @@ class Syncer:
         self._began, self.busy = now, True
         self._worker.submit(procedure.run, partial(self._stepped, procedure))
 
+    def _postpone(
+        self, problem: Postponed, work: Callable[[], None], done: Callable[[BaseException | None], object]
+    ) -> None:
+        self._alarms.disk_full(problem)
+        self._postponed = partial(self._worker.submit, work, done)
+        self._repeat_at = self._clock() + RETRY_S
+        self._wake()
+
     def _stepped(self, procedure: Procedure, error: BaseException | None) -> None:
+        if isinstance(error, Postponed):
+            self._postpone(error, procedure.run, partial(self._stepped, procedure))
+            return
         if error is not None:
             fail(error)
         now, had_space = self._clock(), True
@@ -165,6 +189,9 @@ class Syncer:
         self._began = self._clock()  # two slow fsyncs are not a hung one
 
     def _done(self, error: BaseException | None) -> Timer:
+        if isinstance(error, Postponed):
+            self._postpone(error, self._run, self._done)
+            return Timer.RESET
         ticket, self._ticket, self.busy = self._ticket, None, False
         assert ticket is not None
         if error is not None:

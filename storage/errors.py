@@ -2,6 +2,7 @@
 
     StorageError
       NoSpace          the disk is full or no file can be opened; nothing was changed: retry later
+        Postponed        the same, within a change that cannot be undone: repeat that step later
       OutOfLog         the entry is not here: dropped by retention, truncated, or not yet appended
       NotReplicated    an archive file has not yet been copied from another node
         StoreUnavailable the object store of tiered storage fails or does not respond: retry later
@@ -29,6 +30,10 @@ class StorageError(Exception):
 
 class NoSpace(StorageError):
     """The disk is full, or no file descriptor is free. The log is unchanged and keeps working."""
+
+
+class Postponed(NoSpace):
+    """A step found no space, but cannot be left out. A copy-on-write file system needs space to overwrite."""
 
 
 class OutOfLog(StorageError):

@@ -19,8 +19,8 @@ from itertools import pairwise
 from pathlib import Path
 
 from quorumlog.storage.disk.files import NO_SPACE_ERRORS, FileSystem, OsFiles
-from quorumlog.storage.disk.procedure import DiskSteps, Procedure
-from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, SnapshotLost, SyncFailed
+from quorumlog.storage.disk.procedure import DiskSteps, Procedure, repeatable
+from quorumlog.storage.errors import Corrupt, NoSpace, OutOfLog, Postponed, SnapshotLost, SyncFailed
 from quorumlog.storage.format.manifest import LogIdentity, Manifest
 from quorumlog.storage.format.offset_index import ActiveOffsetIndex
 from quorumlog.storage.format.segment_header import SegmentHeader
@@ -419,7 +419,10 @@ class Log(LogWriter):
             return
         try:
             if self._failure is None and not self.recovery.quarantined and not self._is_installing:
-                self._close_cleanly()
+                try:
+                    repeatable(self._close_cleanly)()
+                except Postponed:  # the next start recovers the log, as after a crash
+                    self._active.sync_data()
         except OSError as error:
             raise self._fail(error) from error
         finally:
@@ -434,6 +437,8 @@ class Log(LogWriter):
     def _close_cleanly(self) -> None:
         with suppress(NoSpace):  # the roll has changed nothing
             self._finish_change()
+        if self.change is not None:
+            raise Postponed("a truncation is waiting for disk space")
         self.sync()
         self._spare.discard()
         active = self._active

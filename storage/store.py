@@ -60,7 +60,8 @@ class Store:
         try:
             self.file.truncate(self.end)
         except OSError as worse:
-            raise SyncFailed(f"cannot undo a failed append: {worse}") from error
+            if worse.errno not in NO_SPACE_ERRORS:  # else `cut` removes them
+                raise SyncFailed(f"cannot undo a failed append: {worse}") from error
         self.allocated = self.end
         if error.errno not in NO_SPACE_ERRORS:
             raise SyncFailed(f"write: {error}") from error
@@ -79,12 +80,14 @@ class Store:
         self.allocated = size
 
     def cut(self, end: int) -> None:
-        """Durably truncate the file at `end`. Raises SyncFailed."""
+        """Durably truncate the file at `end`. Raises SyncFailed, or NoSpace with nothing changed."""
         assert end <= self.end or self.allocated >= end, f"cannot truncate {self.end} bytes to {end}"
         try:
             self.file.truncate(end)
             self._sync(self.file.fsync)
         except OSError as error:
+            if self._sync_error is None and error.errno in NO_SPACE_ERRORS:
+                raise NoSpace(f"truncate: {error}") from error
             raise SyncFailed(f"truncate: {error}") from error
         self.end = self.allocated = end
 

@@ -5,8 +5,25 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from typing import TypeAlias
 
+from quorumlog.storage.disk.files import NO_SPACE_ERRORS
+from quorumlog.storage.errors import NoSpace, Postponed
+
 # It yields each blocking call, of at most one fsync, and gets that call's exception, if any.
 DiskSteps: TypeAlias = Generator[Callable[[], object], None, None]
+
+
+def repeatable(step: Callable[[], object]) -> Callable[[], None]:
+    """Make an idempotent step raise Postponed on a full disk. Its fsync must fail with SyncFailed."""
+
+    def run() -> None:
+        try:
+            step()
+        except (OSError, NoSpace) as error:
+            if isinstance(error, OSError) and error.errno not in NO_SPACE_ERRORS:
+                raise
+            raise Postponed(f"cannot update a segment: {error}") from error
+
+    return run
 
 
 class Procedure:
@@ -33,16 +50,19 @@ class Procedure:
         self.is_done = False
 
     def run(self) -> None:
-        """Make the blocking call that is due, if any."""
+        """Make the blocking call that is due, if any. After Postponed, it is still due."""
         step, self._step = self._step, None
         try:
             if step is not None:
                 step()
+        except Postponed:
+            self._step = step
+            raise
         except Exception as error:  # noqa: BLE001 (`advance` raises it)
             self._error = error
 
     def finish(self) -> None:
-        """Do all remaining steps in this thread."""
+        """Do all remaining steps in this thread. After Postponed, a later call resumes them."""
         while not self.is_done:
             self.run()
             self.advance()

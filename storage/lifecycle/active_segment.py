@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from quorumlog.proto.checksum import Buffer
-from quorumlog.storage.disk.procedure import DiskSteps
+from quorumlog.storage.disk.procedure import DiskSteps, repeatable
 from quorumlog.storage.errors import SyncFailed
 from quorumlog.storage.format import FRAME_HEADER_BYTES, STARTS_SEGMENT
 from quorumlog.storage.format.frame import BadFrame, Frame, check_link
@@ -88,8 +88,8 @@ class ActiveSegment(Segment):
         """
         end = self.end_of(self.last_index)
         if end < self.watermark.position:
-            yield partial(self.lower_watermark, end)
-        yield partial(self.store.cut, end)
+            yield repeatable(partial(self.lower_watermark, end))
+        yield repeatable(partial(self.store.cut, end))
 
     def lower_watermark(self, position: int) -> None:
         """Durably record that the file is fsynced up to `position`, and has no successor."""
@@ -112,7 +112,7 @@ class ActiveSegment(Segment):
             self.predecessor = None
 
     def finish(self) -> None:
-        """Cut off unused preallocated space, fsync, and write the index. Raises SyncFailed or OSError."""
+        """Cut off unused space, fsync, and write the index. Raises NoSpace, SyncFailed, OSError."""
         self.announce()
         self.store.cut(self.store.end)
         self.index.seal(self.last_chain)

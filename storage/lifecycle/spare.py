@@ -103,10 +103,16 @@ class Spare:
         except OSError as error:
             if error.errno not in NO_SPACE_ERRORS:
                 raise
-            self._unlink()
-            self._is_taken = False
+            self.give_up()
             raise NoSpace(f"cannot write the header of segment {header.base}: {error}") from error
         return spare
+
+    def give_up(self) -> None:
+        """Delete the files that `take` has returned, because the roll does not happen. Raises OSError."""
+        with self._lock:
+            self._files = None  # after a failed `install`, new ones may have their names
+            self._unlink()
+            self._is_taken = False
 
     def install(self, spare: SpareFiles, header: SegmentHeader) -> ActiveSegment:
         """Durably rename preallocated files into place, as a new segment. Raises OSError, SyncFailed."""
@@ -131,8 +137,12 @@ class Spare:
 
     def _unlink(self) -> None:
         for path in (self._log_path, self._index_path):
-            if self._directory.files.exists(path):
-                self._directory.files.unlink(path)
+            try:
+                if self._directory.files.exists(path):
+                    self._directory.files.unlink(path)
+            except OSError as error:
+                if error.errno not in NO_SPACE_ERRORS:  # else the next spare replaces it
+                    raise
 
 
 def write_first_page(file: File, header: SegmentHeader, identity: LogIdentity) -> None:

@@ -47,7 +47,7 @@ def work(model: Model) -> list[Callable[[], object]]:
 
 
 @pytest.mark.sample(4)
-@pytest.mark.parametrize("operation", ["pwritev", "allocate", "rename", "create"])
+@pytest.mark.parametrize("operation", ["pwritev", "allocate", "rename", "create", "truncate"])
 def test_no_space_at_any_call_changes_nothing_and_passes(operation: str) -> None:
     undisturbed = Model(disk := SimulatedDisk())
     disk.calls.clear()
@@ -69,15 +69,8 @@ def test_no_space_at_any_call_changes_nothing_and_passes(operation: str) -> None
                 assert model.log.first_index == first
                 model.maybe = model.maybe[: model.log.last_index]
                 step()  # there is room again
-            except SyncFailed:
-                # The previous segment could not be marked as followed, which a sync must not skip.
-                assert operation == "pwritev"
-                break
-            else:
-                model.check()
-        else:
             model.check()
-            model.check_recovered(disk.after_power_loss(random.Random(after)))
+        model.check_recovered(disk.after_power_loss(random.Random(after)))
         assert [fault.times for fault in disk.faults] == [0], f"call {after} did not fail"
     assert failed
 
