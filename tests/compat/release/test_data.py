@@ -9,6 +9,7 @@ import pytest
 
 import quorumlog
 from quorumlog.client import Client
+from quorumlog.proto.features import Feature
 from tests.compat.previous import COMMITS, RELEASES, records
 from tests.compat.previous.build import CHECKOUT, Build, released_build
 from tests.support.nodes import StartCluster
@@ -93,6 +94,7 @@ def test_a_backup_opens_and_restores(commit: str, start_cluster: StartCluster, t
     CHECKOUT.python(*CLI, "restore", backups, "--to", restored)
     with quorumlog.open(restored) as log:
         check(log, release)
+        assert Feature.PRODUCER_RANGES.is_in(log.status().feature_level)
 
 
 LOST_GAP = """
