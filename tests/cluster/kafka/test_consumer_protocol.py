@@ -5,10 +5,13 @@ from __future__ import annotations
 import pytest
 from kio.schema.errors import ErrorCode
 
-from quorumlog.client import InvalidRequest
+from quorumlog.client import Client, InvalidRequest
 from quorumlog.testing.kafka import KafkaCluster
+from tests.compat.previous.build import released_build
 from tests.support.kafka.consumer_protocol import GROUP, Member, described, settled
+from tests.support.kafka.transactional import Transactional
 from tests.support.kafka.wire import Wire, batch, errors_of, roles
+from tests.support.nodes import NodeCluster
 from tests.support.waiting import eventually
 from tests.support.web import fetch
 
@@ -91,7 +94,7 @@ def test_epochs_fence_a_member_unless_only_responses_were_lost(wire):
     assert first.epoch > epoch
 
 
-def test_offsets_need_the_current_epoch_and_none_is_set_by_the_assignment(wire):
+def test_offsets_need_a_valid_epoch_and_none_is_set_by_the_assignment(wire):
     member = settled(wire)
     assert member.fetch_offset() == -1
     assert member.commit(7) == set()
@@ -108,7 +111,7 @@ def test_offsets_need_the_current_epoch_and_none_is_set_by_the_assignment(wire):
     assert errors_of(wire.call("DeleteGroups", 2, groups_names=[GROUP])) == {"non_empty_group"}
 
 
-def test_a_transaction_commits_offsets_only_with_the_current_epoch(wire):
+def test_a_transaction_commits_offsets_only_with_a_valid_epoch(wire):
     member = settled(wire)
     opened = wire.call("InitProducerId", 4, transactional_id="tx", transaction_timeout=60_000)
     sender = {"transactional_id": "tx", "producer_id": opened.producer_id}
@@ -126,6 +129,93 @@ def test_a_transaction_commits_offsets_only_with_the_current_epoch(wire):
     assert member.fetch_offset() == -1
     assert not errors_of(wire.call("EndTxn", 3, committed=True, **sender))
     assert member.fetch_offset() == 3
+
+
+def rebalanced(wire):
+    """Return a member that has released two of four partitions, its earlier epoch, and their new owner."""
+    first, second = settled(wire), joined(wire)
+    epoch = first.epoch
+    assert first.until(2).until(2).epoch > epoch
+    return first, epoch, second.until(2).until(2)
+
+
+def committable(member, epoch):
+    """Return the partitions that a member can commit with an epoch, directly and in a transaction alike."""
+    sender, accepted = Transactional(member.wire), []
+    assert sender.add_group(GROUP) == 0
+    for each in range(4):
+        errors = member.commit(1, partitions=[each], generation_id_or_member_epoch=epoch)
+        code = sender.send_offset(GROUP, "t", 1, each, member_id=member.id, generation_id=epoch)
+        assert (errors, code) in ((set(), 0), ({"stale_member_epoch"}, ErrorCode.illegal_generation))
+        if not errors:
+            accepted.append(each)
+    sender.commit()
+    return accepted
+
+
+def test_an_older_epoch_commits_only_the_partitions_that_were_kept_since(wire):
+    first, old, second = rebalanced(wire)
+    (kept,) = first.assigned.values()
+    assert committable(first, old) == kept
+    assert committable(first, old - 1) == committable(first, first.epoch + 1) == []
+    assert first.commit(2, partitions=range(4), generation_id_or_member_epoch=old) == {"stale_member_epoch"}
+
+    second.leave()  # the others return, but were processed elsewhere meanwhile
+    regained = first.until(4).until(4).epoch
+    assert committable(first, old) == kept
+    assert first.join() == ErrorCode.none  # it has lost all of them
+    assert committable(first, regained) == []
+    assert committable(first, first.epoch) == [0, 1, 2, 3]
+
+
+def test_an_older_epoch_stays_valid_under_a_new_leader(quorumlog_kafka_cluster):
+    cluster = quorumlog_kafka_cluster
+    leader, follower = roles(cluster)
+    with Wire(cluster.kafka_address(leader)) as wire:
+        wire.create("t", 4)
+        first, old, _ = rebalanced(wire)
+    cluster.client().transfer_leadership(follower)
+    with Wire(cluster.kafka_address(follower)) as first.wire:
+        eventually(lambda: not first.commit(0))
+        assert [committable(first, old)] == list(first.assigned.values())
+
+
+@pytest.fixture
+def unstarted(tmp_path):
+    with NodeCluster(tmp_path, 1, {"log.segment_entries": 2}, kafka=True) as cluster:
+        yield cluster
+
+
+@pytest.mark.sample(3)
+def test_assignment_epochs_begin_with_the_upgrade_and_survive_a_snapshot(unstarted):
+    cluster = unstarted
+    node = cluster["n1"]
+    node.environment.update(released_build("9b4750ee").environment)
+
+    def restart():
+        cluster.stop()
+        node.environment.clear()
+        cluster.start()
+        cluster.wait_for_leader()
+
+    cluster.start()
+    cluster.wait_for_leader()
+    with Wire(node.addresses.kafka) as wire:
+        wire.create("t", 4)
+    restart()
+    with Wire(node.addresses.kafka) as wire, Client(cluster.bootstrap_servers) as client:
+        first, old, second = rebalanced(wire)
+        assert committable(first, old) == []  # as a node of that release would decide
+        client.upgrade()
+        old, (kept,) = first.epoch, first.assigned.values()
+        second.leave()
+        first.until(4)
+        for _ in range(6):
+            wire.produce("t", batch(bytes(100_000)))
+    restart()
+    with Wire(node.addresses.kafka) as first.wire:
+        eventually(lambda: not first.commit(0))
+        assert committable(first, old) == kept
 
 
 def test_a_static_member_keeps_its_partitions_through_a_restart(wire):

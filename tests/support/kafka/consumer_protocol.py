@@ -50,8 +50,9 @@ class Member:
         eventually(has_count)
         return self
 
-    def commit(self, offset, version=9, topic="t", **fields):
-        topics = [{"name": topic, "partitions": [{"partition_index": 0, "committed_offset": offset}]}]
+    def commit(self, offset, version=9, topic="t", partitions=(0,), **fields):
+        offsets = [{"partition_index": each, "committed_offset": offset} for each in partitions]
+        topics = [{"name": topic, "partitions": offsets}]
         request = {"group_id": self.group, "member_id": self.id, "generation_id_or_member_epoch": self.epoch}
         return errors_of(self.wire.call("OffsetCommit", version, topics=topics, **request | fields))
 
