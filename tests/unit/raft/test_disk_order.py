@@ -52,6 +52,25 @@ def test_term_and_vote_are_durable_before_a_message_mentions_them(cluster):
     assert all(sent <= saved for sent, saved in terms)
 
 
+def test_a_deposed_leader_is_not_told_of_a_term_that_is_not_durable(cluster):
+    old = settled(cluster)
+    slow, _ = others(cluster, old)
+    terms = []
+
+    def look(sender, _receiver, message):
+        if sender == slow.name and message.HasField("stale_term"):
+            terms.append((message.term, durable_vote(slow).term))
+        return False
+
+    cluster.intercept = look
+    slow.disk_delay = (0.1, 0.1)
+    with slow.loop.running():
+        up(slow).engine.adopt_term(up(old).engine.term + 1, old.name)
+    cluster.run(1.0)
+    assert terms
+    assert all(sent <= saved for sent, saved in terms)
+
+
 def test_a_term_is_durable_before_its_first_entry_is_written(cluster):
     """One follower misses the election, so it learns the term from AppendEntries."""
     old = settled(cluster)
