@@ -99,7 +99,9 @@ async def order_repair(
 ) -> service_pb2.ChangeTieringResponse:
     """Have the leader replace one lost object."""
     request = service_pb2.ChangeTieringRequest(repair=repair)
-    return await connection.call(request, write=True, deadline=connection.deadline(timeout_ms))
+    response = await connection.call(request, write=True, deadline=connection.deadline(timeout_ms))
+    assert isinstance(response, service_pb2.ChangeTieringResponse)
+    return response
 
 
 async def repair_all(
