@@ -1251,7 +1251,7 @@ class Stub(_message.Message):
     def __init__(self, folder: _Optional[bytes] = ..., size: _Optional[int] = ..., index_position: _Optional[int] = ..., block_bytes: _Optional[int] = ..., crcs: _Optional[_Iterable[int]] = ..., planned_after: _Optional[int] = ..., next_base: _Optional[int] = ..., first_append_time_ms: _Optional[int] = ..., last_append_time_ms: _Optional[int] = ..., ends: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., largest_ms: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class BucketManifest(_message.Message):
-    __slots__ = ("cluster", "state", "chain", "term", "serial", "written_ms", "ownership", "releases", "earlier", "foreign")
+    __slots__ = ("cluster", "state", "chain", "term", "serial", "written_ms", "ownership", "releases", "earlier", "foreign", "former", "ancestors")
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     CHAIN_FIELD_NUMBER: _ClassVar[int]
@@ -1262,6 +1262,8 @@ class BucketManifest(_message.Message):
     RELEASES_FIELD_NUMBER: _ClassVar[int]
     EARLIER_FIELD_NUMBER: _ClassVar[int]
     FOREIGN_FIELD_NUMBER: _ClassVar[int]
+    FORMER_FIELD_NUMBER: _ClassVar[int]
+    ANCESTORS_FIELD_NUMBER: _ClassVar[int]
     cluster: str
     state: StateSnapshot
     chain: int
@@ -1272,7 +1274,21 @@ class BucketManifest(_message.Message):
     releases: Releases
     earlier: _containers.RepeatedScalarFieldContainer[str]
     foreign: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, cluster: _Optional[str] = ..., state: _Optional[_Union[StateSnapshot, _Mapping]] = ..., chain: _Optional[int] = ..., term: _Optional[int] = ..., serial: _Optional[int] = ..., written_ms: _Optional[int] = ..., ownership: _Optional[_Union[Ownership, _Mapping]] = ..., releases: _Optional[_Union[Releases, _Mapping]] = ..., earlier: _Optional[_Iterable[str]] = ..., foreign: _Optional[_Iterable[str]] = ...) -> None: ...
+    former: StateSnapshot
+    ancestors: _containers.RepeatedCompositeFieldContainer[EndedEpoch]
+    def __init__(self, cluster: _Optional[str] = ..., state: _Optional[_Union[StateSnapshot, _Mapping]] = ..., chain: _Optional[int] = ..., term: _Optional[int] = ..., serial: _Optional[int] = ..., written_ms: _Optional[int] = ..., ownership: _Optional[_Union[Ownership, _Mapping]] = ..., releases: _Optional[_Union[Releases, _Mapping]] = ..., earlier: _Optional[_Iterable[str]] = ..., foreign: _Optional[_Iterable[str]] = ..., former: _Optional[_Union[StateSnapshot, _Mapping]] = ..., ancestors: _Optional[_Iterable[_Union[EndedEpoch, _Mapping]]] = ...) -> None: ...
+
+class EndedEpoch(_message.Message):
+    __slots__ = ("epoch", "term", "serial", "end_index")
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
+    END_INDEX_FIELD_NUMBER: _ClassVar[int]
+    epoch: bytes
+    term: int
+    serial: int
+    end_index: int
+    def __init__(self, epoch: _Optional[bytes] = ..., term: _Optional[int] = ..., serial: _Optional[int] = ..., end_index: _Optional[int] = ...) -> None: ...
 
 class Ownership(_message.Message):
     __slots__ = ("epoch", "runs", "first_index", "is_owner", "is_disputed", "quiet_since_ms", "waiting_since_ms")
@@ -1293,18 +1309,20 @@ class Ownership(_message.Message):
     def __init__(self, epoch: _Optional[bytes] = ..., runs: _Optional[_Iterable[str]] = ..., first_index: _Optional[int] = ..., is_owner: bool = ..., is_disputed: bool = ..., quiet_since_ms: _Optional[int] = ..., waiting_since_ms: _Optional[int] = ...) -> None: ...
 
 class Releases(_message.Message):
-    __slots__ = ("topic_ids", "stubs", "times_ms", "causes", "replaced")
+    __slots__ = ("topic_ids", "stubs", "times_ms", "causes", "replaced", "restorable")
     TOPIC_IDS_FIELD_NUMBER: _ClassVar[int]
     STUBS_FIELD_NUMBER: _ClassVar[int]
     TIMES_MS_FIELD_NUMBER: _ClassVar[int]
     CAUSES_FIELD_NUMBER: _ClassVar[int]
     REPLACED_FIELD_NUMBER: _ClassVar[int]
+    RESTORABLE_FIELD_NUMBER: _ClassVar[int]
     topic_ids: _containers.RepeatedScalarFieldContainer[int]
     stubs: _containers.RepeatedScalarFieldContainer[int]
     times_ms: _containers.RepeatedScalarFieldContainer[int]
     causes: _containers.RepeatedScalarFieldContainer[int]
     replaced: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic_ids: _Optional[_Iterable[int]] = ..., stubs: _Optional[_Iterable[int]] = ..., times_ms: _Optional[_Iterable[int]] = ..., causes: _Optional[_Iterable[int]] = ..., replaced: _Optional[_Iterable[int]] = ...) -> None: ...
+    restorable: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_ids: _Optional[_Iterable[int]] = ..., stubs: _Optional[_Iterable[int]] = ..., times_ms: _Optional[_Iterable[int]] = ..., causes: _Optional[_Iterable[int]] = ..., replaced: _Optional[_Iterable[int]] = ..., restorable: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SetBucket(_message.Message):
     __slots__ = ("url",)

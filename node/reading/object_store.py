@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, TypeVar
 
@@ -20,7 +19,6 @@ REQUESTS_MAX: Final = 8  # downloads in flight
 STALL_S: Final = 5.0  # without a byte from the store; then readers get an error instead of waiting
 PROBLEM_S: Final = 60.0  # how long a failed download is reported, unless another succeeds
 DAMAGED_MAX: Final = 16  # objects with an alarm of their own; the others take their place later
-_ATTEMPTS_KEPT: Final = 1_000
 
 _T = TypeVar("_T")
 
@@ -40,8 +38,6 @@ class ObjectStore:
     def __init__(self, tiering: Tiering) -> None:
         self.mismatch = ""  # why this node's bucket is not the cluster's; bucket_check.py sets it
         self.damaged: dict[int, Damage] = {}  # by stub
-        # The term and name of each unconfirmed write. It may arrive after its ManifestKeeper was replaced.
-        self.manifest_attempts = deque[tuple[int, str]](maxlen=_ATTEMPTS_KEPT)
         self.downloaded_bytes = 0
         self.pending = 0  # downloads, running or queued
         self._tiering = tiering

@@ -15,8 +15,9 @@ On every node:
 
 On the leader, driven by the cleaner:
 
-    custody.py          runs the next four, for one term and bucket
+    custody.py          runs the next five, for one term and bucket
     keeper.py           writes the manifests, and reads those of other clusters
+    content.py          derives a manifest from the state
     inventory.py        compares a listing of the bucket with the topics' files
     sweeper.py          deletes and erases objects
     repairs.py          refills lost objects, or declares gaps

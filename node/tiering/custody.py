@@ -88,7 +88,7 @@ class Custody:
 
     async def announce_redaction(self, topic: Topic, index: int, timeout_s: float) -> list[str]:
         """Wait until the manifest has a redaction, so that no restore undoes it. Return warnings."""
-        if not self._raft_group.machine.tiering.uses_bucket(topic):
+        if not self.keeper.may_have_objects(topic):
             return []
         if not await self.keeper.flush(index, timeout_s):
             return [f"{self.url} does not have the redaction yet: {self.keeper.problem or 'no response'}"]

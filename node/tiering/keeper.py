@@ -1,8 +1,9 @@
 """Keeps the cluster's manifest in the bucket current, and watches for those of other clusters.
 
-A manifest belongs to this cluster's history if the log has its entry, with the same chain. Any other is
-*foreign*: that of a copy, or of the future that a rollback discarded. A new foreign manifest is a sign of a
-running cluster. The leader answers it with a manifest of its own, so the signs continue while both run.
+A manifest belongs to this cluster's history if the log has its entry, with the same chain. If that entry was
+deleted, its epoch decides. Any other manifest is *foreign*: that of a copy, or of the future that a rollback
+discarded. A new foreign manifest is a sign of a running cluster. The leader answers it with a manifest of its
+own, so the signs continue while both run.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import logging
 import math
 import secrets
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -21,10 +22,11 @@ from quorumlog.node.base import threads
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.config.retention_limits import RetentionLimits
-from quorumlog.node.machine.snapshot import SnapshotCapture
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.tiering.bucket_check import check_bucket
+from quorumlog.node.tiering.content import content_of
 from quorumlog.node.tiering.ledger import Ledger
 from quorumlog.node.tiering.ownership import Ownership
 from quorumlog.proto import entry_pb2
@@ -38,6 +40,7 @@ from quorumlog.storage.tiering import manifest
 logger = logging.getLogger(__name__)
 
 CHECK_S: Final = 10.0  # well below sweeper.DELAY_S, within which another cluster must be able to answer
+ANCESTORS_MAX: Final = 100  # starts from disk that a late manifest can outlast: 30 bytes each
 
 
 class ManifestKeeper:
@@ -62,9 +65,11 @@ class ManifestKeeper:
         self._look_at_s = -math.inf
         self._name, self._serial = "", 0  # of the current manifest
         self._index = self._wanted_index = 0
-        self._written: tuple[object, object] | None = None  # its `_content`; None: a new one is due
+        self._content = BucketManifest()  # the newest, published or not
+        self._published: BucketManifest | None = None  # the content of the current manifest
+        self._ancestors: list[entry_pb2.EndedEpoch] = []
         self._superseded: set[str] = set()  # manifests of this epoch, deleted after the next write
-        self._attempts = raft_group.reader.store.manifest_attempts
+        self._polled: object = None
 
     @property
     def limits(self) -> RetentionLimits:
@@ -86,11 +91,20 @@ class ManifestKeeper:
             await self._woken.wait(seen, max(0, self._look_at_s - loop.time()))
 
     def poll(self) -> None:
-        """Record what was released, and write a manifest soon if more than offsets have changed."""
+        """Record what was released. A change of files or processes does not wait for the next check."""
         if self.ownership is not None:
             self._follow()
-            if not self.problem and (self._written is None or self._content()[0] != self._written[0]):
+            polled = self._machine.archives.changed_at, len(self.ledger.released), self._runs()
+            if polled != self._polled and not self.problem:
+                self._polled = polled
                 self._woken.fire()
+
+    def may_have_objects(self, topic: Topic) -> bool:
+        """Return whether any manifest in the folder may list an object of a topic."""
+        if self.ownership is None or self.foreign or self._machine.tiering.uses_bucket(topic):
+            return True
+        self._follow()
+        return self.ledger.has_topic(topic.topic_id)
 
     async def flush(self, index: int, timeout_s: float) -> bool:
         """Return whether the manifest reaches an applied entry. It waits for that, unless the store fails."""
@@ -130,10 +144,8 @@ class ManifestKeeper:
         if (marker := manifest.marker_of(self._folder)) not in names:
             await threads.in_own_thread(partial(manifest.write_marker, self._bucket, self._folder))
         if self._name not in names:
-            self._written = None
+            self._published = None
         self.earlier, self.foreign = self.earlier & names, self.foreign & names
-        attempts = {name for term, name in self._attempts if term == self._term}
-        self._superseded |= (names & attempts) - {self._name}
         new = sorted(names - {marker, self._name} - self.earlier - self.foreign - self._superseded)
         found = await threads.in_own_thread(partial(self._read, new)) if new else {}
         if self.ownership is None:
@@ -163,9 +175,12 @@ class ManifestKeeper:
         runs = set(self._runs())
         kin = {x for x, each in found.items() if history[x] is not False and runs & set(each.ownership.runs)}
         own = kin or {name for name in found if history[name]}
-        base = max((found[name] for name in own), key=lambda x: (x.term, x.serial), default=BucketManifest())
+        base = max((found[name] for name in own), key=manifest.order_of, default=BucketManifest())
         earlier, foreign = found.keys() & base.earlier, found.keys() & base.foreign
+        late = {x for x, each in found.items() if history[x] is not False and manifest.precedes(each, base)}
+        earlier |= late - own
         unseen = found.keys() - own - earlier - foreign
+        ancestors = list(base.ancestors)
         first_index, first_lists = self._first_state
         if kin:
             ownership, self._superseded = Ownership.of(base.ownership), kin
@@ -174,24 +189,28 @@ class ManifestKeeper:
             ownership = Ownership.after_start(secrets.token_bytes(16), first_index + 1, self._now_ms, before)
             if not (ownership.is_disputed or await threads.in_own_thread(self._has_objects)):
                 ownership = ownership.adopted()
+            ancestors += _ended([found[name] for name in own - foreign], ancestors, ownership.first_index)
             earlier, foreign, unseen = earlier | own, foreign | unseen, set()
         claims = {name for name in unseen if not manifest.index_of(name)}  # of an earlier leader with 0.3.0
         self.ownership = ownership
         self.earlier, self.foreign = frozenset(earlier - foreign), frozenset(foreign | claims)
         self.ledger, self._serial = Ledger(base), base.serial
+        self._content = base
+        self._ancestors = ancestors[-ANCESTORS_MAX:]
         if base.state.raft_index <= first_index:
             self.ledger.follow(first_lists, range(2**64), self._machine.time_ms)
         return {name: found[name] for name in sorted(unseen - claims)}
 
     async def _classify(self, name: str, found: BucketManifest) -> None:
-        """Decide whether a new manifest is a predecessor's late write, or a sign of another cluster."""
+        """Decide whether a new manifest is a late or repeated write, or a sign of another cluster."""
         assert self.ownership is not None
-        if 0 < found.term < self._term and not found.ownership.is_disputed:
-            is_in_history = await self._is_in_history(found)
-            if found.ownership.epoch == self.ownership.epoch and is_in_history is not False:
+        is_in_history = await self._is_in_history(found)
+        if found.term <= self._term and is_in_history is not False:
+            if self.ownership.continues(Ownership.of(found.ownership)):
                 self._superseded.add(name)
                 return
-            if is_in_history:
+            is_quiet = is_in_history and not found.ownership.is_disputed
+            if found.term < self._term and (is_quiet or manifest.is_ancestor(found, self._ancestors)):
                 self.earlier |= {name}
                 return
         await self._confirm_leadership()  # a deposed leader would take its successor for another cluster
@@ -225,48 +244,57 @@ class ManifestKeeper:
         if ownership.is_owner and not before.is_owner:
             logger.info("adopted the objects in %s", self._bucket.where(prefix_of(self._folder)))
         self.ownership = ownership
-        self._follow()
-        if self._content() != self._written or self._index < self._wanted_index:
-            await self._write(ownership)
+        await self._publish(ownership)
         with suppress(StorageError):  # uploads do not depend on the right to delete
             for name in sorted(self._superseded):
                 await threads.in_own_thread(partial(self._bucket.erase, name))
                 self._superseded.discard(name)
         return ownership
 
-    async def _write(self, ownership: Ownership) -> None:
-        machine, content, self._serial = self._machine, self._content(), self._serial + 1
-        index, topic_ids = machine.applied_index, {each.topic_id for each in machine.tiering.topics()}
-        head = BucketManifest(
-            cluster=self._config.cluster,
+    async def _publish(self, ownership: Ownership) -> None:
+        """Write a manifest if its content has changed, or if `flush` needs one of a later entry."""
+        index = self._machine.applied_index
+        time_ms = self._machine.time_ms
+        self._content = content = await self._derive(ownership)
+        if content == self._published and self._index >= self._wanted_index:
+            return
+        self._serial += 1
+        stamped = BucketManifest(
+            state=entry_pb2.StateSnapshot(raft_index=index, time_ms=time_ms),
+            chain=await self._chain_at(index),
             term=self._term,
             serial=self._serial,
             written_ms=self._now_ms,
+        )
+        stamped.MergeFrom(content)
+        await self._confirm_leadership()
+        name = manifest.new_name(self._folder, index)
+        await threads.in_own_thread(lambda: self._bucket.write(name, manifest.encode_manifest(stamped)))
+        self._superseded.update(filter(None, [self._name]))
+        self._name = name
+        self._index = index
+        self._published = content
+
+    async def _derive(self, ownership: Ownership) -> BucketManifest:
+        """Return the content for the state at this call."""
+        self._follow()
+        head = BucketManifest(
+            cluster=self._config.cluster,
             ownership=entry_pb2.Ownership(**ownership._asdict()),
             earlier=sorted(self.earlier),
             foreign=sorted(self.foreign),
+            ancestors=self._ancestors,
         )
-        encode = partial(_encode, head, machine.capture_for_bucket(), topic_ids, self.ledger.save())
-        head.chain = await self._chain_at(index)
-        await self._confirm_leadership()
-        name = manifest.new_name(self._folder, index)
-        self._attempts.append((self._term, name))
-        await threads.in_own_thread(lambda: self._bucket.write(name, encode()))
-        self._attempts.remove((self._term, name))
-        self._superseded.update(filter(None, [self._name]))
-        self._name, self._index, self._written = name, index, content
+        capture = self._machine.capture_for_bucket()
+        tiered = {each.topic_id for each in self._machine.tiering.topics()}
+        releases = self.ledger.save()
+        previous = self._content
 
-    def _content(self) -> tuple[object, object]:
-        """Return what a manifest depends on: what is urgent, and the start offsets, which may always move."""
-        machine, topics = self._machine, self._machine.tiering.topics()
-        archives, hidden = machine.archives.topics, machine.redactions.topics
-        lists = [
-            (x.topic_id, x.settings, len(x.partitions), archives.get(x.topic_id), hidden.get(x.topic_id))
-            for x in topics
-        ]
-        standing = self.ownership, self._runs(), sorted(self.earlier), sorted(self.foreign)
-        starts = [[each.start_offset for each in topic.partitions] for topic in topics]
-        return (lists, standing, self.ledger.version), starts
+        def derive() -> BucketManifest:
+            head.releases.CopyFrom(releases())
+            return content_of(head, entry_pb2.StateSnapshot.FromString(capture.to_bytes()), tiered, previous)
+
+        return await threads.in_own_thread(derive)
 
     def _follow(self) -> None:
         machine = self._machine
@@ -289,17 +317,14 @@ class ManifestKeeper:
             raise RaftError("this node is no longer the leader")
 
 
-def _encode(
-    head: BucketManifest,
-    capture: SnapshotCapture,
-    topic_ids: set[int],
-    releases: Callable[[], entry_pb2.Releases],
-) -> bytes:
-    state = head.state
-    state.MergeFromString(capture.to_bytes())
-    for name in ("topics", "archived", "redactions", "partition_transactions", "lost"):
-        kept = [each for each in getattr(state, name) if each.topic_id in topic_ids]
-        state.ClearField(name)
-        getattr(state, name).extend(kept)
-    head.releases.CopyFrom(releases())
-    return manifest.encode_manifest(head)
+def _ended(
+    own: Iterable[BucketManifest], known: Iterable[entry_pb2.EndedEpoch], end_index: int
+) -> list[entry_pb2.EndedEpoch]:
+    """Return the epochs of these manifests that are not known yet, oldest first."""
+    newest = {each.ownership.epoch: each for each in sorted(own, key=manifest.order_of)}
+    for ancestor in known:
+        newest.pop(ancestor.epoch, None)
+    return [
+        entry_pb2.EndedEpoch(epoch=epoch, term=each.term, serial=each.serial, end_index=end_index)
+        for epoch, each in newest.items()
+    ]

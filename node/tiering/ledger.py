@@ -37,7 +37,6 @@ class Ledger:
         stored = manifest.releases
         releases = map(Release, stored.topic_ids, stored.times_ms, stored.causes)
         self.released: dict[int, Release] = dict(zip(stored.stubs, releases, strict=True))  # by stub
-        self.version = 0  # counts the changes
         self._replaced = list(stored.replaced)  # so that a rolled-back cluster can find their successors
         self._topic_ids = {
             each.topic_id for each in self.released.values() if each.cause != Cause.TOPIC_DELETED
@@ -60,13 +59,15 @@ class Ledger:
             for stub, each in self.released.items():
                 if each.topic_id in deleted:
                     self.released[stub] = Release(each.topic_id, time_ms, Cause.TOPIC_DELETED)
-            self.version += 1
 
     def add(self, topic_id: int, stubs: Iterable[int], time_ms: int, cause: Cause) -> None:
         """Record that objects were released."""
         self.released.update(dict.fromkeys(stubs, Release(topic_id, time_ms, cause)))
         self._topic_ids.add(topic_id)
-        self.version += 1
+
+    def has_topic(self, topic_id: int) -> bool:
+        """Return whether a released object belongs to a topic."""
+        return any(each.topic_id == topic_id for each in self.released.values())
 
     def forget(self, stubs: Iterable[int]) -> None:
         """Record that objects were deleted."""
@@ -74,7 +75,6 @@ class Ledger:
             release = self.released.pop(stub, None)
             if release is not None and release.cause == Cause.REWRITTEN:
                 self._replaced.append(stub)
-            self.version += 1
         del self._replaced[:-REPLACED_MAX]
 
     def due(self, now_ms: int, grace_ms: int, reclaim_ms: int) -> Iterator[tuple[int, Release]]:
@@ -82,7 +82,6 @@ class Ledger:
         for stub, each in self.released.items():
             if each.time_ms > now_ms:
                 self.released[stub] = each._replace(time_ms=now_ms)
-                self.version += 1
             elif each.time_ms + (reclaim_ms if each.cause == Cause.TOPIC_DELETED else grace_ms) <= now_ms:
                 yield stub, each
 

@@ -36,6 +36,11 @@ class Ownership(NamedTuple):
             epoch, (), first_index, False, bool(before and before.is_disputed), now_ms, waiting_since_ms
         )
 
+    def continues(self, other: Ownership) -> bool:
+        """Return whether `other` is of the same running cluster, and reports no newer dispute."""
+        is_same = other.epoch == self.epoch or not set(other.runs).isdisjoint(self.runs)
+        return is_same and not (other.is_disputed and other.quiet_since_ms > self.quiet_since_ms)
+
     def disputed(self, now_ms: int) -> Ownership:
         """Return the ownership after a sign of another cluster."""
         return self._replace(is_owner=False, is_disputed=True, quiet_since_ms=now_ms, waiting_since_ms=now_ms)

@@ -219,6 +219,7 @@ class Sweeper:
                     doomed.append(str(name))
             what = "a key retirement" if retires_key else "a redaction"
             await self._erase({name: found[name] for name in doomed}, what)
+            await self._keeper.sync(looks=False)  # no manifest may list the objects without the redaction
         self._erased[topic_id] = index
 
     async def _may_hold_redacted(self, name: ObjectName, versions: Collection[ObjectVersion]) -> bool:
@@ -236,10 +237,13 @@ class Sweeper:
             self._reaches[name] = await threads.in_own_thread(partial(self._reach, current))
         if (reach := self._reaches[name]) is None:
             return True
-        return any(
-            bisect_left(offsets.get(number, ()), first) < bisect_left(offsets.get(number, ()), end)
-            for number, (first, end) in enumerate(zip(*reach, strict=True))
-        )
+        for number, (first, end) in enumerate(zip(*reach, strict=True)):
+            if first < end and number in offsets:
+                # Redacting a trimmed record also erases the records before it.
+                until = max(end, topic.partitions[number].start_offset)
+                if bisect_left(offsets[number], first) < bisect_left(offsets[number], until):
+                    return True
+        return False
 
     def _reach(self, version: ObjectVersion) -> Reach | None:
         try:

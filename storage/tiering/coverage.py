@@ -22,19 +22,32 @@ class Reach(NamedTuple):
         found = [(index.first_offset(*key) or 0, end) for key, end in index.partitions()]
         return cls([first for first, _ in found], [end for _, end in found])
 
+    def ranges(self, starts: Sequence[int]) -> list[range]:
+        """Return the offsets from each partition's start on."""
+        return [range(max(first, start), end) for first, end, start in zip(*self, starts, strict=False)]
+
+    def precedes(self, other: Reach, starts: Sequence[int]) -> bool:
+        """Return whether this file can stand before another in a topic's list."""
+        places = zip(self.ends, other.ranges(starts), starts, strict=False)
+        return all(end <= later.start for end, later, start in places if later.stop > start)
+
 
 def covered(files: Iterable[Reach | None], starts: Sequence[int]) -> Iterator[list[range]]:
     """Yield what each file of a topic's list covers, by partition. None stands for an unavailable file.
 
     A file also covers the offsets back to its predecessor's end: their records were removed on purpose.
     """
-    reached, is_joined = list(starts), True
+    reached = list(starts)
+    is_joined = [True] * len(starts)
     for file in files:
+        if file is None:
+            is_joined = [False] * len(starts)
         ranges = []
         for number, (first, end) in enumerate(zip(*file, strict=True) if file else ()):
-            ranges.append(range(reached[number] if is_joined else max(first, reached[number]), end))
-            reached[number] = max(reached[number], end)
-        is_joined = file is not None
+            ranges.append(range(reached[number] if is_joined[number] else max(first, reached[number]), end))
+            if end and end >= reached[number]:  # a compacted file ends at 0 in the partitions that it lacks
+                reached[number] = end
+                is_joined[number] = True
         yield ranges
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import secrets
+from collections.abc import Container, Iterable
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -19,6 +20,8 @@ from quorumlog.storage.format import BUCKET_MANIFEST_MAGIC, SUM
 from quorumlog.storage.format.remote_file import claims_of, prefix_of
 from quorumlog.storage.tiering.bucket import Bucket
 
+# The fields of a StateSnapshot that describe topics, without their pending redactions.
+TOPIC_FIELDS: Final = ("topics", "archived", "partition_transactions", "lost")
 _NAME: Final = re.compile(r"(?:[0-9a-f]{2})+/manifest-([0-9]{20})-[0-9a-f]+")
 
 
@@ -64,3 +67,43 @@ def read_manifest(bucket: Bucket, name: str) -> entry_pb2.BucketManifest | None:
         return entry_pb2.BucketManifest.FromString(content)
     except DecodeError as error:
         raise Corrupt(bucket.where(name), 0, None, str(error)) from error
+
+
+def order_of(manifest: entry_pb2.BucketManifest) -> tuple[int, int, int]:
+    """Return the key that sorts the manifests of one history, oldest first."""
+    return manifest.term, manifest.state.raft_index, manifest.serial
+
+
+def precedes(old: entry_pb2.BucketManifest, new: entry_pb2.BucketManifest) -> bool:
+    """Return whether the contents of two manifests show that `new` continues the history of `old`."""
+    if old.ownership.epoch == new.ownership.epoch:
+        return order_of(old) < order_of(new)
+    return is_ancestor(old, new.ancestors)
+
+
+def is_ancestor(manifest: entry_pb2.BucketManifest, ancestors: Iterable[entry_pb2.EndedEpoch]) -> bool:
+    """Return whether a manifest was written in one of these epochs, before its end."""
+    for each in ancestors:
+        if each.epoch == manifest.ownership.epoch and manifest.state.raft_index < each.end_index:
+            # A later one was in flight then. An original that runs on beside its copy reports a dispute.
+            is_later = (manifest.term, manifest.serial) > (each.term, each.serial)
+            return not (is_later and manifest.ownership.is_disputed)
+    return False
+
+
+def topics_of(manifest: entry_pb2.BucketManifest) -> dict[int, entry_pb2.TopicState]:
+    """Return a manifest's current and former topics, by id."""
+    return {each.topic_id: each for each in (*manifest.state.topics, *manifest.former.topics)}
+
+
+def restorable_stubs(manifest: entry_pb2.BucketManifest) -> set[int]:
+    """Return the stubs of the objects, current or released, that a restore from a manifest may read."""
+    return set(manifest.releases.restorable).union(*(each.remote for each in manifest.state.archived))
+
+
+def copy_topics(
+    source: entry_pb2.StateSnapshot, target: entry_pb2.StateSnapshot, topic_ids: Container[int]
+) -> None:
+    """Add the descriptions of some topics to `target`."""
+    for name in TOPIC_FIELDS:
+        getattr(target, name).extend(each for each in getattr(source, name) if each.topic_id in topic_ids)
