@@ -19,7 +19,8 @@
     checker.py           verifies a backup
     restorer.py          creates the data directory of a node, or a temporary one to inspect a backup
     tiered_restorer.py   for such a restore, puts the records of tiered topics into the bucket
-    bucket_source.py     for such a restore, presents the bucket of tiered storage as a backup
+    bucket_source.py     presents the bucket of tiered storage as a backup
+    manifest_choice.py   chooses the manifest for that
     object_repairer.py   refills lost objects of tiered storage
     topic_restorer.py    writes one topic into a running cluster
     __main__.py          the process behind `quorumlog backup` and `quorumlog restore`, so that the CLI

@@ -13,7 +13,7 @@ import signal
 import sys
 import time
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -35,7 +35,7 @@ from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.tls import Tls
 from quorumlog.node.config.data_directory import DirectoryRefused, identity_of
 from quorumlog.node.machine.feature_level import UnknownEntry
-from quorumlog.proto.entry_pb2 import LostRange
+from quorumlog.proto.entry_pb2 import LostRange, StateSnapshot
 from quorumlog.storage.errors import KeyMissing, StorageError
 from quorumlog.storage.format.keyring import BadKeys, Keyring
 from quorumlog.storage.tiering.bucket import S3
@@ -155,19 +155,32 @@ def _verify(job: Mapping[str, Any], target: Target) -> object:
     return _described(backup)
 
 
+def _find_source(job: Mapping[str, Any], target: Target) -> tuple[Backup, Target]:
+    """Return the backup to restore and its files. A bucket without backups may be that of tiered storage."""
+    is_backup = ID.fullmatch(job["id"]) if job["id"] else backup_ids(target)
+    if job["target"].startswith(S3) and not is_backup:
+        source = BucketSource(job["target"], Progress(), _warn)
+        if manifests := source.manifests():
+            return source.backup(manifests, job["id"], job.get("topic", "")), source
+    return find_backup(target, job["id"]), target
+
+
+def _lacks(backup: Backup, target: Target) -> dict[str, object]:
+    """Return the offsets that a restore lacks."""
+    if not isinstance(target, BucketSource):
+        state = StateSnapshot.FromString(target.read(backup.state.name))
+        return {"missing": _ranges(backup, state.lost)}
+    return {
+        "missing": _ranges(backup, target.missing),
+        "not_uploaded": _ranges(backup, target.not_uploaded),
+        "undecided": _ranges(backup, target.undecided),
+    }
+
+
 def _restore(job: Mapping[str, Any], target: Target) -> object:
-    directory, lacks = Path(job["directory"]).absolute(), {}
+    directory = Path(job["directory"]).absolute()
     check_empty(directory)
-    source = BucketSource(job["target"], Progress(), _warn) if job["target"].startswith(S3) else None
-    may_be_bucket = not ID.fullmatch(job["id"]) and (job["id"] or not backup_ids(target))
-    if source is not None and may_be_bucket and (manifests := source.manifests()):
-        backup, target = source.backup(manifests, job["id"]), source
-        lacks = {
-            "missing": _ranges(backup, source.missing),
-            "not_uploaded": _ranges(backup, source.not_uploaded),
-        }
-    else:
-        backup = find_backup(target, job["id"])
+    backup, target = _find_source(job, target)
     cluster = job["cluster"] or backup.cluster
     restore(
         backup,
@@ -179,14 +192,15 @@ def _restore(job: Mapping[str, Any], target: Target) -> object:
         keeps_all=job["keep_all"],
         is_tiered=job.get("tiered", False),
         bucket=job.get("bucket"),
-        is_unredacted=target is source,
+        is_unredacted=isinstance(target, BucketSource),
     )
-    return {**_described(backup), "restored_as": cluster, **lacks}
+    return {**_described(backup), "restored_as": cluster, **_lacks(backup, target)}
 
 
 def _restore_topic(job: Mapping[str, Any], target: Target) -> object:
-    backup = find_backup(target, job["id"])
-    name, new_name = job["topic"], job["name"] or job["topic"]
+    backup, target = _find_source(job, target)
+    name = backup.topics[0].name if isinstance(target, BucketSource) else job["topic"]
+    new_name = job["name"] or name
 
     async def restore_topic() -> dict[str, int]:
         async with _client(job) as client:
@@ -194,7 +208,9 @@ def _restore_topic(job: Mapping[str, Any], target: Target) -> object:
             count = await restorer.restore(backup, target, name, new_name, resumes=job["resume"])
             return {"records": count, "skipped_records": restorer.skipped_records}
 
-    return {"id": backup.id, "topic": new_name, **asyncio.run(restore_topic())}
+    counts = asyncio.run(restore_topic())
+    own = replace(backup, topics=tuple(each for each in backup.topics if each.name == name))
+    return {"id": backup.id, "topic": new_name, "time_ms": backup.time_ms, **counts, **_lacks(own, target)}
 
 
 def _keyring(job: Mapping[str, Any]) -> Keyring:

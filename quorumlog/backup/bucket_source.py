@@ -1,4 +1,4 @@
-"""Presents the bucket of a lost cluster as a backup: its newest manifest, and the objects that this lists.
+"""Presents the bucket of tiered storage as a backup: a manifest, and the objects that this lists.
 
 Every object is read once to verify it, and to get the checksum that names an archive file. The restore then
 copies it, so the new cluster never needs or deletes the old one's objects.
@@ -6,12 +6,12 @@ copies it, so the new cluster never needs or deletes the old one's objects.
 
 from __future__ import annotations
 
-import datetime as dt
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from quorumlog.backup.index import Backup, BackupError, BackupFile, BackupTopic
+from quorumlog.backup.manifest_choice import ManifestChoice, former_names
 from quorumlog.backup.target import S3Target
 from quorumlog.node.machine.feature_level import NEWEST_LEVEL
 from quorumlog.proto import entry_pb2
@@ -20,9 +20,11 @@ from quorumlog.storage.archive.upload import Description
 from quorumlog.storage.errors import Corrupt
 from quorumlog.storage.format import new_archive_sum
 from quorumlog.storage.format.remote_file import ObjectName, prefix_of
-from quorumlog.storage.tiering.coverage import Reach, covered, uncovered
+from quorumlog.storage.tiering.coverage import Reach, covered, overlap, uncovered
 from quorumlog.storage.tiering.download import open_object
 from quorumlog.storage.tiering.manifest import index_of, read_manifest
+
+_LISTINGS_MAX: Final = 10  # a running cluster replaces its manifest every few seconds
 
 
 class _Object(NamedTuple):
@@ -37,9 +39,11 @@ class BucketSource(S3Target):
         super().__init__(where)
         self.missing: list[entry_pb2.LostRange] = []  # gaps between the restored records
         self.not_uploaded: list[entry_pb2.LostRange] = []  # after them, as far as the manifest knows
+        self.undecided: list[entry_pb2.LostRange] = []  # these lack the records of open transactions
         self._report, self._warn = report, warn
         self._objects: dict[str, str] = {}  # by the name of the backup's file
         self._state: dict[str, bytes] = {}
+        self._corrupt: set[str] = set()  # manifests
         self._done = 0
 
     def pieces(self, name: str) -> Iterator[bytes]:
@@ -52,65 +56,98 @@ class BucketSource(S3Target):
 
     def manifests(self) -> dict[str, BucketManifest]:
         """Return the manifests of all clusters under the URL, by name."""
-        found = {}
+        found: dict[str, BucketManifest] = {}
         for folder in self.folders():
-            for name in filter(index_of, self.listing(f"{folder}/manifest-")):
-                try:
-                    if manifest := read_manifest(self, name):
-                        found[name] = manifest
-                except Corrupt as error:
-                    self._warn(str(error))
+            found |= self._manifests_in(folder)
         return found
 
-    def backup(self, manifests: Mapping[str, BucketManifest], wanted: str) -> Backup:
-        """Read the objects of the manifest with this id, or of the only cluster. Raises BackupError."""
-        name = _choose(manifests, wanted)
-        manifest, folder = manifests[name], bytes.fromhex(name.partition("/")[0])
-        state = manifest.state
+    def _manifests_in(self, folder: str) -> dict[str, BucketManifest]:
+        for _ in range(_LISTINGS_MAX):
+            found = {}
+            for name in filter(index_of, self.listing(f"{folder}/manifest-")):
+                try:
+                    found[name] = read_manifest(self, name)
+                except Corrupt as error:
+                    self._warn(str(error))
+                    self._corrupt.add(name)
+            if None not in found.values():
+                return {name: each for name, each in found.items() if each is not None}
+        raise BackupError(f"{self.where(folder)}: the manifests are replaced faster than they can be read")
+
+    def backup(self, manifests: Mapping[str, BucketManifest], wanted: str, topic: str = "") -> Backup:
+        """Read the objects of the tiered topics, or of one. See ManifestChoice. Raises BackupError."""
+        choice = ManifestChoice(manifests, wanted, topic)
+        state = choice.state()
         if state.feature_level > NEWEST_LEVEL:
             raise BackupError("this bucket was written by a newer version of quorumlog")
-        lists = {each.topic_id: each for each in state.archived}
-        topics = tuple(self._topic(folder, each, lists.get(each.topic_id)) for each in state.topics)
+        for name in self._corrupt:
+            is_newer = name.startswith(prefix_of(choice.folder)) and (index_of(name) or 0) > state.raft_index
+            if is_newer and not wanted:
+                problem = f"{self.where(name)} is corrupt, and an older manifest may restore redacted records"
+                raise BackupError(f"{problem}: to use it anyway, pass --id {choice.id}")
+        if not topic and (names := former_names(choice.manifest)):
+            self._warn(f"topics that are deleted or no longer tiered need --topic: {names}")
+        erased = _move_starts(state, choice.erased_before())
+        stubs = choice.readable_stubs(self._warn)
+        topics = tuple(self._topic(choice.folder, state, each, stubs) for each in state.topics)
         state.bucket = self.url.rstrip("/")
-        state.lost.extend(self.missing)
-        # A redaction that is pending in any history of this folder applies.
-        redactions = [
-            x
-            for other, each in manifests.items()
-            if other.startswith(prefix_of(folder))
-            for x in each.state.redactions
-        ]
-        _cut_to_ends(state, redactions)
+        _cut_to_ends(state, choice.redacted())
+        self.missing = [*erased, *state.lost]
+        self.undecided = list(_undecided(state))
         content, sum_ = state.SerializeToString(deterministic=True), new_archive_sum()
         sum_.update(content)
         file = BackupFile(int.from_bytes(sum_.digest(), "little"), "state", len(content))
         self._state[file.name] = content
-        birth_id = state.birth_id.hex()
-        return Backup(_id_of(name), manifest.cluster, birth_id, state.raft_index, state.time_ms, file, topics)
+        cluster = choice.manifest.cluster
+        return Backup(choice.id, cluster, state.birth_id.hex(), state.raft_index, state.time_ms, file, topics)
 
     def _topic(
-        self, folder: bytes, topic: entry_pb2.TopicState, archived: entry_pb2.ArchivedTopicState | None
+        self, folder: bytes, state: entry_pb2.StateSnapshot, topic: entry_pb2.TopicState, stubs: Set[int]
     ) -> BackupTopic:
-        """Find a topic's intact objects, and make it end where they do."""
+        """Find a topic's intact objects, declare the gaps between them, and make it end where they do."""
         sizes = self.listing(prefix_of(folder, topic.topic_id))
-        names = {name.stub: name for name in map(ObjectName.parse, sizes) if name}
-        objects = [
-            self._verified(names[stub], sizes[str(names[stub])], topic.name) if stub in names else None
-            for stub in (archived.files if archived else ())
-        ]
+        names = {name.stub: name for name in map(ObjectName.parse, sizes) if name and name.stub in stubs}
+        objects: list[_Object | None] = []
+        for stub in next((each.files for each in state.archived if each.topic_id == topic.topic_id), ()):
+            name = names.pop(stub, None)
+            objects.append(name and self._verified(name, sizes[str(name)], topic.name))
+        if None in objects:
+            for name in sorted(names.values(), key=lambda each: each.replaces, reverse=True):
+                self._substitute(objects, name, sizes[str(name)], topic, state.lost)
         starts = [each.start_offset for each in topic.partitions]
         ranges = list(covered((each and each.reach for each in objects), starts))
         for number, partition in enumerate(topic.partitions):
             own = [each[number] for each in ranges if number < len(each)]
             end = max([partition.start_offset, *(each.stop for each in own)])
-            for found, gaps in (
-                (self.missing, uncovered(range(partition.start_offset, end), own)),
-                (self.not_uploaded, filter(None, [range(end, partition.next_offset)])),
-            ):
-                found += (_lost(topic.topic_id, number, each) for each in gaps)
+            for gap in uncovered(range(partition.start_offset, end), own):
+                state.lost.append(_lost(topic.topic_id, number, gap))
+            if end < partition.next_offset:
+                self.not_uploaded.append(_lost(topic.topic_id, number, range(end, partition.next_offset)))
             partition.next_offset = end
         ends = tuple(each.next_offset for each in topic.partitions)
         return BackupTopic(topic.topic_id, topic.name, ends, tuple(each.file for each in objects if each))
+
+    def _substitute(
+        self,
+        objects: list[_Object | None],
+        name: ObjectName,
+        size: int,
+        topic: entry_pb2.TopicState,
+        lost: Sequence[entry_pb2.LostRange],
+    ) -> None:
+        """Insert a released object where the list has a local or lost file, if its offsets fit there."""
+        starts = [each.start_offset for each in topic.partitions]
+        try:
+            reach = Reach.of(open_object(self, str(name), size))
+        except Corrupt:
+            return
+        ranges = reach.ranges(starts)
+        gaps = [each for each in lost if each.topic_id == topic.topic_id and each.partition < len(ranges)]
+        if not any(ranges) or any(overlap([ranges[x.partition]], [range(x.first, x.end)]) for x in gaps):
+            return
+        slot = _free_slot(objects, reach, starts)
+        if slot is not None and (found := self._verified(name, size, topic.name)):
+            objects[slot:slot] = [None, found]  # offsets may still be missing on either side
 
     def _verified(self, name: ObjectName, size: int, topic: str) -> _Object | None:
         """Read an object. It is intact if its stub has the checksum that its name states."""
@@ -128,32 +165,45 @@ class BucketSource(S3Target):
         return None
 
 
-def _id_of(name: str) -> str:
-    return name.rpartition("-")[2]
+def _free_slot(objects: Sequence[_Object | None], reach: Reach, starts: Sequence[int]) -> int | None:
+    """Return the position of an unavailable file at which another file keeps the list in offset order."""
+    slot = None
+    may_be_later = True
+    for position, each in enumerate(objects):
+        if each is None:
+            if may_be_later:
+                slot = position
+            continue
+        may_be_later = may_be_later and each.reach.precedes(reach, starts)
+        if not reach.precedes(each.reach, starts):
+            slot = None
+    return slot
 
 
-def _choose(manifests: Mapping[str, BucketManifest], wanted: str) -> str:
-    """Return the name of the wanted manifest, or of the newest one if all are from one history."""
-    by_epoch = sorted(manifests, key=lambda name: (manifests[name].term, manifests[name].serial))
-    newest = set({manifests[name].ownership.epoch: name for name in by_epoch}.values())
-    heads = newest.difference(*(each.earlier for each in manifests.values()))
-    # Without topics, a history is no candidate, but its predecessors are: a copy may have deleted them.
-    heads = {x for x in heads if manifests[x].state.topics} or {
-        x for x in newest if manifests[x].state.topics
-    }
-    found = [name for name in manifests if _id_of(name) == wanted] if wanted else list(heads)
-    if len(found) == 1:
-        return found[0]
-    lines = [
-        f"  --id {_id_of(name)}: cluster {each.cluster}, folder {name.partition('/')[0]}, "
-        f"as of {dt.datetime.fromtimestamp(each.written_ms / 1000):%F %T}, {len(each.state.topics)} topic(s)"
-        for name, each in sorted(manifests.items(), key=lambda pair: pair[1].written_ms)
-    ]
-    problem = f"{wanted} not found" if wanted else "several histories" if found else "no tiered topic"
-    raise BackupError("\n".join([f"{problem} in this bucket, which has these manifests:", *lines]))
+def _move_starts(
+    state: entry_pb2.StateSnapshot, starts: Mapping[tuple[int, int], int]
+) -> list[entry_pb2.LostRange]:
+    """Raise the start offsets of partitions, and return the offsets that this removes."""
+    removed = []
+    for topic in state.topics:
+        for number, partition in enumerate(topic.partitions):
+            if offsets := range(partition.start_offset, starts.get((topic.topic_id, number), 0)):
+                removed.append(_lost(topic.topic_id, number, offsets))
+                partition.start_offset = offsets.stop
+    return removed
 
 
-def _cut_to_ends(state: entry_pb2.StateSnapshot, redactions: Sequence[entry_pb2.RedactedTopic]) -> None:
+def _undecided(state: entry_pb2.StateSnapshot) -> Iterator[entry_pb2.LostRange]:
+    """Yield each partition's offsets from its first open transaction on, which may have committed since."""
+    topics = {each.topic_id: each for each in state.topics}
+    for own in state.partition_transactions:
+        partition = topics[own.topic_id].partitions[own.partition]
+        first = min((each.offset for each in own.open), default=partition.next_offset)
+        if offsets := range(max(first, partition.start_offset), partition.next_offset):
+            yield _lost(own.topic_id, own.partition, offsets)
+
+
+def _cut_to_ends(state: entry_pb2.StateSnapshot, redacted: Mapping[tuple[int, int], Set[int]]) -> None:
     """Set the pending redactions, and forget what the state knows about offsets that new records will get."""
     ends = {
         (x.topic_id, number): each.next_offset
@@ -161,11 +211,11 @@ def _cut_to_ends(state: entry_pb2.StateSnapshot, redactions: Sequence[entry_pb2.
         for number, each in enumerate(x.partitions)
     }
     rotating = {each.topic_id for each in state.redactions if each.changes_key or each.earlier.changes_key}
+    rotating &= {each.topic_id for each in state.topics}
     hidden: dict[int, dict[int, set[int]]] = {topic_id: {} for topic_id in rotating}
-    for each in redactions:
-        for part in each.partitions:
-            if kept := {x for x in part.offsets if x < ends.get((each.topic_id, part.partition), 0)}:
-                hidden.setdefault(each.topic_id, {}).setdefault(part.partition, set()).update(kept)
+    for (topic_id, number), pending in redacted.items():
+        if kept := {x for x in pending if x < ends.get((topic_id, number), 0)}:
+            hidden.setdefault(topic_id, {})[number] = kept
     lost = list(state.lost)
     for name in ("redactions", "lost"):
         state.ClearField(name)

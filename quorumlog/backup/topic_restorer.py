@@ -3,7 +3,8 @@
 Records keep their partition, order, key, value, headers and timestamp; their offsets begin at 0. Each
 partition is written in order, so its end offset tells where to resume an interrupted restore.
 The backup is read one file at a time, into memory. Malformed batches are skipped and reported. Batches of
-Kafka transactions that were open or aborted at the time of the backup are skipped silently.
+Kafka transactions that were open or aborted at the time of the backup are skipped silently, as are the
+records of pending redactions.
 """
 
 from __future__ import annotations
@@ -56,6 +57,7 @@ class TopicRestorer:
         self._keyring = keyring
         self._done = 0
         self._aborted: dict[int, AbortedRanges] = {}  # by partition
+        self._redacted: dict[int, set[int]] = {}  # offsets, by partition
 
     async def restore(
         self, backup: Backup, target: Target, name: str, new_name: str, *, resumes: bool
@@ -79,6 +81,12 @@ class TopicRestorer:
             each.partition: PartitionTransactions.of(each).aborted
             for each in state.partition_transactions
             if each.topic_id == topic.topic_id
+        }
+        self._redacted = {
+            part.partition: set(part.offsets)
+            for each in state.redactions
+            if each.topic_id == topic.topic_id
+            for part in each.partitions
         }
         # If a file is corrupt or a key is missing, fail before the topic is created.
         for file in wanted[0].files:
@@ -167,10 +175,11 @@ class TopicRestorer:
                     self._skip(topic, number, row, error)
                     continue
                 first = topic.partitions[number].start_offset - row.base_offset  # some may be deleted
+                redacted = self._redacted.get(number, ())
                 records = [
                     ProducerRecord(each.value, each.key, each.headers, number, each.timestamp_ms)
                     for each, delta in zip(columns.records(), columns.offset_deltas, strict=True)
-                    if delta >= first
+                    if delta >= first and row.base_offset + delta not in redacted
                 ]
                 yield number, records
 

@@ -237,8 +237,8 @@ def restore(options: Options) -> int:
     --to creates a new cluster with the original topics, offsets and groups. Run it once for each initial
     node, or restore one node and add the others later.
 
-    SOURCE can also be the tiering.bucket of a lost cluster. Then --to restores the uploaded records of its
-    tiered topics, and lists the offsets that are missing.
+    SOURCE can also be a cluster's tiering.bucket. The command then restores the uploaded records, and lists
+    the offsets that are missing. There, --topic also finds a deleted topic whose objects still exist.
 
     --topic restores a topic's partitions, records and settings, but its offsets restart at 0.
     """
@@ -264,10 +264,7 @@ def _restore_directory(options: Options) -> int:
         return 1
     if not print_structured(found, options.output):
         print_result(f"{options.directory}: {_summary(found)}, as of {_time(found)}")
-        for each in found.get("missing", ()):
-            print_result(f"missing: {_offsets(each)}, a gap")
-        for each in found.get("not_uploaded", ()):
-            print_result(f"missing: {_offsets(each)} and any later ones, which were not uploaded")
+        _print_missing(found)
         if "not_uploaded" in found:
             print_info("the bucket has no groups, users, grants or untiered topics: create them again")
         identity = f"--node-id {options.node_id} --cluster {found['restored_as']}"
@@ -287,9 +284,21 @@ def _restore_topic(options: Options) -> int:
         return 1
     if not print_structured(found, options.output):
         print_result(f"{found['topic']}: {pluralize(found['records'], 'record')} from backup {found['id']}")
+        _print_missing(found)
     if skipped := found["skipped_records"]:
         print_stderr(f"could not restore {pluralize(skipped, 'record')} in malformed batches")
     return 1 if skipped else 0
+
+
+def _print_missing(found: Mapping[str, Any]) -> None:
+    for each in found["missing"]:
+        print_result(f"missing: {_offsets(each)}, a gap")
+    if "not_uploaded" in found:  # the source is the bucket of tiered storage
+        for each in found["undecided"]:
+            print_result(f"missing: the records of open transactions among {_offsets(each)}")
+        for each in found["not_uploaded"]:
+            print_result(f"missing: {_offsets(each)} and any later ones, which were not uploaded")
+        print_result(f"missing: any record written after {_time(found)}")
 
 
 def cluster_of(options: Options) -> dict[str, Any]:
