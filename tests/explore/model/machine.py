@@ -32,6 +32,7 @@ from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import open_target
 from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import InvalidRequest, OffsetOutOfRange, ProducerRecord, QuorumlogError
+from quorumlog.client.admin import topics as topics_admin
 from quorumlog.node import assembly
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.cleaner import planner
@@ -62,6 +63,7 @@ from tests.explore.model.oracle import (
     check_stable,
 )
 from tests.explore.model.readers import READERS, WAITING
+from tests.explore.model.restores import Restores, check_current, redacted_in
 from tests.explore.model.store import EVERYTHING, EXPIRED, OUTAGES, URL, Store
 from tests.explore.model.world import BATCH_S, World
 from tests.support.keys import write_keys
@@ -127,6 +129,7 @@ UNTIERED = {"local_retention": 0, "local_retention_bytes": 0}
 # A kill follows an upload, its stub, the entry that publishes the stub, or the deletion of an object.
 MOMENTS = "upload", "stub", "entry", "deletion"
 CAUSES = "redact", "rotate", "trim", "untier", "delete"  # of obsolete objects
+LATE_PUTS = 4
 LARGE = [(None, 40 * KIB)], None
 
 
@@ -201,6 +204,8 @@ class LogModel(RuleBasedStateMachine):
         self._released = {}  # by name: when the object was first seen unlisted, or its topic deleted
         self._is_undisturbed = True  # by kills, outages, copies and rollbacks
         self._foreign = {}  # the object versions of the clusters before a restore
+        self._histories = {}  # by run id: the oracle of the process that writes a manifest
+        self._has_forked = False  # a folder has, or has had, manifests of another history
         self._had_outage = False  # since the log last settled
         self.world = World(file_bytes, steps, many_ranges or 1, self.store)
         self.world.run(self._open())
@@ -231,6 +236,7 @@ class LogModel(RuleBasedStateMachine):
         settings = {name: value for change in changes for name, value in change.items()}
         await self.log.create_topic(name, partitions, **_options(settings))
         created = self.oracle.create(name, next(self._numbers), partitions, settings)
+        created.topic_id = raft_group_of(self.log).machine.topics.named(name).topic_id
         await self._send(created, batches)
 
     @step(has_topics, which=ANY, batches=st.lists(BATCHES, min_size=1, max_size=3))
@@ -275,12 +281,16 @@ class LogModel(RuleBasedStateMachine):
         record = partition.records[offset]
         is_undecided = topic.is_compacted and record.state == OPEN
         try:
-            await self.log.redact(topic.name, number, record.offset)
+            with patch.object(topics_admin.log, "warning") as warn:
+                await self.log.redact(topic.name, number, record.offset)
         except InvalidRequest:
             assert is_undecided, f"{record} cannot be redacted"
         else:
             assert not (is_undecided and record.is_present), f"{record} was redacted"
+            unredacted = [each for each in partition.records if not each.is_redacted]
             self.oracle.redact(topic, partition, record)
+            for each in unredacted:
+                each.is_unannounced = each.is_redacted and any(URL in str(x) for x in warn.call_args_list)
             self._erasures += 1
 
     @step(has_topics, which=ANY)
@@ -459,6 +469,7 @@ class LogModel(RuleBasedStateMachine):
         await self.world.jump(jump_ms / 1000)
         if self.tiers:  # each restart is a start from disk
             await self.log.adopt_objects()
+            self.oracle.announce_redactions()
         since_ms = self.world.now_ms
         archive = self.log._node._parts.raft_group.log.archive
         for _ in range(3):
@@ -555,6 +566,97 @@ class LogModel(RuleBasedStateMachine):
             assert not missed, f"{topic.name}: {sorted(missed)} were left out during an outage"
         await (self._make_obsolete(topic, cause) if cause else self._tier(topic, self.tiers, []))
 
+    @step(
+        has_tiering,
+        which=ANY,
+        delays=one_of("repeated", "late"),
+        cause=one_of(*CAUSES, None),
+        arrives=st.booleans(),
+    )
+    async def delay_puts(self, which, delays, cause, arrives):
+        """Keep PUTs in flight, until after some objects are obsolete, or until a later step."""
+        self.store.failing = ()
+        await self.log.describe_tiering()  # an epoch that has left no manifest looks like a copy's
+        if delays == "late":
+            self._had_outage = True
+            self._is_undisturbed = False
+        with patch.object(self.store, "delays", delays):
+            await self._tier(topic := self._topic(which), self.tiers, [])
+            await self.wait(3)
+        await self._make_obsolete(topic, cause)
+        if arrives:
+            await self.wait(6)
+            await self._deliver_puts()
+
+    @step(lambda self: self.store.in_flight)
+    async def deliver_puts(self):
+        await self._deliver_puts()
+
+    async def _deliver_puts(self):
+        """Apply the last PUTs in flight, which may arrive yet again. They are no sign of another cluster."""
+        self.store.failing = ()
+        await self.log.describe_tiering()
+        await self.wait(0)
+        for name, content in self.store.in_flight[-LATE_PUTS:]:
+            is_deleted = name not in self.store.current
+            self.store.add(name, content)
+            if is_deleted:  # only a later audit finds it
+                self._foreign_records.add(self.store.current[name])
+                self._published.pop(name, None)
+        await self._restore_manifests()
+        status = await self.log.describe_tiering()
+        assert self._has_forked or not status.is_disputed, "a late manifest has started a dispute"
+
+    @step(
+        has_tiering,
+        which=ANY,
+        batches=st.lists(BATCHES, max_size=3),
+        restarts=st.booleans(),
+        changes=st.lists(
+            st.tuples(one_of(*CAUSES, "redact", "commit", "abort", "compact"), PAUSES_S), max_size=3
+        ),
+    )
+    async def restore_bucket(self, which, batches, restarts, changes):
+        """Upload records, change their topic, and restore from the bucket after each change."""
+        await self._tier(topic := self._topic(which), self.tiers, batches)
+        await self.wait(3)
+        if restarts:  # which leaves an older manifest
+            await self._restart(is_killed=False)
+        for change, pause_s in changes:
+            if change in ("commit", "abort"):
+                for name in list(self.oracle.transactions):
+                    await self._end(name, change)
+            elif change == "compact":
+                await self._alter(topic, COMPACTED[1])
+            else:
+                await self._make_obsolete(topic, change)
+            await self.wait(pause_s)
+            await self._restore_manifests()
+            if change == "delete":
+                break
+
+    @step(lambda self: self.tiers or self.backups)
+    async def restore_all(self):
+        """Restore every manifest and backup. Soon afterwards, the newest manifest is current."""
+        await self._restore_manifests()
+        for backup, oracle, _ in self.backups:
+            await self._read_backup(backup, oracle)
+        if self.tiers and not self.store.failing:
+            await self.wait(2)
+            own = [x for x in self.restores().manifests.values() if self._run_id in x.ownership.runs]
+            check_current(max(own, key=lambda each: each.serial), self.oracle)
+
+    def restores(self):
+        return Restores(self.store, self.root / f"restores-{next(self._numbers)}")
+
+    async def _restore_manifests(self):
+        restores = self.restores()
+        await self.wait(0)
+        redacted = redacted_in(self._histories.values())
+        for wanted, manifest in restores.manifests.items():
+            (run_id,) = manifest.ownership.runs
+            await restores.check(wanted, self._histories[run_id], redacted)
+
     @step(has_tiering)
     async def take_snapshot(self):
         """Copy the disk, as a volume snapshot does."""
@@ -580,6 +682,7 @@ class LogModel(RuleBasedStateMachine):
             await self.log.close()
         self.data, self.oracle = path, deepcopy(self.oracle)
         await self._open()
+        self._has_forked = True
         try:
             await self._make_obsolete(self._topic(which), cause)
             for jump_ms in (0, runs_ms):
@@ -618,7 +721,8 @@ class LogModel(RuleBasedStateMachine):
         await self.log.close()
         self._is_undisturbed, known, data = False, set(self.store.current), self.data
         self.data = snapshot.path
-        await self._open()
+        self._has_forked = True
+        await self._open(snapshot.oracle)
         if is_whole:  # the run continues from it
             self.oracle, self.backups, self._published = snapshot.oracle, [], {}
             shutil.rmtree(self.place, ignore_errors=True)
@@ -699,6 +803,8 @@ class LogModel(RuleBasedStateMachine):
             if self._published[name] != is_deleted:
                 self._published[name], self._released[name] = is_deleted, now_ms
         self._published |= dict.fromkeys(listed)
+        if not self._is_undisturbed and (custody := self.log._node.services.cleaner.custody):
+            self._has_forked |= bool(custody.keeper.foreign)  # an outage can cost the proof of descent
         assert self._foreign.items() <= self.store.versions.items(), "another cluster's object was deleted"
         if self._erasures == self._erasures_at_rollback and not self._was_erasing:
             assert self._abandoned <= self.store.current.keys(), "an object of the lost future was deleted"
@@ -751,9 +857,24 @@ class LogModel(RuleBasedStateMachine):
         self._foreign, self._published = dict(self.store.versions), {}
         self._snapshot, self._abandoned = None, set()
         restore(backup, open_target(str(self.place)), self.data, "n1", backup.cluster, _ignore)
-        await self._open()
         self.oracle = deepcopy(oracle)
+        await self._open()
         self.oracle.restored((await self.log.status()).nodes[0].log_start)
+
+    @step(has_backups, which=ANY)
+    async def restore_twice(self, which):
+        """Two clusters from one backup have its records, and share no new producer id."""
+        backup, oracle, _ = _pick(self.backups, which)
+        issued = []
+        for _ in range(2):
+            path = self.root / f"twin-{next(self._numbers)}"
+            restore(backup, open_target(str(self.place)), path, "n1", backup.cluster, _ignore, bucket="none")
+            async with quorumlog.open_async(path, settings=self._settings()) as log:
+                log._node.services.leader_tasks.stop()
+                await self.observe(log, deepcopy(oracle))
+                await end_transaction(log, "twin", "fence")
+                issued.append(raft_group_of(log).machine.kafka_transactions.named("twin").producer_id)
+        assert issued[0] != issued[1]
 
     async def _read_backup(self, backup, oracle):
         check(backup, open_target(str(self.place)), _ignore)
@@ -825,10 +946,15 @@ class LogModel(RuleBasedStateMachine):
         )
         return self.segments | keys
 
-    async def _open(self):
+    async def _open(self, oracle=None):
         self.log = quorumlog.open_async(self.data, settings=self._settings())
         with patch.object(assembly, "Network", object):  # only a node on a network may tier
             await self.log.connect()
+        self._histories[self._run_id] = oracle or self.oracle
+
+    @property
+    def _run_id(self):
+        return raft_group_of(self.log).consensus.config.listeners["run"]
 
     async def _send(self, topic, batches):
         async with self.log.producer() as producer:

@@ -82,6 +82,8 @@ class Record:
     is_present: bool = True  # never a marker or an aborted record
     is_redacted: bool = False
     is_key_redacted: bool = False  # by a redaction in a compacted topic
+    is_unannounced: bool = False  # it was redacted while the bucket was unreachable
+    was_undone: bool = False  # a compaction took it out for a while
     undo_ms: int = 0  # a compaction took it out, in an undo window that began no earlier; 0: no undo is owed
     keys: set[str] = field(default_factory=set)  # under which a disk may hold it
 
@@ -135,6 +137,7 @@ class Topic:
     number: int  # no other topic has had it
     settings: Settings
     partitions: list[Partition]
+    topic_id: int = 0
     deleted_ms: int = 0
     no_undo_ms: int = 0  # when it last had nothing to undo: a window begins with its first compaction
     has_transactions: bool = False
@@ -178,6 +181,15 @@ class Oracle:
         self.rewinds = []  # when the clock was set back, and how far
         self._rewriting = None  # the last rewrite: its topics, and the keys that were in use since
         self._all = []
+
+    @property
+    def all_topics(self):
+        """The current and the deleted topics, by id."""
+        return {each.topic_id: each for each in (*self.deleted, *self.topics.values())}
+
+    def announce_redactions(self):
+        for record in self._all:
+            record.is_unannounced = False
 
     # What was done
 
@@ -271,6 +283,7 @@ class Oracle:
             if record.state == ABORTED:
                 continue
             assert record.is_present or is_undone, f"{place}: {record} is back"
+            record.was_undone |= not record.is_present
             record.is_present, record.undo_ms, record.seen_ms = True, 0, now_ms
         gone = [record for record in partition.present if record.offset not in offsets]
         for record in gone:

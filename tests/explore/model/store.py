@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import os
 from contextlib import contextmanager
 from io import BytesIO
 from itertools import count
@@ -25,9 +26,29 @@ class Store:
         self.versions = {}  # by id: the object's name
         self.current = {}  # by name: the id of the version that a read returns
         self.failing = ()
+        self.delays = (
+            ""  # "repeated": a PUT succeeds, and arrives again later; "late": it fails, and arrives later
+        )
+        self.in_flight = []  # the name and content of those PUTs
         self.uploads = self.deletions = 0
         self.on_change = lambda: None
         self._ids = count(1)
+
+    def copy(self, directory):
+        """Return a store with the current objects, and without faults."""
+        copied = Store(directory)
+        for name, version_id in self.current.items():
+            os.link(self.directory / version_id, directory / version_id)
+            copied.versions[version_id] = name
+            copied.current[name] = version_id
+        return copied
+
+    def put(self, name, content):
+        if self.delays:
+            self.in_flight.append((name, content))
+        if self.delays == "late":
+            raise TimeoutError("the request is still in flight")
+        self.add(name, content)
 
     def attempt(self, request):
         if request in self.failing and "credentials" in self.failing:
@@ -63,6 +84,9 @@ class StoreClient(Bucket):
     def _client(self):
         return self
 
+    def folders(self):
+        return sorted({name.partition("/")[0] for name in self.listing("")})
+
     def get_paginator(self, operation):
         return SimpleNamespace(paginate=lambda **request: self._list(request["Prefix"], operation))
 
@@ -92,7 +116,7 @@ class StoreClient(Bucket):
 
     def put_object(self, **request):
         with self._changing("write"):
-            self._store.add(request["Key"], request["Body"].read())
+            self._store.put(request["Key"], request["Body"].read())
         return {"ETag": base64.b64decode(request["ContentMD5"]).hex()}
 
     def delete_object(self, **request):

@@ -20,6 +20,7 @@ from quorumlog.storage.archive.rewrite import rewrite_all
 from quorumlog.storage.archive.source import OpenFiles
 from quorumlog.storage.format import remote_file
 from quorumlog.storage.lifecycle.segment_directory import SegmentDirectory
+from quorumlog.storage.tiering.bucket import Bucket
 from tests.explore.model.store import StoreClient
 
 EPOCH_S = 1_800_000_000
@@ -63,6 +64,7 @@ class World(asyncio.BaseEventLoop):
             (consensus, "ThreadWorker", _Worker),
             (rewrite_process, "run_rewrites", self._condense),
             (planner, "MANY_RANGES", many_ranges),
+            (Bucket, "_client", None),  # a client without a stand-in must not reach the network
             (source, "Bucket", partial(StoreClient, store, "download")),
             (object_store, "Bucket", partial(StoreClient, store, "read")),
             (bucket_setting, "Bucket", partial(StoreClient, store, "read")),
