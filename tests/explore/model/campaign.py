@@ -1,5 +1,6 @@
 """Random runs of the model."""
 
+import gc
 import logging
 import traceback
 
@@ -13,6 +14,8 @@ _BATCH = 100  # Hypothesis begins with simple runs, so a batch should not be sho
 def explore(options):
     logging.disable(logging.CRITICAL)
     enforce()
+    gc.freeze()  # a run makes many short-lived cycles
+    gc.set_threshold(50_000)
     runs, failures = Runs(), 0
     for seeds in options.batches(_BATCH):
         try:

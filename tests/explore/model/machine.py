@@ -129,7 +129,8 @@ UNTIERED = {"local_retention": 0, "local_retention_bytes": 0}
 # A kill follows an upload, its stub, the entry that publishes the stub, or the deletion of an object.
 MOMENTS = "upload", "stub", "entry", "deletion"
 CAUSES = "redact", "rotate", "trim", "untier", "delete"  # of obsolete objects
-LATE_PUTS = 4
+LATE_PUTS = 3
+SMALL = {"log.segment_bytes": "64KiB"}  # for logs that are only read: allocating a segment takes time
 LARGE = [(None, 40 * KIB)], None
 
 
@@ -204,6 +205,7 @@ class LogModel(RuleBasedStateMachine):
         self._released = {}  # by name: when the object was first seen unlisted, or its topic deleted
         self._is_undisturbed = True  # by kills, outages, copies and rollbacks
         self._foreign = {}  # the object versions of the clusters before a restore
+        self._restored = {}  # the bucket at the last restore from it
         self._histories = {}  # by run id: the oracle of the process that writes a manifest
         self._has_forked = False  # a folder has, or has had, manifests of another history
         self._had_outage = False  # since the log last settled
@@ -650,6 +652,9 @@ class LogModel(RuleBasedStateMachine):
         return Restores(self.store, self.root / f"restores-{next(self._numbers)}")
 
     async def _restore_manifests(self):
+        if self.store.current == self._restored:
+            return
+        self._restored = dict(self.store.current)
         restores = self.restores()
         await self.wait(0)
         redacted = redacted_in(self._histories.values())
@@ -869,7 +874,7 @@ class LogModel(RuleBasedStateMachine):
         for _ in range(2):
             path = self.root / f"twin-{next(self._numbers)}"
             restore(backup, open_target(str(self.place)), path, "n1", backup.cluster, _ignore, bucket="none")
-            async with quorumlog.open_async(path, settings=self._settings()) as log:
+            async with quorumlog.open_async(path, settings=SMALL | self._settings()) as log:
                 log._node.services.leader_tasks.stop()
                 await self.observe(log, deepcopy(oracle))
                 await end_transaction(log, "twin", "fence")
@@ -878,14 +883,14 @@ class LogModel(RuleBasedStateMachine):
 
     async def _read_backup(self, backup, oracle):
         check(backup, open_target(str(self.place)), _ignore)
-        settings = {**self._settings(), "log.clean_mb_per_s": 0}
+        settings = {**SMALL, **self._settings(), "log.clean_mb_per_s": 0}
         async with quorumlog.open_async(f"backup:{self.place}@{backup.id}", settings=settings) as fork:
             await self.observe(fork, seen := deepcopy(oracle))
         return seen
 
     async def _restore_topic(self, backup, least, most):
         """The backup has a topic as it was at some time between two observations."""
-        async with quorumlog.open_async(self.root / f"copy-{backup.id}") as log:
+        async with quorumlog.open_async(self.root / f"copy-{backup.id}", settings=SMALL) as log:
             log._node.services.leader_tasks.stop()  # the copy has the topic's limits
             restorer = TopicRestorer(log, _ignore, KEYRING)
             await restorer.restore(backup, open_target(str(self.place)), most.name, "copy", resumes=False)
