@@ -955,10 +955,12 @@ class SetSettingRequest(_message.Message):
     def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
 
 class SetSettingResponse(_message.Message):
-    __slots__ = ("token",)
+    __slots__ = ("token", "warnings")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     token: bytes
-    def __init__(self, token: _Optional[bytes] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, token: _Optional[bytes] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class SetSyncPolicyRequest(_message.Message):
     __slots__ = ("policy",)

@@ -7,6 +7,7 @@ from typing import Final
 from quorumlog.node.machine.part import Part, Parts
 
 BUCKET: Final = "tiering.bucket"
+FORMER_BUCKETS: Final = "tiering.former_buckets"
 NOT_WITH_COMPACTION: Final = (
     "a compacted topic cannot be tiered, because each compaction would have to download its history"
 )

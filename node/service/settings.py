@@ -13,7 +13,7 @@ from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.config.node_config import Config, ShownSetting
 from quorumlog.node.config.parse import BadValue, duration_text, size_text
 from quorumlog.node.config.settings import SETTINGS
-from quorumlog.node.machine.bucket import BUCKET
+from quorumlog.node.machine.bucket import BUCKET, FORMER_BUCKETS
 from quorumlog.node.machine.settings import LIMIT_FEATURES
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
@@ -24,6 +24,7 @@ from quorumlog.node.service.clock_monitor import rewind
 from quorumlog.node.service.group.expiry import UNUSED_MS
 from quorumlog.node.tiering.bucket_setting import BucketSetting
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -67,21 +68,24 @@ class SettingsService:
     async def set(self, raw: bytes, call: Call) -> bytes:
         """Change a cluster-wide setting through the replicated log."""
         request = await parse(service_pb2.SetSettingRequest, raw)
-        if request.key == BUCKET:
-            self._bucket.operation(request.value)  # a URL with credentials must not reach the audit log
+        if request.key in (BUCKET, FORMER_BUCKETS):  # a URL with credentials must not reach the audit log
+            self._operation(request.key, request.value)
         audit_request(call.caller, request)
         is_rewind = (request.key, request.value) == REWIND
         operation = None if is_rewind else self._operation(request.key, request.value)
 
         async def apply(left_s: float) -> bytes:
+            warnings: list[str] = []
             if operation is None:
                 committed = await rewind(self._raft_group, left_s)
             else:
-                if operation.HasField("set_bucket"):
+                if request.key == BUCKET:
+                    deadline = Deadline.after(left_s)
                     await self._bucket.check(operation.set_bucket.url, left_s * 0.8)
+                    warnings = await self._bucket.leave(operation.set_bucket, deadline.left_s / 2)
                 committed, _ = await propose_one(self._raft_group, operation, left_s)
             token = token_at(self._machine, committed.index)
-            return service_pb2.SetSettingResponse(token=token).SerializeToString()
+            return service_pb2.SetSettingResponse(token=token, warnings=warnings).SerializeToString()
 
         return await self._router.submit(Method.SET_SETTING, raw, call, apply)
 
@@ -122,6 +126,7 @@ class SettingsService:
                 *map(self._described, self._config.settings),
                 self._group_expiry(),
                 self._bucket.describe(),
+                self._bucket.describe_former(),
             ],
         ).SerializeToString()
 
@@ -166,6 +171,8 @@ class SettingsService:
                 return self._set_group_expiry(value)
             if key == BUCKET:
                 return self._bucket.operation(value)
+            if key == FORMER_BUCKETS:
+                return self._bucket.forget_former(value)
             if key in LIMITS:
                 if feature := LIMIT_FEATURES.get(LIMITS[key]):
                     require(self._machine, feature, key)
@@ -173,7 +180,7 @@ class SettingsService:
                 return entry_pb2.Operation(set_log_limit=limit)
         except BadValue as error:
             raise Refusal(Reason.BAD_REQUEST, f"{key}: {error}, got {value[:64]!r}") from error
-        shared = [SYNC, *LIMITS, GROUP_EXPIRY, BUCKET]
+        shared = [SYNC, *LIMITS, GROUP_EXPIRY, BUCKET, FORMER_BUCKETS]
         if key in SETTINGS:
             problem = f"{key} is a per-node setting; the cluster-wide settings are {', '.join(shared)}"
         else:

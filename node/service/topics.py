@@ -153,6 +153,10 @@ class TopicService:
                 index = committed.index
             if (custody := self._cleaner.custody) is not None:
                 warnings += await custody.announce_redaction(topic, index, min(_MANIFEST_S, left_s / 2))
+            for folder in self._machine.tiering.former:
+                warnings.append(
+                    f"the objects in the former bucket {folder} are not erased: delete that folder"
+                )
             return self._answer(self._describe(topic), index, warnings)
 
         return await self._router.submit(Method.REDACT, raw, call, apply)

@@ -21,7 +21,7 @@ On the leader, driven by the cleaner:
     inventory.py        compares a listing of the bucket with the topics' files
     sweeper.py          deletes and erases objects
     repairs.py          refills lost objects, or declares gaps
-    bucket_setting.py   tests a new bucket
+    bucket_setting.py   tests a new bucket, and leaves the old one
 
 node/cleaner plans the uploads, and node/reading reads the objects. storage/tiering has what child processes
 and restores need.

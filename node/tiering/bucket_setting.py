@@ -1,4 +1,4 @@
-"""Validates a change of the cluster setting `tiering.bucket`."""
+"""Validates a change of the cluster setting `tiering.bucket`, and names the objects that it leaves behind."""
 
 from __future__ import annotations
 
@@ -6,19 +6,21 @@ import asyncio
 import hashlib
 import io
 import secrets
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from quorumlog.node.base import threads
 from quorumlog.node.base.refusal import Refusal, require
 from quorumlog.node.cleaner.cleaner import Cleaner
-from quorumlog.node.machine.bucket import BUCKET
+from quorumlog.node.machine.bucket import BUCKET, FORMER_BUCKETS
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.tiering.custody import Custody
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.errors import StorageError
+from quorumlog.storage.format.remote_file import prefix_of
 from quorumlog.storage.tiering.bucket import URL_FORM, Bucket, is_valid_url
 from quorumlog.storage.tiering.manifest import write_marker
 
@@ -44,6 +46,24 @@ class BucketSetting:
             help="s3://BUCKET/PREFIX for the older records of topics with local_retention",
             replicated=True,
         )
+
+    def describe_former(self) -> service_pb2.Setting:
+        """Return the folders in which objects stayed behind."""
+        former = self._machine.tiering.former
+        return service_pb2.Setting(
+            key=FORMER_BUCKETS,
+            value=",".join(former) or _UNSET[0],
+            source="the cluster" if former else "default",
+            help="folders with objects that no redaction reaches; delete them, then set this to none",
+            replicated=True,
+        )
+
+    def forget_former(self, value: str) -> entry_pb2.Operation:
+        """Return the operation that empties the list of former buckets. Raises Refusal."""
+        if value not in _UNSET:
+            raise Refusal(Reason.BAD_REQUEST, f"{FORMER_BUCKETS}: expected none")
+        require(self._machine, Feature.FORMER_BUCKETS, FORMER_BUCKETS)
+        return entry_pb2.Operation(set_bucket=entry_pb2.SetBucket(forgets_former=True))
 
     def operation(self, value: str) -> entry_pb2.Operation:
         """Return the operation that sets the bucket. Raises Refusal, without the value: it may be secret."""
@@ -78,6 +98,32 @@ class BucketSetting:
             raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: the leader gets no response from {url}") from None
         except StorageError as error:
             raise Refusal(Reason.BAD_REQUEST, f"{BUCKET}: the leader cannot use {error}") from error
+
+    async def leave(self, change: entry_pb2.SetBucket, timeout_s: float) -> list[str]:
+        """On the leader, give up the old bucket, and add what stays there to `change`. Return warnings."""
+        if self._machine.tiering.bucket in ("", change.url):
+            return []
+        bucket = self._raft_group.reader.store.bucket
+        prefix = prefix_of(self._machine.object_folder)
+        count = None
+        if custody := self._cleaner.custody:
+            with suppress(StorageError, TimeoutError):  # the store may be gone for good
+                async with asyncio.timeout(min(timeout_s, PROBE_S)):
+                    await custody.keeper.abandon()
+                    count = await threads.in_own_thread(partial(_count_objects, bucket, prefix))
+        if count == 0:
+            return []
+        if self._machine.has(Feature.FORMER_BUCKETS):
+            change.left_behind = bucket.where(prefix)
+        objects = "an unknown number of objects" if count is None else f"{count} object(s)"
+        problem = f"{objects} with records stay behind in {bucket.where(prefix)}"
+        return [f"{problem}, and no redaction or purge will erase them: delete that folder"]
+
+
+def _count_objects(bucket: Bucket, prefix: str) -> int:
+    """Count the objects in the topics' folders, including those with only noncurrent versions."""
+    names = {each.name for page in bucket.versions(prefix) for each in page if each.size}
+    return sum("/" in name.removeprefix(prefix) for name in names)
 
 
 def _probe(bucket: Bucket, folder: bytes) -> None:

@@ -131,6 +131,13 @@ class ManifestKeeper:
             self.problem = ""
             return ownership
 
+    async def abandon(self) -> None:
+        """Exclude the released objects from restores: later redactions will miss them. Raises as `sync`."""
+        await self.sync()
+        async with self._turn:
+            self._content = BucketManifest()
+        await self.sync(looks=False)
+
     async def erase(self, name: str) -> None:
         """Erase an earlier manifest or a claim. Raises StorageError."""
         async with self._turn:  # a listing in flight would report it as another cluster's
@@ -195,7 +202,8 @@ class ManifestKeeper:
         self.ownership = ownership
         self.earlier, self.foreign = frozenset(earlier - foreign), frozenset(foreign | claims)
         self.ledger, self._serial = Ledger(base), base.serial
-        self._content = base
+        if self._bucket.where(prefix_of(self._folder)) not in self._machine.tiering.former:  # see `abandon`
+            self._content = base
         self._ancestors = ancestors[-ANCESTORS_MAX:]
         if base.state.raft_index <= first_index:
             self.ledger.follow(first_lists, range(2**64), self._machine.time_ms)

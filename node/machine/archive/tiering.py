@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from quorumlog.node.machine.archive.archives import Archives
-from quorumlog.node.machine.bucket import BUCKET, Bucket
+from quorumlog.node.machine.bucket import BUCKET, FORMER_BUCKETS, Bucket
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import BucketSet, Refused
 from quorumlog.node.machine.topics import Topic, Topics
@@ -15,6 +15,8 @@ from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from quorumlog.storage.catalogue.archived_topic import NOT_ARCHIVED
+
+MAX_FORMER: Final = 32  # up to 550 bytes each in every snapshot
 
 
 class Tiering(Part):
@@ -25,6 +27,7 @@ class Tiering(Part):
 
     def __init__(self, parts: Parts) -> None:
         self.restored_folder = b""  # only a restore writes it, into the first snapshot
+        self.former: tuple[str, ...] = ()  # the URLs of folders whose objects no redaction reaches
         self._topics = parts[Topics]
         self._archives = parts[Archives]
         self._bucket = parts[Bucket]
@@ -52,25 +55,44 @@ class Tiering(Part):
         return Refused(Reason.BAD_REQUEST, f"{BUCKET}: topic {topic.name} uses {self.bucket}: {advice}")
 
     def operations(self) -> Mapping[str, Handler[Any, Any]]:
-        return {"set_bucket": Handler(self._check, self._set, feature=Feature.TIERING)}
+        fields = dict.fromkeys(("left_behind", "forgets_former"), Feature.FORMER_BUCKETS)
+        return {"set_bucket": Handler(self._check, self._set, feature=Feature.TIERING, field_features=fields)}
 
     def save(self) -> Saved:
-        return partial(_write, self.bucket, self.restored_folder)
+        return partial(_write, self.bucket, self.restored_folder, self.former)
 
     def load(self, snapshot: entry_pb2.StateSnapshot) -> Callable[[], None]:
-        return partial(self._adopt, snapshot.bucket, snapshot.restored_folder)
+        return partial(self._adopt, snapshot.bucket, snapshot.restored_folder, tuple(snapshot.former_buckets))
 
-    def _adopt(self, bucket: str, restored_folder: bytes) -> None:
-        self._bucket.url, self.restored_folder = bucket, restored_folder
+    def _adopt(self, bucket: str, restored_folder: bytes, former: tuple[str, ...]) -> None:
+        self._bucket.url = bucket
+        self.restored_folder = restored_folder
+        self.former = former
 
     def _check(self, setting: entry_pb2.SetBucket, _context: Context) -> Refused | None:
+        if setting.forgets_former:
+            return None
+        if setting.left_behind and len(self.former) >= MAX_FORMER:
+            problem = (
+                f"{MAX_FORMER} former buckets have objects: delete them, and set {FORMER_BUCKETS} to none"
+            )
+            return Refused(Reason.BAD_REQUEST, f"{BUCKET}: {problem}")
         return self.why_fixed(setting.url)
 
     def _set(self, setting: entry_pb2.SetBucket, _finding: None, _context: Context) -> BucketSet:
+        if setting.forgets_former:
+            self.former = ()
+            return BucketSet()
         self._bucket.url = setting.url
+        if setting.left_behind and setting.left_behind not in self.former:
+            self.former = (*self.former, setting.left_behind)
         return BucketSet()
 
 
-def _write(bucket: str, restored_folder: bytes, snapshot: entry_pb2.StateSnapshot) -> Iterable[bytes]:
-    snapshot.bucket, snapshot.restored_folder = bucket, restored_folder
+def _write(
+    bucket: str, restored_folder: bytes, former: Iterable[str], snapshot: entry_pb2.StateSnapshot
+) -> Iterable[bytes]:
+    snapshot.bucket = bucket
+    snapshot.restored_folder = restored_folder
+    snapshot.former_buckets.extend(former)
     return ()

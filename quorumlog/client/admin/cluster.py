@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
+import logging
 import os
 from collections.abc import Iterable
 from typing import get_args
@@ -40,6 +41,8 @@ from quorumlog.proto.login.authorization import new_token
 from quorumlog.proto.token import Token
 
 _PASSWORD_LENGTH_MIN = 12
+
+log = logging.getLogger("quorumlog.client")
 
 
 class AsyncClusterAdmin(Surface):
@@ -83,7 +86,9 @@ class AsyncClusterAdmin(Surface):
         to "now" to reset them.
         """
         request = arguments.request(service_pb2.SetSettingRequest, key=key, value=value)
-        await self._connection.write(request)
+        answer = await self._connection.write(request)
+        for warning in answer.warnings:
+            log.warning("%s", warning)
 
     async def set_sync_policy(self, policy: SyncPolicy) -> None:
         """Deprecated: use `set_setting("log.sync", policy)`. Raises UnknownOption."""

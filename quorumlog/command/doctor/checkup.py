@@ -89,6 +89,7 @@ class Evidence:
         tuple[str, int, int], ...
     ] = ()  # name, used and limit, if a state table is nearly full
     closed_ports: frozenset[str] = frozenset()  # Kafka addresses that this machine cannot connect to
+    former_buckets: tuple[str, ...] = ()  # the folders in which objects of tiered storage stayed behind
 
     @property
     def nodes(self) -> tuple[NodeStatus, ...]:
@@ -116,6 +117,7 @@ def examine(evidence: Evidence) -> list[Check]:
     checks += _feature_level(evidence, evidence.status)
     checks += _kafka(evidence, evidence.status)
     checks += _encryption(evidence)
+    checks += _former_buckets(evidence)
     return [*checks, *_own_certificate(evidence)]
 
 
@@ -535,6 +537,13 @@ def _http(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
 
 
 # Certificates
+
+
+def _former_buckets(evidence: Evidence) -> Iterator[Check]:
+    for folder in evidence.former_buckets:
+        found = f"objects stayed behind in {folder}, and may hold redacted or deleted records"
+        advice = "delete that folder, then run: quorumlog cluster config set tiering.former_buckets none"
+        yield Check("former bucket", "", "warning", found, advice)
 
 
 def _encryption(evidence: Evidence) -> Iterator[Check]:

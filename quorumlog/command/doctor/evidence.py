@@ -47,6 +47,7 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         others = await _probe_all(link, sorted(advertised), given=False)
         served = [node for node in nodes if node.http_address]
         answers = await asyncio.gather(*(asyncio.to_thread(_ready, node, tls) for node in served))
+        former_buckets = await _former_buckets(link, given)
     finally:
         await link.close()
     is_scarce = any(map(is_disk_low, nodes))
@@ -61,7 +62,19 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         closed_ports=await _closed([each for node in nodes for each in node.kafka_addresses]),
         table_usage=await asyncio.to_thread(_table_usage, served, tls),
         largest=await _largest(addresses, tls) if is_scarce else (),
+        former_buckets=former_buckets,
     )
+
+
+async def _former_buckets(link: Link, probes: Iterable[Probe]) -> tuple[str, ...]:
+    """Return the setting `tiering.former_buckets`, or nothing if the caller may not read settings."""
+    request = service_pb2.DescribeSettingsRequest()
+    for probe in (each for each in probes if each.node is not None):
+        with suppress(QuorumlogError):
+            answer = (await link.call(Target(probe.address), request, _ANSWER_S)).message
+            value = next((x.value for x in answer.settings if x.key == "tiering.former_buckets"), "none")
+            return () if value == "none" else tuple(value.split(","))
+    return ()
 
 
 async def _largest(addresses: list[str], tls: Tls | None) -> tuple[tuple[str, int], ...]:

@@ -9,6 +9,7 @@ from kio.schema.errors import ErrorCode
 
 from quorumlog.client import Client, QuorumlogError
 from tests.compat.previous.build import CHECKOUT, released_build
+from tests.support.cluster import backups
 from tests.support.command.running import run
 from tests.support.docs.running import TIERED_STORAGE, run_page
 from tests.support.kafka.admin import alter, set_configs
@@ -273,3 +274,21 @@ def test_leaders_of_this_and_the_last_release_share_a_bucket(start_cluster, seaw
         for node in nodes:
             assert read(client, from_node=node.node_id) == [value_of(each) for each in range(4 * COUNT)]
         assert not client.describe_tiering().lost
+
+
+@pytest.mark.sample(4)
+def test_the_cli_restores_a_deleted_topic_and_names_a_former_bucket(nodes, client, seaweed):
+    url = f"s3://{fill(client, seaweed)}"
+    servers = "--servers", ",".join(nodes.bootstrap_servers)
+    folder = f"{url}/{client.describe_tiering().folder}/"
+    client.delete_topic("events")
+    client.describe_tiering()  # the manifest is current
+    nodes.stop(nodes.wait_for_leader())
+    client.describe_tiering()
+    report = backups.quorumlog("restore", url, "--topic", "events", *servers)
+    assert report["records"] > COUNT / 3
+    assert read(client) == [value_of(number) for number in range(report["records"])]
+    assert [(x["first"], x["end"]) for x in report["not_uploaded"]] == [(report["records"], COUNT)]
+    client.delete_topic("events")
+    assert folder in backups.run("cluster", "config", "set", "tiering.bucket", "none", *servers).stderr
+    assert folder in backups.run("doctor", *servers).stdout

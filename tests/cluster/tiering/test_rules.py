@@ -176,3 +176,8 @@ def test_uploads_hurry_when_they_are_behind_or_the_disk_is_nearly_full():
         )
 
     assert [hurries(64, 10_000), hurries(128, 10_000), hurries(64, 210)] == [False, True, True]
+
+
+def test_a_file_without_a_partition_hides_no_gap_in_it():
+    files = [None, Reach([5, 0], [9, 0]), Reach([0, 4], [0, 8])]
+    assert list(covered(files, [0, 0]))[-1][1] == range(4, 8)

@@ -24,6 +24,7 @@ from quorumlog.storage.log import Log
 from quorumlog.storage.tiering.manifest import index_of, read_manifest
 from tests.compat.golden import make, make_archive, make_cleaned, make_tiered, make_transactions
 from tests.compat.previous import records
+from tests.explore.model.restores import Restores
 from tests.explore.model.store import URL, Store, StoreClient
 
 HERE = Path(__file__).parent
@@ -175,6 +176,17 @@ def test_a_bucket_manifest_of_format_version_5_lists_its_objects(tmp_path: Path)
     assert [topic.name for topic in manifest.state.topics] == ["history"]
     (stored,) = filter(None, map(ObjectName.parse, store.current))
     assert manifest.state.archived[0].remote == [stored.stub]
+
+
+@pytest.mark.slow
+async def test_a_bucket_of_format_version_5_restores_whole_and_by_topic(tmp_path: Path) -> None:
+    restores = Restores(unpack_with_bucket(5, tmp_path), tmp_path / "restores")
+    report, topics = await restores.whole()
+    _, copied = await restores.topic("history")
+    assert report["missing"] == []
+    for read in (topics["history"], copied):
+        assert len(read) > len(make_tiered.VALUES) / 2
+        assert all(each.value == make_tiered.VALUES[2 * each.offset + each.partition] for each in read)
 
 
 @pytest.mark.parametrize("version", [4, 5])

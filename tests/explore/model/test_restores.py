@@ -1,16 +1,19 @@
 """What the bucket alone restores, in runs of the model that are rarely drawn."""
 
+import asyncio
 from unittest.mock import patch
 
 import pytest
 
 from quorumlog.backup.index import BackupError
+from quorumlog.client import InvalidRequest
 from quorumlog.node.cleaner import planner, transfers
 from quorumlog.node.tiering import sweeper
-from quorumlog.storage.tiering.manifest import index_of
+from quorumlog.storage.tiering.manifest import index_of, order_of
 from tests.explore.model.kafka import raft_group_of
 from tests.explore.model.machine import COMPACTED, LARGE, TIERED, UNTIERED, LogModel
 from tests.explore.model.oracle import DAY_MS
+from tests.explore.model.store import EVERYTHING, URL
 
 pytestmark = pytest.mark.slow
 
@@ -138,3 +141,38 @@ def test_a_cluster_recognizes_its_manifests_however_late(model, delays):
         model.settle(jump_ms=0)
     model.deliver_puts()
     assert model.world.run(model.log.describe_tiering()).is_owner
+
+
+@pytest.mark.parametrize("failing", [(), EVERYTHING], ids=["reachable", "gone"])
+def test_a_former_bucket_is_named_and_restores_no_later_redaction(model, caplog, failing):
+    run = model.world.run
+    folder = f"{URL}/{run(model.log.describe_tiering()).folder}/"
+    model.tier(which=0, change=UNTIERED, batches=[], pause_s=6)
+    with patch.object(model.store, "failing", failing):
+        run(model.log.set_setting("tiering.bucket", "none"))
+    assert folder in caplog.text
+    model.restart(is_killed=False)
+    caplog.clear()
+    run(model.log.redact("a", 0, 0))
+    assert folder in caplog.text
+    run(asyncio.sleep(10))
+    if failing:  # its manifest is outdated until the cluster returns to it
+        run(model.log.set_setting("tiering.bucket", URL))
+        run(model.log.describe_tiering())
+        assert not max(model.restores().manifests.values(), key=order_of).releases.restorable
+    else:
+        with pytest.raises(BackupError):
+            restored(model)
+    with pytest.raises(InvalidRequest):
+        run(model.log.set_setting("tiering.former_buckets", URL))
+    run(model.log.set_setting("tiering.former_buckets", "none"))
+    assert not raft_group_of(model.log).machine.tiering.former
+
+
+def test_a_purged_bucket_is_left_without_a_warning(model, caplog):
+    model.delete(which=0)
+    model.purge()
+    caplog.clear()
+    model.world.run(model.log.set_setting("tiering.bucket", "none"))
+    assert URL not in caplog.text
+    assert not raft_group_of(model.log).machine.tiering.former
