@@ -1,5 +1,6 @@
 """Writes and reads Kafka batches in an embedded log, which has no listener, as the listener would."""
 
+import asyncio
 from types import SimpleNamespace
 
 from kafka.record import MemoryRecords
@@ -63,6 +64,8 @@ async def add_partitions(log, name, topic, partitions):
 async def end_transaction(log, name, ending):
     """Return the Raft index of the markers. Every ending but "commit" aborts."""
     if ending == "fence":
+        while not raft_group_of(log).machine.birth_id:  # noqa: ASYNC110 - a Kafka client would retry
+            await asyncio.sleep(0.01)
         operation = {"init_transactions": {"name": name, "timeout_ms": _NO_TIMEOUT_MS}}
     elif ending == "forget":
         operation = {"abort_transaction": {"name": name, "forgets": True}}

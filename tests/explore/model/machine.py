@@ -874,8 +874,7 @@ class LogModel(RuleBasedStateMachine):
         for _ in range(2):
             path = self.root / f"twin-{next(self._numbers)}"
             restore(backup, open_target(str(self.place)), path, "n1", backup.cluster, _ignore, bucket="none")
-            async with quorumlog.open_async(path, settings=SMALL | self._settings()) as log:
-                log._node.services.leader_tasks.stop()
+            async with quorumlog.open_async(path, settings=self._fork_settings()) as log:
                 await self.observe(log, deepcopy(oracle))
                 await end_transaction(log, "twin", "fence")
                 issued.append(raft_group_of(log).machine.kafka_transactions.named("twin").producer_id)
@@ -883,7 +882,7 @@ class LogModel(RuleBasedStateMachine):
 
     async def _read_backup(self, backup, oracle):
         check(backup, open_target(str(self.place)), _ignore)
-        settings = {**SMALL, **self._settings(), "log.clean_mb_per_s": 0}
+        settings = self._fork_settings()
         async with quorumlog.open_async(f"backup:{self.place}@{backup.id}", settings=settings) as fork:
             await self.observe(fork, seen := deepcopy(oracle))
         return seen
@@ -950,6 +949,9 @@ class LogModel(RuleBasedStateMachine):
             {"encryption.key_file": write_keys(self.root / "keys", *KEYS.values())} if self.has_keys else {}
         )
         return self.segments | keys
+
+    def _fork_settings(self):
+        return {**SMALL, **self._settings(), "log.clean_mb_per_s": 0}
 
     async def _open(self, oracle=None):
         self.log = quorumlog.open_async(self.data, settings=self._settings())
