@@ -27,8 +27,11 @@ from quorumlog.backup.topic_restorer import TopicRestorer
 from quorumlog.client import AsyncClient, DirectoryRefused, InvalidRequest, ProducerRecord
 from quorumlog.embedded import AsyncEmbeddedLog
 from quorumlog.node.machine.part import STAMP_BITS
+from quorumlog.node.machine.settings import Settings
 from quorumlog.proto.entry_pb2 import StateSnapshot
 from tests.support.backups import back_up, content, fill, log, silent, target
+from tests.support.commands import machine_on_log
+from tests.support.machine.operations import rise
 
 __all__ = ["log", "target"]
 
@@ -450,3 +453,16 @@ async def test_a_backup_after_a_rollback_reuses_no_discarded_record(target, tmp_
     restore(backup, target, tmp_path / "restored", "n1", "quorumlog", silent)
     async with quorumlog.open_async(tmp_path / "restored") as restored:
         assert await content(restored) == expected
+
+
+@pytest.mark.parametrize("level", [1, 2, 3, 4, 5])
+async def test_a_restore_raises_the_feature_level_as_an_upgrade_does(log, target, tmp_path, level):
+    backup = await back_up(log, target)
+    await log.close()
+    with machine_on_log(tmp_path / "upgraded") as upgraded:
+        upgraded.entry(rise(level), level=level)
+        state = restored_state(backup, upgraded.machine.snapshot())
+        upgraded.one(rise(state.feature_level))
+        assert {each.limit: each.value for each in state.log_limits} == upgraded.machine.log_limits
+        with_hooks = [type(part) for part in upgraded.machine.parts if "raise_level" in vars(type(part))]
+    assert with_hooks == [Settings], "the restore must repeat what each part does at an upgrade"
