@@ -7,6 +7,7 @@ refusal is sent. At the end its resources are released and it is counted.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from collections.abc import Awaitable
 from time import perf_counter
 from typing import Protocol
 
@@ -91,9 +92,9 @@ class CallRunner:
         try:
             call.admit(method, request)
             if not (method.is_stream or self.scheduler.try_start()):
-                await self._wait_for_round(method, call)
+                await _before_handler(method, call, self.scheduler.wait_or_shed((type(call), method), call))
             if method.is_throttled and self._machine.quotas:
-                await self._throttle.allow(call.owner, ASKING, 1)
+                await _before_handler(method, call, self._throttle.allow(call.owner, ASKING, 1))
             if view is None:
                 response = await self.handlers[method](request, call)
             else:
@@ -114,14 +115,6 @@ class CallRunner:
             else:
                 self.calls.durations[method.label, code].add(perf_counter() - began_s)
         return response
-
-    async def _wait_for_round(self, method: Method, call: ListenerCall) -> None:
-        try:
-            await self.scheduler.wait_or_shed((type(call), method), call)
-        except Refusal:
-            if method is Method.RECORDS_PRODUCE:  # only its handler can tell whether a channel may repeat it
-                call.end_retries()
-            raise
 
     def admit(
         self,
@@ -154,3 +147,13 @@ class CallRunner:
             return None
         leader_id = consensus.leader_id or ""
         return leader_id, address if view is None else view.address(leader_id, address)
+
+
+async def _before_handler(method: Method, call: ListenerCall, wait: Awaitable[object]) -> None:
+    """Wait for a call's round or quota, either of which may refuse it."""
+    try:
+        await wait
+    except Refusal:
+        if method is Method.RECORDS_PRODUCE:  # only its handler can tell whether a channel may repeat it
+            call.end_retries()
+        raise

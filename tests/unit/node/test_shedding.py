@@ -9,6 +9,7 @@ import pytest
 from quorumlog.client import AsyncClient
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.service.scheduler import Scheduler
+from quorumlog.node.service.throttle import ASKING
 from quorumlog.proto import records_pb2, records_pb2_grpc, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -113,13 +114,19 @@ async def test_a_full_write_queue_sheds_a_call_and_delays_a_records_stream(node,
     assert node.node.services.runner.scheduler.shed_count == 1
 
 
-async def test_a_shed_retry_does_not_deny_that_the_first_attempt_was_stored(node, monkeypatch):
+@pytest.mark.parametrize("cause", ["overload", "quota"])
+async def test_a_refused_retry_does_not_deny_that_the_first_attempt_was_stored(node, monkeypatch, cause):
+    async with AsyncClient(node.address) as client:
+        await client.set_quota("*", requests_per_s=1_000)
     handlers = node.node.services.runner.handlers
     produce = handlers[Method.RECORDS_PRODUCE]
 
     async def store_and_fail(raw, call):
         await produce(raw, call)
-        overload(monkeypatch)
+        if cause == "overload":
+            overload(monkeypatch)
+        else:
+            node.node.services.throttle.owe(call.owner, ASKING, 100_000)
         raise Refusal(Reason.SHUTTING_DOWN, "stands for a connection that breaks")
 
     monkeypatch.setitem(handlers, Method.RECORDS_PRODUCE, store_and_fail)
