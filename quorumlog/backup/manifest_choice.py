@@ -134,11 +134,15 @@ def _succeeds(manifests: Mapping[str, BucketManifest], new: str, old: str) -> bo
 
 
 def _choose(manifests: Mapping[str, BucketManifest], wanted_id: str, topic: str) -> str:
+    heads = [old for old in manifests if not any(_succeeds(manifests, new, old) for new in manifests)]
+    # A running cluster keeps replacing its manifest, so the newest one also goes by its epoch.
+    ids = {name: _id_of(name) for name in manifests}
+    for epoch, name in {manifests[name].ownership.epoch: name for name in heads}.items():
+        ids[name] = epoch[:8].hex()
     if wanted_id:
-        found = [name for name in manifests if _id_of(name) == wanted_id]
+        found = [name for name in manifests if wanted_id in (ids[name], _id_of(name))]
         problem = f"{wanted_id} not found"
     else:
-        heads = [old for old in manifests if not any(_succeeds(manifests, new, old) for new in manifests)]
         found = [name for name in heads if _matching(manifests[name], topic)]
         problem = f"no topic {topic!r}" if topic else "no tiered topic"
     if len(found) == 1:
@@ -147,7 +151,7 @@ def _choose(manifests: Mapping[str, BucketManifest], wanted_id: str, topic: str)
         problem = "several histories"
     lines = [f"{problem} in this bucket, which has these manifests:"]
     for name, each in sorted(manifests.items(), key=lambda pair: pair[1].written_ms):
-        line = f"  --id {_id_of(name)}: cluster {each.cluster}, folder {_folder_of(name)}, "
+        line = f"  --id {ids[name]}: cluster {each.cluster}, folder {_folder_of(name)}, "
         line += f"as of {_time(each.written_ms)}, {len(each.state.topics)} topic(s)"
         if names := former_names(each):
             line += f"; only with --topic: {names}"

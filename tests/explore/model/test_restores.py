@@ -1,6 +1,7 @@
 """What the bucket alone restores, in runs of the model that are rarely drawn."""
 
 import asyncio
+import re
 from unittest.mock import patch
 
 import pytest
@@ -121,6 +122,14 @@ def test_topics_of_one_name_are_chosen_by_id(model):
         restored(model)
     assert restored(model, f"a@{old}") == before
     assert restored(model, f"a@{new}")[0] == model.oracle.topics["a"].records[0].headers
+
+
+def test_a_listed_id_outlasts_the_manifest_of_a_running_cluster(model):
+    with pytest.raises(BackupError) as raised:
+        restored(model, "unknown")
+    (listed,) = re.findall(r"--id (\w+)", str(raised.value))
+    model.produce(which=0, batches=[PLAIN], pause_s=2)
+    assert model.world.run(model.restores().topic("a", listed))[1]
 
 
 def test_an_older_manifest_does_not_replace_a_corrupt_one(model):
