@@ -20,7 +20,15 @@ from collections.abc import Sequence
 
 from quorumlog.node.assembly import assemble
 from quorumlog.node.config.data_directory import DirectoryCopied, DirectoryCorrupt, DirectoryRefused
-from quorumlog.node.config.node_config import Config, ConfigError, add_flags, build, effective, gather
+from quorumlog.node.config.node_config import (
+    Config,
+    ConfigError,
+    add_flags,
+    build,
+    check_locale,
+    effective,
+    gather,
+)
 from quorumlog.node.logs.audit import write_audit_to
 from quorumlog.node.logs.output import try_write, write_log
 from quorumlog.node.logs.request import record_with_ids
@@ -57,6 +65,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if not options.print_config:
             require("server", "a node")
         given = gather(options, os.environ)
+        if not options.print_config:
+            check_locale(given)
         config = build(given)
     except ConfigError as error:
         print(f"quorumlog: {error}", file=sys.stderr)

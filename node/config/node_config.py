@@ -11,6 +11,7 @@ import argparse
 import difflib
 import hashlib
 import logging
+import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -236,6 +237,18 @@ def known(values: Mapping[str, object], source: str) -> dict[str, RawSetting]:
 def build(given: Mapping[str, RawSetting]) -> Config:
     """Parse and check every setting. Raises ConfigError for the first invalid one."""
     return _Builder(given).build()
+
+
+def check_locale(given: Mapping[str, RawSetting]) -> None:
+    """Raise ConfigError for a file name or command that this locale cannot pass to the operating system."""
+    for key, entry in given.items():
+        if key.startswith(("data", "encryption.", "tls.", "authorization.", "logging.audit")):
+            try:
+                os.fsencode(str(entry.value))
+            except UnicodeEncodeError:
+                raise ConfigError(
+                    entry.source, key, "this locale cannot encode it: set LC_ALL=C.UTF-8"
+                ) from None
 
 
 def effective(given: Mapping[str, RawSetting]) -> str:

@@ -267,6 +267,7 @@ def test_the_printed_configuration_is_utf_8_in_an_ascii_locale(tmp_path, monkeyp
     shown = run_node("--config", str(file), "--print-config")
     assert shown.returncode == 0, shown.stderr
     assert load(tmp_path, shown.stdout).data == Path("Köln")
+    assert run_node("--config", str(file)).returncode == 2, "this locale has no name for the directory"
 
 
 @pytest.mark.parametrize(
