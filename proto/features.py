@@ -54,7 +54,7 @@ class Feature(enum.Enum):
     ASSIGNMENT_EPOCHS = 6, "commits of Kafka's consumer protocol are fenced by partition (KIP-1251)"
     FORMER_BUCKETS = 6, "the state names the former buckets in which objects stayed behind"
     LOST_JOBS = 6, "a queue has an event for the jobs that it skips in a gap"
-    PRODUCER_RANGES = 6, "a restored cluster has its own range of producer ids, and fences all others"
+    PRODUCER_RANGES = 6, "producer ids follow the clock; a restored cluster fences those outside its range"
 
     def __init__(self, level: int, _description: str) -> None:
         self.level = level

@@ -6,7 +6,11 @@ producer, the batches of either would be acknowledged and dropped as duplicates 
 A backup cannot say which ids are free, because it may be restored many times. So a restored cluster starts
 with an empty range of ids, and places it when it issues the first one: by a hash of its birth id and the
 time. The time separates disk images of restored directories, which get the same birth id. Every id outside
-the range is fenced. Two clusters that issue n ids in all share one with a probability of n / 2**52.
+the range is fenced. No range exceeds 2**40 of the 2**52 possible ids, and it issues few of those.
+
+A cluster that is recreated empty, or whose disks are all rolled back, has no record of what it lost. So ids
+also advance with the clock, by one per millisecond: such a cluster continues above the ids of its lost
+history, unless that one's clock was ahead.
 """
 
 from __future__ import annotations
@@ -20,16 +24,19 @@ from quorumlog.node.machine.feature_level import FeatureLevel
 from quorumlog.node.machine.part import Part, Parts, Saved
 from quorumlog.node.machine.result import Refused
 from quorumlog.proto import entry_pb2
+from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 
 # A restore by a release up to 0.4.0 continued at the next multiple of this, and recorded no range.
 RESTORE_IDS: Final = 1 << 40
 # Where a range may start: above the ids of those restores, and low enough to stay exact in JSON.
 _STARTS: Final = range(1 << 52, (1 << 53) - RESTORE_IDS)
+_CLOCK_ZERO_MS: Final = 1_735_689_600_000  # 2025-01-01
+_CLOCK_IDS_MAX: Final = RESTORE_IDS - (1 << 36)  # 32 years; a wrong clock must not use up the range
 
 
 class ProducerIds(Part):
-    """The ids that this cluster has issued: from `_first` to before `next`. Without a restore, from 0."""
+    """This cluster's range of ids: from `_first` to before `next`. Without a restore, from 0."""
 
     def __init__(self, parts: Parts) -> None:
         self._level = parts[FeatureLevel]
@@ -49,11 +56,14 @@ class ProducerIds(Part):
             digest = blake2b(self._level.birth_id + b"%d" % time_ms).digest()
             self._first = _STARTS[int.from_bytes(digest) % len(_STARTS)]
             self.next = self._first
+        if self._level.has(Feature.PRODUCER_RANGES):
+            start = self._first or self._old_restore_start
+            self.next = max(self.next, start + min(time_ms - _CLOCK_ZERO_MS, _CLOCK_IDS_MAX))
         self.next += 1
         return self.next - 1
 
     def why_fenced(self, producer_id: int) -> Refused | None:
-        """Return an error if this cluster was restored, and has not issued the id since."""
+        """Return an error if this cluster was restored, and the id is outside its range."""
         if self._first and not self._first <= producer_id < self.next:
             return fenced_by_restore(producer_id)
         return None
@@ -63,7 +73,11 @@ class ProducerIds(Part):
 
         The state machines of those feature levels accept such an id, so it must not be proposed.
         """
-        return not self._first and 0 < producer_id < self.next // RESTORE_IDS * RESTORE_IDS
+        return not self._first and 0 < producer_id < self._old_restore_start
+
+    @property
+    def _old_restore_start(self) -> int:
+        return self.next // RESTORE_IDS * RESTORE_IDS
 
     def save(self) -> Saved:
         return partial(_write, self._first, self.next)

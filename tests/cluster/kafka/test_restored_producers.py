@@ -19,7 +19,7 @@ from quorumlog.testing.kafka import KafkaCluster
 from tests.compat.previous.build import released_build
 from tests.support.backups import back_up, silent
 from tests.support.kafka.transactional import Transactional
-from tests.support.kafka.wire import Wire, batch
+from tests.support.kafka.wire import Wire, batch, values_of
 from tests.support.records import Records, refused
 from tests.support.releases import CLI
 from tests.support.waiting import eventually
@@ -153,3 +153,21 @@ def test_a_cluster_that_the_last_release_has_restored_fences_kafka_producers(tmp
         for each in original[2]:
             each.check_kafka_fenced(site)
         Producers(site, "known")
+
+
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("successor", ["rolled back", "empty"])
+def test_a_cluster_that_lost_its_history_without_a_restore_reuses_no_id(tmp_path, successor):
+    if successor == "rolled back":
+        with running(tmp_path / "old"):
+            pass
+        shutil.copytree(tmp_path / "old" / "n1", tmp_path / "new" / "n1")
+        accept(tmp_path / "new" / "n1", "the only copy")
+    with running(tmp_path / "old") as site:
+        survivor = site.init_idempotent().producer_id
+    with running(tmp_path / "new") as site:
+        site.wire.create("t")
+        newcomer = site.init_idempotent().producer_id
+        for producer_id, sequence in (newcomer, 0), (survivor, 1), (newcomer, 1):
+            assert site.produce_kafka(producer_id, sequence) == ErrorCode.none
+        assert len(values_of(site.wire.fetch("t"))) == 3

@@ -2,12 +2,12 @@
 
 import pytest
 
-from quorumlog.node.machine.producer.ids import fence_producers
+from quorumlog.node.machine.producer.ids import RESTORE_IDS, fence_producers
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.features import Feature
 from quorumlog.proto.reason import Reason
 from tests.support.commands import append, create, machine_on_log, open_producer, transaction
-from tests.support.machine.operations import TOPIC
+from tests.support.machine.operations import TOPIC, rise
 
 
 def restore(node):
@@ -72,3 +72,18 @@ def test_a_name_keeps_its_mark_but_not_its_id(node):
     node.machine.restore(node.machine.applied_index + 1, node.machine.snapshot())
     assert {node.one(each).reason for each in survivor} == {Reason.FENCED_PRODUCER}
     assert node.one(open_producer())[0].producer_id == new.producer_id + 1
+
+
+def test_ids_follow_the_clock_only_from_level_6(node):
+    now_ms = 1_800_000_000_000
+    state = entry_pb2.StateSnapshot.FromString(node.machine.snapshot())
+    state.feature_level = 5
+    state.next_producer_id = RESTORE_IDS  # as after a restore by 0.4.0
+    node.machine.restore(state.raft_index + 1, state.SerializeToString())
+    assert node.one(open_producer(), now_ms)[0].producer_id == RESTORE_IDS
+    node.one(rise(6), now_ms)
+    first, *later = (node.one(open_producer(), now_ms + ms)[0].producer_id for ms in (0, 0, 500, 2**45))
+    assert later[:2] == [first + 1, first + 500]
+    # Even a clock far in the future must not make these ids look as if another restore had followed.
+    assert node.machine.producers.why_not_proposed(first) is None
+    assert node.machine.producers.why_not_proposed(RESTORE_IDS - 1).reason is Reason.FENCED_PRODUCER

@@ -200,8 +200,8 @@ async def test_a_deadline_that_passes_means_unknown(node: LocalNode) -> None:
 async def test_a_repeat_gets_the_first_result(node: LocalNode) -> None:
     await node.create("orders")
     opened = await node.log.OpenProducer(service_pb2.OpenProducerRequest(), timeout=TIMEOUT_S)
-    assert (opened.producer_id, opened.epoch) == (1, 0)
-    batch = batch_of("orders", [b"a", b"b"], producer=(1, 0, 0))
+    assert opened.epoch == 0
+    batch = batch_of("orders", [b"a", b"b"], producer=(opened.producer_id, 0, 0))
     first, second = await node.produce(batch), await node.produce(batch)
     assert (first.duplicate, second.duplicate) == (False, True)
     assert (first.base_offset, first.token) == (second.base_offset, second.token)
@@ -210,15 +210,17 @@ async def test_a_repeat_gets_the_first_result(node: LocalNode) -> None:
 
 async def test_sequence_and_epoch_are_checked(node: LocalNode) -> None:
     await node.create("orders")
-    await node.log.OpenProducer(service_pb2.OpenProducerRequest(), timeout=TIMEOUT_S)
+    opened = await node.log.OpenProducer(service_pb2.OpenProducerRequest(), timeout=TIMEOUT_S)
     precondition = grpc.StatusCode.FAILED_PRECONDITION
-    gap = batch_of("orders", producer=(1, 0, 5))
+    gap = batch_of("orders", producer=(opened.producer_id, 0, 5))
     assert await refusal(node, gap) == (precondition, "OUT_OF_SEQUENCE")
     assert await refusal(node, batch_of("orders", producer=(9, 0, 0))) == (precondition, "UNKNOWN_PRODUCER")
-    again = await node.log.OpenProducer(service_pb2.OpenProducerRequest(producer_id=1), timeout=TIMEOUT_S)
+    again = await node.log.OpenProducer(
+        service_pb2.OpenProducerRequest(producer_id=opened.producer_id), timeout=TIMEOUT_S
+    )
     assert again.epoch == 1
     with pytest.raises(grpc.aio.AioRpcError) as caught:
-        await node.produce(batch_of("orders", producer=(1, 0, 0)))
+        await node.produce(batch_of("orders", producer=(opened.producer_id, 0, 0)))
     assert error_info(caught.value).reason == "FENCED_PRODUCER"
     assert error_info(caught.value).metadata["epoch"] == "1"
     with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -229,14 +231,17 @@ async def test_sequence_and_epoch_are_checked(node: LocalNode) -> None:
 @pytest.mark.slow
 async def test_a_stream_answers_in_order(node: LocalNode) -> None:
     await node.create("orders")
-    await node.log.OpenProducer(service_pb2.OpenProducerRequest(), timeout=TIMEOUT_S)
+    opened = await node.log.OpenProducer(service_pb2.OpenProducerRequest(), timeout=TIMEOUT_S)
 
     async def requests() -> AsyncIterator[service_pb2.ProduceRequest]:
         for number in range(300):
             # Every third request has two batches: none may overtake another on its way to the log.
             count = 2 if number % 3 == 0 else 1
             batches = [
-                batch_of("orders", producer=(1, 0, number + number // 3 + (number % 3 > 0) + extra))
+                batch_of(
+                    "orders",
+                    producer=(opened.producer_id, 0, number + number // 3 + (number % 3 > 0) + extra),
+                )
                 for extra in range(count)
             ]
             yield service_pb2.ProduceRequest(batches=batches, correlation=number)

@@ -31,7 +31,7 @@ async def test_every_write_on_a_follower_is_done_by_the_leader(pair: Pair) -> No
     assert [each.partition for each in topic.partitions] == [0, 1]
     assert (await follower.produce(batch_of("orders", [b"a", b"b"]))).base_offset == 0
     opened = await follower.log.OpenProducer(service_pb2.OpenProducerRequest(), timeout=TIMEOUT_S)
-    assert opened.producer_id == 1
+    assert [each.producer_id for each in leader.engine.machine.producers] == [opened.producer_id]
     policy = service_pb2.SetSettingRequest(key="log.sync", value="interval")
     await follower.cluster.SetSetting(policy, timeout=TIMEOUT_S)
     assert leader.engine.machine.sync_policy == entry_pb2.SYNC_INTERVAL
@@ -191,11 +191,11 @@ async def test_a_leader_that_vanishes_with_the_call_leaves_the_outcome_unknown(p
 async def test_a_stream_on_a_follower_is_relayed_in_order(pair: Pair) -> None:
     leader, follower = pair
     await leader.create("orders")
-    await leader.log.OpenProducer(service_pb2.OpenProducerRequest(), timeout=TIMEOUT_S)
+    opened = await leader.log.OpenProducer(service_pb2.OpenProducerRequest(), timeout=TIMEOUT_S)
 
     async def requests() -> AsyncIterator[service_pb2.ProduceRequest]:
         for number in range(200):
-            batch = batch_of("orders", producer=(1, 0, number))
+            batch = batch_of("orders", producer=(opened.producer_id, 0, number))
             yield service_pb2.ProduceRequest(batches=[batch], correlation=number)
 
     answers = [answer async for answer in follower.log.ProduceStream(requests(), timeout=TIMEOUT_S)]
