@@ -17,7 +17,7 @@ x-node: &node
   restart: unless-stopped
   # To stop, a node transfers leadership, finishes its requests and syncs. That takes less than a second, unless the
   # disk is slow.
-  stop_grace_period: 30s
+  stop_grace_period: 60s
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]
