@@ -43,8 +43,8 @@ async def send_pinned(client, key):
 
 
 async def test_a_lone_send_needs_no_lookup_and_still_meets_a_new_limit(node):
+    await node.create("t")  # the first write sets the feature level, which a client learns when it connects
     async with AsyncClient(node.address) as admin, AsyncClient(node.address) as client:
-        await admin.create_topic("t")
         producer = client.producer()
         await producer.send("t", b"v")
         checked_s = dict(age(client, topics.EXPIRY_S)._checked_s)
