@@ -13,7 +13,7 @@ from tests.support.docs.pages import TOP
 
 SECTIONS = sorted({key.partition(".")[0] for key in SETTINGS if "." in key})
 KEY = re.compile(rf"(?<![\w./-])(?:{'|'.join(SECTIONS)})\.[a-z_]+\b(?![.(/:])")
-REPLICATED = {"log.sync", "log.time", "tiering.bucket"}
+REPLICATED = {"log.sync", "log.time", "tiering.bucket", "tiering.former_buckets"}
 FILES = sorted([*(TOP / "quorumlog/command").rglob("*.py"), *(TOP / "quorumlog/client").glob("*.py")])
 
 
