@@ -58,6 +58,7 @@ def model():
 
 
 @pytest.mark.parametrize("kind", ["offline", "incremental"])
+@pytest.mark.slow
 def test_a_restore_aborts_what_was_open_even_if_it_committed_later(model, kind):
     model.back_up(kind=kind, ending="commit", which=0)
     model.back_up(kind="incremental", ending="commit", which=0)
@@ -72,6 +73,7 @@ def test_a_range_outlasts_a_trim_into_it_and_a_rewrite_that_began_before_the_abo
         model.end(which=0, ending="abort", pause_s=pause_s)
 
 
+@pytest.mark.slow
 def test_a_compaction_waits_for_open_records_and_passes_markers(model):
     model.seal(which=0, batches=[write(size=None)], is_narrow=False, then=COMPACTED[2])
     model.redact(which=0, redactions=[(2, 0), (3, 0)])  # an aborted record and an open one
@@ -81,6 +83,7 @@ def test_a_compaction_waits_for_open_records_and_passes_markers(model):
     model.settle(jump_ms=0)
 
 
+@pytest.mark.slow
 def test_a_compaction_covers_a_partition_with_only_markers(model):
     model.create(topic=(3, [COMPACTED[1]], [write()]), pause_s=2)
     model.seal(which=1, batches=[write("w", "abort")], is_narrow=True, then=None)  # deletes the segments
@@ -112,6 +115,7 @@ def tiered():
 
 
 @pytest.mark.parametrize(("first", "cause"), list(zip(MOMENTS[:3] * 2, CAUSES, strict=False)))
+@pytest.mark.slow
 def test_objects_are_replaced_and_deleted_despite_kills(tiered, first, cause):
     tiered.interrupt_tiering(which=0, batches=[], first=first, cause=cause, second="deletion")
     tiered.settle(jump_ms=0)
@@ -121,6 +125,7 @@ def test_objects_are_replaced_and_deleted_despite_kills(tiered, first, cause):
 
 
 @pytest.mark.parametrize(("cause", "is_beside"), list(zip(CAUSES, [False, True] * 3, strict=False)))
+@pytest.mark.slow
 def test_a_copy_and_a_rollback_lose_nothing(tiered, cause, is_beside):
     tiered.take_snapshot()
     tiered.run_copy(which=0, cause=cause, is_beside=is_beside, runs_ms=2 * DAY_MS)
@@ -129,12 +134,14 @@ def test_a_copy_and_a_rollback_lose_nothing(tiered, cause, is_beside):
 
 
 @pytest.mark.parametrize(("failing", "cause"), [(OUTAGES[2], "rotate"), (OUTAGES[4], "redact")])
+@pytest.mark.slow
 def test_an_erasure_is_not_done_while_the_store_fails(tiered, failing, cause):
     tiered.fail_store(which=0, failing=failing, cause=cause, pause_s=25)  # time for retries
     tiered.settle(jump_ms=0)
     tiered.redact(which=0, redactions=[(0, 6)])  # each retry has left a version
 
 
+@pytest.mark.slow
 def test_a_redaction_that_waits_for_two_sweeps_raises_no_alarm(tiered):
     with patch.object(sweeper, "DELAY_S", DELAY_S + 2):  # a sweep also takes time
         tiered.restart(is_killed=True)
@@ -142,6 +149,7 @@ def test_a_redaction_that_waits_for_two_sweeps_raises_no_alarm(tiered):
 
 
 @pytest.mark.parametrize("kind", ["offline", "full"])
+@pytest.mark.slow
 def test_a_restored_cluster_neither_needs_nor_deletes_the_old_objects(tiered, kind):
     tiered.back_up(kind=kind, ending="commit", which=0)
     tiered.restore(which=0)

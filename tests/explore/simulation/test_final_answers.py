@@ -112,6 +112,7 @@ def test_a_topic_that_does_not_exist_is_said_to_be_unknown_by_a_confirmed_leader
         assert answer.code == "UNKNOWN_TOPIC"
 
 
+@pytest.mark.slow
 def test_a_removal_that_is_not_committed_is_not_said_to_have_happened() -> None:
     """Five nodes: seed 883500790 of release 0.1's first simulation."""
     play = Deposed(count=5)

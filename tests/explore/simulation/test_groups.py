@@ -52,6 +52,7 @@ def group_on(node: Node) -> Group:
     return group
 
 
+@pytest.mark.slow
 def test_a_consumer_waits_for_a_replica_that_lags() -> None:
     """G10: its first offset is one that the replica does not have yet."""
     play = Play()
@@ -72,6 +73,7 @@ def test_a_consumer_waits_for_a_replica_that_lags() -> None:
     play.end()
 
 
+@pytest.mark.slow
 def test_without_the_token_of_the_grant_that_consumer_fails() -> None:
     """Taken away, it is noticed."""
     real = GroupReading.add
@@ -82,6 +84,7 @@ def test_without_the_token_of_the_grant_that_consumer_fails() -> None:
         test_a_consumer_waits_for_a_replica_that_lags()
 
 
+@pytest.mark.slow
 def test_a_new_leader_changes_no_owner_and_repeats_nothing() -> None:
     """G7: the partitions, their grants and the records in hand stay where they are."""
     play = Play()

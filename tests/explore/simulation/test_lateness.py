@@ -179,6 +179,7 @@ def test_a_flush_that_is_left_out_is_noticed(monkeypatch):
         live(Forgetful(None))
 
 
+@pytest.mark.slow
 def test_nothing_is_slept_over() -> None:
     cluster = Forgetful(None)
     live(cluster)

@@ -51,6 +51,7 @@ def test_a_witness_that_lost_files_does_not_take_part(lost: str) -> None:
     play.end()
 
 
+@pytest.mark.slow
 def test_a_backup_in_the_place_of_a_witness_is_noticed_without_the_peers_that_know() -> None:
     """It sees that its files are copies; the leader, which knows its old log, is away from the beginning."""
     play = Witness(0)
@@ -67,6 +68,7 @@ def test_a_backup_in_the_place_of_a_witness_is_noticed_without_the_peers_that_kn
     play.end()
 
 
+@pytest.mark.slow
 def test_an_old_image_in_the_place_of_a_witness_is_noticed_by_those_who_know() -> None:
     """Its files have their inodes: the leader tells it that it has forgotten, once and for all."""
     play = Witness(0)

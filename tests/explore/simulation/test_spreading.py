@@ -26,6 +26,7 @@ def stalled():
     return play
 
 
+@pytest.mark.slow
 def test_a_slow_copy_does_not_time_out(monkeypatch):
     play = Compacted()
     monkeypatch.setattr(rewriter, "SPREAD_S", 1.0)

@@ -36,6 +36,7 @@ from tests.support.machine.operations import rise
 __all__ = ["log", "target"]
 
 
+@pytest.mark.slow
 async def test_a_new_cluster_goes_on_where_the_backup_was(
     log: AsyncEmbeddedLog, target: DirectoryTarget, tmp_path: Path
 ) -> None:
@@ -66,6 +67,7 @@ async def test_a_new_cluster_goes_on_where_the_backup_was(
         assert len(await content(copy)) == len(before) + 1
 
 
+@pytest.mark.slow
 async def test_the_next_backup_adds_what_came_since(log: AsyncEmbeddedLog, target: DirectoryTarget) -> None:
     await fill(log, "orders", 30)
     await fill(log, "quiet", 5)

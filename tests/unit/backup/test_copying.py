@@ -116,6 +116,7 @@ async def test_a_late_step_of_another_copier_repeats_nothing(source: Log, target
     assert await records(target) == await records(source)
 
 
+@pytest.mark.slow
 async def test_groups_go_on_at_the_same_record_after_gaps(source: Log, target: Log) -> None:
     await fill(source, 16)
     for offset in range(17):

@@ -243,6 +243,7 @@ async def test_a_full_backup_reuses_nothing(log, target):
 
 
 @pytest.mark.parametrize(("starts", "kept"), [((2, 2), 2), ((4, 1), 2), ((6, 4), 1), ((6, 6), 0)])
+@pytest.mark.slow
 async def test_files_of_trimmed_records_are_left_out(log, target, starts, kept):
     for _ in range(3):
         await fill(log, "orders", 4)

@@ -133,6 +133,7 @@ async def test_trimming_one_partition_releases_only_its_file(tmp_path):
 
 
 @in_virtual_time
+@pytest.mark.slow
 async def test_a_key_rotation_rewrites_each_file_once_in_steps(tmp_path, monkeypatch):
     settings = SETTINGS | {"encryption.key_file": write_keys(tmp_path / "keys", *KEYS.values())}
     async with quorumlog.open_async(tmp_path / "data", settings=settings) as log:
@@ -170,6 +171,7 @@ async def test_the_size_limit_counts_all_files_of_a_segment_from_level_4(tmp_pat
 
 @pytest.mark.parametrize("is_replicated", [False, True], ids=["node setting", "cluster setting"])
 @in_virtual_time
+@pytest.mark.slow
 async def test_an_upgrade_retains_what_the_size_limit_retained(tmp_path, monkeypatch, is_replicated):
     key, limit = "log.retention_bytes", "256KiB"
     settings = {"log.segment_bytes": "64KiB"} | ({} if is_replicated else {key: limit})

@@ -96,6 +96,7 @@ async def test_many_on_their_way_are_told_too(open_log: Open, path: Path, sync: 
         assert {type(each) for each in outcomes} == {LogFailed}
 
 
+@pytest.mark.slow
 async def test_nothing_is_done_any_more_by_an_engine_that_has_failed(path: Path, sync: FailingSync) -> None:
     async with quorumlog.open_async(path) as log:
         await log.ensure_topic("orders")

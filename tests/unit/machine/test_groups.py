@@ -241,6 +241,7 @@ def test_the_bounds(side: Side, monkeypatch: pytest.MonkeyPatch) -> None:
     assert reason(side.assign({0: member})) is Reason.BAD_REQUEST
 
 
+@pytest.mark.slow
 def test_a_state_has_everything(side: Side) -> None:
     """G1, in a random life: one owner, commits only under the present grant, and states that are whole."""
     dice = random.Random(7)

@@ -33,6 +33,7 @@ def test_keys_beyond_the_bound_are_forgotten(tmp_path: Path, monkeypatch: pytest
         assert [verdict(node.one(unchanged(9, since))) for since in (2, 3)] == ["stale", "held"]
 
 
+@pytest.mark.slow
 def test_a_node_that_restarts_decides_alike_and_never_wrongly(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

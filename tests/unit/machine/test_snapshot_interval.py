@@ -78,6 +78,7 @@ def states_of(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in directory.glob("log/*.state")}
 
 
+@pytest.mark.slow
 def test_a_log_with_few_states_starts_from_each_of_them(tmp_path: Path) -> None:
     """The replay makes the later ones again, with the same bytes."""
     with machine_on_log(tmp_path / "log", segment_entries=4) as node:

@@ -112,6 +112,7 @@ def test_an_irregular_body_is_not_merged(body, key):
     assert coalesced(placed(written)) == placed(written)
 
 
+@pytest.mark.slow
 def test_a_changed_body_never_changes_another_batch():
     dice, merged = random.Random(0), 0
     for _ in range(1_000):
@@ -171,6 +172,7 @@ async def encodings(node, topic=TOPIC):
 
 
 @pytest.mark.parametrize("is_encrypted", [False, pytest.param(True, marks=pytest.mark.slow)])
+@pytest.mark.slow
 async def test_readers_cannot_tell_a_merged_run(start_node, tmp_path, monkeypatch, is_encrypted):
     async def observe():
         return (

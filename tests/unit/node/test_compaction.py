@@ -74,6 +74,7 @@ async def test_the_newest_record_of_each_key_stays(node: LocalNode, client: Asyn
         assert await read(client, partition) == still_there(sent[partition], end)
 
 
+@pytest.mark.slow
 async def test_what_the_cleaner_does_is_counted(
     node: LocalNode, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -204,6 +205,7 @@ async def test_redacting_takes_the_older_values_of_a_key(node: LocalNode, client
     assert sorted(await read(client, 0)) == [1, 3, 4]
 
 
+@pytest.mark.slow
 async def test_redacted_bytes_leave_the_disk(start_node: StartNode, eager: None) -> None:
     """The log moves on behind them, and what is in use moves to the archive."""
     node = await start_node(log__segment_entries="7")
@@ -281,6 +283,7 @@ async def test_young_records_are_moved_and_not_compacted(start_node: StartNode, 
 
 
 @pytest.mark.parametrize("is_there", [True, False])
+@pytest.mark.slow
 async def test_a_condensing_that_ends_early_leaves_nothing(
     node: LocalNode, client: AsyncClient, is_there: bool
 ) -> None:

@@ -35,6 +35,7 @@ sizes = st.dictionaries(st.integers(1, 6), st.integers(1, 12), min_size=1, max_s
 
 
 @given(sizes, members, st.randoms(use_true_random=False))
+@pytest.mark.slow
 def test_all_partitions_have_an_owner_and_loads_differ_by_one(
     topics: dict[int, int], subscribers: list[int], dice: Any
 ) -> None:

@@ -64,6 +64,7 @@ async def test_the_client_retries_shed_calls_and_its_streams_only_wait(node, mon
         await creating
 
 
+@pytest.mark.slow
 async def test_a_burst_of_grpc_writes_is_gathered(node):
     results = await asyncio.gather(*(node.produce(batch_of("orders", [b"a"])) for _ in range(200)))
     assert sorted(each.base_offset for each in results) == list(range(200))

@@ -62,6 +62,7 @@ def test_a_failed_import_is_explained_if_an_extra_brings_the_module() -> None:
     assert missing_extra(raised.value) is raised.value
 
 
+@pytest.mark.slow
 def test_clients_and_embedded_logs_load_nothing_of_an_extra() -> None:
     """pysyncobj, in an embedded log, looks for cryptography by itself; gRPC for grpc_reflection."""
     program = """

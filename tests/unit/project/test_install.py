@@ -60,6 +60,7 @@ def test_nothing_of_pip_is_shown_when_it_succeeds() -> None:
     assert done.stderr == f"installing ...\ninstalling: 0 packages in {done.stderr.split()[-2]} s\n"
 
 
+@pytest.mark.slow
 def test_all_of_pip_is_shown_when_it_fails() -> None:
     done = run("no-such-package-of-quorumlog")
     assert done.returncode != 0

@@ -41,6 +41,7 @@ def test_every_package_is_documented() -> None:
         assert name in told, name
 
 
+@pytest.mark.slow
 def test_the_root_shows_its_names_and_loads_nothing_before_one_is_used() -> None:
     program = """
 import sys, quorumlog

@@ -29,6 +29,7 @@ def test_a_token_gives_back_what_it_was_made_of(birth_id: bytes, indexes: dict[i
 
 
 @given(TOKENS, TOKENS, TOKENS)
+@pytest.mark.slow
 def test_a_merged_token_asks_for_what_each_asks_for(one: Token, other: Token, third: Token) -> None:
     merged = one.merged(other)
     groups = one.indexes().keys() | other.indexes().keys()

@@ -75,6 +75,7 @@ def test_sealed_entries_are_never_read_on_the_event_loop(monkeypatch):
     cluster.check()
 
 
+@pytest.mark.slow
 def test_writes_and_heartbeats_continue_during_a_slow_read():
     cluster = Lagging()
     term = cluster.source.replica.engine.term

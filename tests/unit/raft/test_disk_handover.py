@@ -54,6 +54,7 @@ class TestFullDisk:
         cluster.check()
 
     @pytest.mark.parametrize("is_store_slow", [False, True])
+    @pytest.mark.slow
     def test_the_leader_waits_a_bounded_time_for_its_cleaner(self, cluster, is_store_slow) -> None:
         old = cluster.await_leader()
         up(old).disk_handover.set_freeing_space(True)

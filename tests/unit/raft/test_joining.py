@@ -95,6 +95,7 @@ def test_it_does_not_vote_before_it_has_all_files() -> None:
     assert up(joining).context.lacks_files
 
 
+@pytest.mark.slow
 def test_segments_that_retention_drops_meanwhile_are_not_missed() -> None:
     cluster = filled(limits=RetentionLimits(size_bytes=250_000, replay_bytes=LONG_BYTES))
     _, _ = begin_joining(cluster)
@@ -185,6 +186,7 @@ def test_a_state_that_did_not_come_is_fetched_later(monkeypatch: pytest.MonkeyPa
     check_files(cluster)
 
 
+@pytest.mark.slow
 def test_a_damaged_copy_is_not_taken() -> None:
     cluster = filled()
     leader = cluster.await_leader()

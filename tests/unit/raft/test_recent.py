@@ -114,6 +114,7 @@ def test_memory_shrinks_again_on_every_node_when_all_have_all() -> None:
     assert all(cost(node) > REST_BYTES // 2 for node in cluster.nodes.values())
 
 
+@pytest.mark.slow
 def test_what_a_peer_in_step_lacks_is_kept_and_what_one_away_lacks_is_not() -> None:
     cluster = Cluster(3, seed=1)
     cluster.start()

@@ -155,6 +155,7 @@ def test_a_leader_whose_clock_jumps_ahead_deletes_nothing_early() -> None:
 
 
 @pytest.mark.parametrize("wrong", [1, 2])
+@pytest.mark.slow
 def test_one_clock_that_is_a_year_ahead_deletes_nothing(wrong: int) -> None:
     """G11: not even the leader's, since its start. If most clocks are ahead, that is the time."""
     cluster = Cluster(3, seed=1)

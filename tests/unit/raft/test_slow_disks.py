@@ -73,6 +73,7 @@ def test_a_transfer_waits_for_the_votes_to_be_saved():
     assert outcomes == [target.name]
 
 
+@pytest.mark.slow
 def test_a_follower_that_truncates_keeps_following():
     cluster = started()
     old = cluster.await_leader()

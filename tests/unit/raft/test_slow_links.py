@@ -46,6 +46,7 @@ def test_a_leader_with_slow_links_hands_over(fault, count):
 @pytest.mark.parametrize(
     "fault", [add_latency, limit_bandwidth, lambda cluster, _: slow_down(cluster, (0.3, 0.3))]
 )
+@pytest.mark.slow
 def test_the_leader_stays_if_all_nodes_are_alike(fault):
     cluster = started(seed=seed_for("links alike"))
     before = term(cluster)
@@ -54,6 +55,7 @@ def test_the_leader_stays_if_all_nodes_are_alike(fault):
     assert term(cluster) == before
 
 
+@pytest.mark.slow
 def test_the_leader_stays_if_only_a_follower_has_slow_links():
     cluster = started()
     before = term(cluster)

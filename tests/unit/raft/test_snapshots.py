@@ -225,6 +225,7 @@ def test_a_kill_at_every_step_of_the_install_on_disk(*, power_loss: bool) -> Non
     assert step > 10
 
 
+@pytest.mark.slow
 def test_two_in_a_row(cluster: Cluster, pieces: Pieces) -> None:
     """The start moves on while the state is on its way, and once more after the install."""
     leader, other, away = left_behind(cluster)
@@ -251,6 +252,7 @@ def test_two_in_a_row(cluster: Cluster, pieces: Pieces) -> None:
     assert up(away).log.first_index == pieces.bases[-1]
 
 
+@pytest.mark.slow
 def test_while_others_write(cluster: Cluster, pieces: Pieces) -> None:
     """Far behind, and writing goes on."""
     left_behind(cluster)

@@ -97,6 +97,7 @@ def filled(**options):
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
 def test_lookups_equal_a_scan_though_the_log_changes_during_each_read(seed, monkeypatch):
     monkeypatch.setattr(segments, "STEP_FILES", 3)
     history, reads = History(seed), 0

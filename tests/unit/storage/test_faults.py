@@ -190,6 +190,7 @@ def test_an_input_output_error_at_opening_is_fatal_and_lets_go_of_the_lock() -> 
 
 
 @pytest.mark.parametrize("operation", ["fdatasync", "fsync", "sync_directory"])
+@pytest.mark.slow
 def test_a_sync_error_is_fatal_and_never_retried(operation: str) -> None:
     met = 0
     for after in range(30):

@@ -388,6 +388,7 @@ operations = st.lists(
 
 @settings(max_examples=80)
 @given(operations)
+@pytest.mark.slow
 def test_any_sequence_of_operations_gives_what_a_list_would(steps: list[tuple[str, object]]) -> None:
     disk = SimulatedDisk()
     model = Model(disk)

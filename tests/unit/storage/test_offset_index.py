@@ -34,6 +34,7 @@ def both(offset_index: ActiveOffsetIndex) -> list[ActiveOffsetIndex | MappedInde
 
 
 @given(st.lists(st.integers(1, 9), max_size=20), st.integers(0, 1000), st.integers(1, 500), st.integers(1, 5))
+@pytest.mark.slow
 def test_every_offset_is_found_with_what_follows_it(
     spans: list[int], first: int, max_bytes: int, max_rows: int
 ) -> None:
