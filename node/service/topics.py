@@ -20,6 +20,7 @@ from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.service.authorization import require_changeable, require_topic
 from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.redaction import offsets_to_redact
+from quorumlog.node.tiering.bucket_setting import former_warnings
 from quorumlog.node.tiering.custody import Custody
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import PREFIX
@@ -153,10 +154,7 @@ class TopicService:
                 index = committed.index
             if (custody := self._cleaner.custody) is not None:
                 warnings += await custody.announce_redaction(topic, index, min(_MANIFEST_S, left_s / 2))
-            for folder in self._machine.tiering.former:
-                warnings.append(
-                    f"the objects in the former bucket {folder} are not erased: delete that folder"
-                )
+            warnings += former_warnings(self._raft_group)
             return self._answer(self._describe(topic), index, warnings)
 
         return await self._router.submit(Method.REDACT, raw, call, apply)

@@ -54,7 +54,7 @@ class BucketSetting:
             key=FORMER_BUCKETS,
             value=",".join(former) or _UNSET[0],
             source="the cluster" if former else "default",
-            help="folders with objects that no redaction reaches; delete them, then set this to none",
+            help="folders with objects that may have missed redactions; `quorumlog doctor` says what to do",
             replicated=True,
         )
 
@@ -118,6 +118,20 @@ class BucketSetting:
         objects = "an unknown number of objects" if count is None else f"{count} object(s)"
         problem = f"{objects} with records stay behind in {bucket.where(prefix)}"
         return [f"{problem}, and no redaction or purge will erase them: delete that folder"]
+
+
+def former_warnings(raft_group: RaftGroup) -> list[str]:
+    """Return a redaction's warnings about former buckets. The cluster may have returned to one of them."""
+    machine = raft_group.machine
+    prefix = prefix_of(machine.object_folder)
+    warnings = []
+    for folder in machine.tiering.former:
+        if machine.tiering.bucket and folder == raft_group.reader.store.bucket.where(prefix):
+            problem = f"{folder} is in use again, but its older objects may have missed redactions"
+            warnings.append(f"{problem}: run `quorumlog tiering purge`")
+        else:
+            warnings.append(f"the objects in the former bucket {folder} are not erased: delete that folder")
+    return warnings
 
 
 def _count_objects(bucket: Bucket, prefix: str) -> int:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from quorumlog.node.machine.archive.archives import Archives
-from quorumlog.node.machine.bucket import BUCKET, FORMER_BUCKETS, Bucket
+from quorumlog.node.machine.bucket import BUCKET, Bucket
 from quorumlog.node.machine.part import Context, Handler, Part, Parts, Saved
 from quorumlog.node.machine.result import BucketSet, Refused
 from quorumlog.node.machine.topics import Topic, Topics
@@ -73,9 +73,7 @@ class Tiering(Part):
         if setting.forgets_former:
             return None
         if setting.left_behind and len(self.former) >= MAX_FORMER:
-            problem = (
-                f"{MAX_FORMER} former buckets have objects: delete them, and set {FORMER_BUCKETS} to none"
-            )
+            problem = f"{MAX_FORMER} former buckets have objects: `quorumlog doctor` says what to do"
             return Refused(Reason.BAD_REQUEST, f"{BUCKET}: {problem}")
         return self.why_fixed(setting.url)
 

@@ -89,6 +89,7 @@ class Evidence:
         tuple[str, int, int], ...
     ] = ()  # name, used and limit, if a state table is nearly full
     closed_ports: frozenset[str] = frozenset()  # Kafka addresses that this machine cannot connect to
+    bucket: str = "none"  # the setting tiering.bucket
     former_buckets: tuple[str, ...] = ()  # the folders in which objects of tiered storage stayed behind
 
     @property
@@ -542,7 +543,13 @@ def _http(evidence: Evidence, node: NodeStatus) -> Iterator[Check]:
 def _former_buckets(evidence: Evidence) -> Iterator[Check]:
     for folder in evidence.former_buckets:
         found = f"objects stayed behind in {folder}, and may hold redacted or deleted records"
-        advice = "delete that folder, then run: quorumlog cluster config set tiering.former_buckets none"
+        advice = "delete that folder"
+        if evidence.bucket != "none":
+            advice = (
+                "if `quorumlog tiering status` shows that folder, it is in use again: keep it, and run "
+                "`quorumlog tiering purge`. Otherwise delete it"
+            )
+        advice += ". Then run: quorumlog cluster config set tiering.former_buckets none"
         yield Check("former bucket", "", "warning", found, advice)
 
 

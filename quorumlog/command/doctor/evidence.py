@@ -47,9 +47,10 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         others = await _probe_all(link, sorted(advertised), given=False)
         served = [node for node in nodes if node.http_address]
         answers = await asyncio.gather(*(asyncio.to_thread(_ready, node, tls) for node in served))
-        former_buckets = await _former_buckets(link, given)
+        settings = await _settings(link, given)
     finally:
         await link.close()
+    former = settings.get("tiering.former_buckets", "none")
     is_scarce = any(map(is_disk_low, nodes))
     return Evidence(
         time_ms=time.time_ns() // 1_000_000,
@@ -62,19 +63,19 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         closed_ports=await _closed([each for node in nodes for each in node.kafka_addresses]),
         table_usage=await asyncio.to_thread(_table_usage, served, tls),
         largest=await _largest(addresses, tls) if is_scarce else (),
-        former_buckets=former_buckets,
+        bucket=settings.get("tiering.bucket", "none"),
+        former_buckets=() if former == "none" else tuple(former.split(",")),
     )
 
 
-async def _former_buckets(link: Link, probes: Iterable[Probe]) -> tuple[str, ...]:
-    """Return the setting `tiering.former_buckets`, or nothing if the caller may not read settings."""
+async def _settings(link: Link, probes: Iterable[Probe]) -> dict[str, str]:
+    """Return a node's settings, or nothing if the caller may not read them."""
     request = service_pb2.DescribeSettingsRequest()
     for probe in (each for each in probes if each.node is not None):
         with suppress(QuorumlogError):
             answer = (await link.call(Target(probe.address), request, _ANSWER_S)).message
-            value = next((x.value for x in answer.settings if x.key == "tiering.former_buckets"), "none")
-            return () if value == "none" else tuple(value.split(","))
-    return ()
+            return {each.key: each.value for each in answer.settings}
+    return {}
 
 
 async def _largest(addresses: list[str], tls: Tls | None) -> tuple[tuple[str, int], ...]:

@@ -292,3 +292,8 @@ def test_the_cli_restores_a_deleted_topic_and_names_a_former_bucket(nodes, clien
     client.delete_topic("events")
     assert folder in backups.run("cluster", "config", "set", "tiering.bucket", "none", *servers).stderr
     assert folder in backups.run("doctor", *servers).stdout
+    client.set_setting("tiering.bucket", url)  # deleting the folder would now lose records
+    assert "tiering purge" in backups.run("doctor", *servers).stdout
+    client.create_topic("live")
+    client.producer().send("live", b"secret")
+    assert "tiering purge" in backups.run("redact", "live", "0", "0", "--yes", *servers).stderr
