@@ -118,6 +118,9 @@ class BucketSource(S3Target):
         ranges = list(covered((each and each.reach for each in objects), starts))
         for number, partition in enumerate(topic.partitions):
             own = [each[number] for each in ranges if number < len(each)]
+            for declared in state.lost:  # a gap is final, even after the last object
+                if (declared.topic_id, declared.partition) == (topic.topic_id, number):
+                    own.append(range(declared.first, declared.end))
             end = max([partition.start_offset, *(each.stop for each in own)])
             for gap in uncovered(range(partition.start_offset, end), own):
                 state.lost.append(_lost(topic.topic_id, number, gap))

@@ -122,6 +122,24 @@ async def test_readers_and_backups_are_told_of_a_gap(three, tmp_path):
     assert not (await three.log.describe_tiering()).gaps
 
 
+@pytest.mark.sample(4)
+@pytest.mark.parametrize("lost_count", [1, None], ids=["last object", "all objects"])
+async def test_the_bucket_restores_a_gap_at_the_end_of_a_partition(three, tmp_path, lost_count):
+    for number in range(len(three.archived.remote))[::-1][:lost_count]:
+        three.lose(three.key_of(number))
+    await three.restart()
+    for lost in (await three.log.describe_tiering()).lost:
+        await three.log.repair_object(lost.name, accept_loss=True)
+    (gap,) = (await three.log.describe_tiering()).gaps
+    await three.log.close()
+    found = await restore(three.url, restored := three.other(tmp_path / "restored"), bucket="none")
+    assert [(each["first"], each["end"]) for each in found["missing"]] == [(gap.first, gap.end)]
+    async with restored.running():
+        assert (await restored.log.producer().send("events", b"new")).offset >= gap.end
+        await check_gap(restored, range(gap.first, gap.end))
+        await back_up(restored.log, open_target(str(tmp_path / "backups")))
+
+
 @pytest.mark.sample(6)
 @pytest.mark.parametrize("is_tiered", [False, True])
 async def test_the_bucket_alone_restores_the_uploaded_records(tiered, tmp_path, monkeypatch, is_tiered):
