@@ -600,7 +600,8 @@ class LogModel(RuleBasedStateMachine):
         await self.log.describe_tiering()
         await self.wait(0)
         for name, content in self.store.in_flight[-LATE_PUTS:]:
-            is_deleted = name not in self.store.current
+            version = self.store.current.get(name)
+            is_deleted = version is None or version in self._foreign_records  # or back from an earlier repeat
             self.store.add(name, content)
             if is_deleted:  # only a later audit finds it
                 self._foreign_records.add(self.store.current[name])
