@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
 from quorumlog.proto.protocol import RETRY_AFTER_MS
+from quorumlog.proto.reason import LOST_UNTIL
 
 # A shorter attempt would only time out, and its error would be less informative than the previous one.
 ATTEMPT_S_MIN = 0.1
@@ -45,6 +46,7 @@ class Retry:
     ambiguous: bool = False
     attempts: list[Attempt] = field(default_factory=list)
     foreign_servers: set[str] = field(default_factory=set)
+    lost_object: QuorumlogError | None = None  # all nodes share the bucket, so a later timeout says less
 
     def after(self, error: QuorumlogError, now_s: float) -> float | None:
         """Record a failed attempt. Return the seconds to wait before retrying, or None to give up."""
@@ -52,6 +54,8 @@ class Retry:
         self.attempts.extend(error.attempts)
         del self.attempts[:-MAX_ATTEMPTS_KEPT]
         self.ambiguous = self.ambiguous or may_be_applied(error)
+        if LOST_UNTIL in error.metadata:
+            self.lost_object = error
         if self._is_new_foreign_server(error):
             return 0.0
         if not error.retriable:
@@ -83,6 +87,8 @@ class Retry:
             error, errors.OutcomeUnknown
         ):  # the node reports that the leader is unresponsive
             return errors.Timeout(error.message, attempts=unique(self.attempts))
+        if self.lost_object is not None and isinstance(error, errors.Timeout):
+            error = self.lost_object
         error.attempts = unique(self.attempts)
         error.repeated = write and self.ambiguous
         return error

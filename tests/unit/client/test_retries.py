@@ -97,3 +97,14 @@ def test_a_connection_that_ends_is_no_silence() -> None:
 def test_attempts_are_kept_in_the_order_in_which_they_last_happened() -> None:
     first, second = Attempt("a:1", "x"), Attempt("b:1", "x")
     assert unique([first, second, first]) == (second, first)
+
+
+@pytest.mark.parametrize(
+    ("metadata", "final"), [({"lost_until": "9"}, errors.DataDamaged), ({}, errors.Timeout)]
+)
+def test_the_deadline_hides_no_lost_object(metadata, final):
+    retry = Retry(10.0, lambda: 0.5)
+    timeout = errors.Timeout("the last attempt had 0.1 s")
+    retry.after(errors.DataDamaged("unreadable", metadata=metadata), 9.0)
+    assert retry.after(timeout, 10.0) is None
+    assert type(retry.verdict(timeout, write=False)) is final
