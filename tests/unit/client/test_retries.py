@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt
 from quorumlog.client.base.retries import Backoff, Retry, may_be_applied, unique, was_silent
