@@ -38,7 +38,7 @@ def eventually(
         time.sleep(_LOOK_AGAIN_S)
 
 
-async def until(condition, what="the condition", *, units=60, pause_s=0.01):
+async def until(condition, what="the condition", *, units=60, pause_s=_LOOK_AGAIN_S):
     """Like `eventually`, but the event loop runs meanwhile. The condition may return a coroutine.
 
     With `pause_s=0` it checks in every iteration of the loop, and so sees a state that lasts only for one.

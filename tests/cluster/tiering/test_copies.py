@@ -189,7 +189,7 @@ async def test_a_redaction_spares_released_objects_without_its_record(tiered):
     await until(lambda: tiered.custody.keeper.ledger.released)
     for offset, is_kept in ((122, True), (0, False)):
         await tiered.log.redact("events", 0, offset)
-        await until(lambda: not tiered.group.machine.redactions.topics)
+        await until(lambda: not tiered.group.machine.redactions.topics, units=180)  # its rewrite has nice 10
         assert (first in tiered.keys(".data"), tiered.is_stored(b"<record %d>" % offset)) == (is_kept, False)
 
 
