@@ -18,6 +18,9 @@ import signal
 import sys
 from collections.abc import Sequence
 
+if __name__ == "__main__":
+    gc.disable()  # until run(): imports leave little garbage, and looking for it takes a fifth of their time
+
 from quorumlog.node.assembly import assemble
 from quorumlog.node.config.data_directory import DirectoryCopied, DirectoryCorrupt, DirectoryRefused
 from quorumlog.node.config.node_config import (
@@ -105,6 +108,10 @@ def run(config: Config) -> int:
     # Imported late, so that main() can report a missing uvloop.
     from quorumlog.node.event_loop import EventLoop
 
+    gc.set_threshold(*GC_THRESHOLDS)
+    gc.enable()
+    # If Hypothesis is installed, kio imports it. That takes seconds, and writes into the working directory.
+    sys.modules.setdefault("hypothesis", None)  # type: ignore[arg-type]  # None makes the import fail
     if sys.stderr is not None:
         faulthandler.enable()  # prints the stack after a crash or a watchdog timeout
     config = fit_descriptor_limit(config)
@@ -144,7 +151,6 @@ async def _serve(config: Config) -> None:
     # Startup objects live forever. Rescanning them would block the event loop for milliseconds.
     gc.collect()
     gc.freeze()
-    gc.set_threshold(*GC_THRESHOLDS)
     reuse_large_buffers()
     ready = {
         "node_id": config.node_id,

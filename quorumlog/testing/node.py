@@ -8,12 +8,16 @@ It monkey-patches file operations, so production code needs no fault hooks and t
 from __future__ import annotations
 
 import errno
+import gc
 import os
 import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
+
+if __name__ == "__main__":
+    gc.disable()  # for the imports, as in node/__main__.py, which enables it again
 
 from quorumlog.node.__main__ import main
 from quorumlog.proto.checksum import Buffer

@@ -33,6 +33,13 @@ def process(directory: Path, *flags: str) -> Iterator[subprocess.Popen[str]]:
             node.kill()
 
 
+def test_a_kafka_node_writes_nothing_into_its_working_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with process(tmp_path / "data", "--kafka-listen", "127.0.0.1:0") as node:
+        assert json.loads(node.stdout.readline())["node_id"] == "n1"
+    assert os.listdir() == ["data"]
+
+
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_process_says_where_it_serves_and_ends_with_zero(tmp_path: Path, number: signal.Signals) -> None:
     with process(tmp_path / "data") as node:
