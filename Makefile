@@ -109,9 +109,9 @@ CHECK_types = $(BIN)/mypy --strict -p quorumlog -p bench -p tools.ci -p tools.ge
 CHECK_imports = $(BIN)/lint-imports --no-cache
 CHECK_generated = $(BIN)/python -m tools.generate --check
 
-# Every check runs, even after one has failed. `make check-types` runs one alone.
+# Every check runs, even after one has failed; the longest start first. `make check-types` runs one alone.
 check: setup
-	@$(MAKE) --no-print-directory --keep-going --jobs=2 $(addprefix check-,format lint types generated imports docs)
+	@$(MAKE) --no-print-directory --keep-going --jobs=2 $(addprefix check-,types docs generated imports lint format)
 
 check-%: setup
 	@$(or $(CHECK_$*),$(error there is no check named $*))

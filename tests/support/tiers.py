@@ -35,6 +35,16 @@ def pytest_collection_modifyitems(config, items):
         items[:] = [item for item in items if tiers[item] in wanted]
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Importing the tests creates many objects, and hardly any garbage."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
 def pytest_collection_finish():
     """Keep the collected tests out of later garbage collections, which some tests force."""
     gc.collect()

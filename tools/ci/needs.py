@@ -50,7 +50,7 @@ _DEBIAN: Final = {
 # Environments from conda-forge, for programs of which Debian has no recent version.
 _CONDA: Final = {
     "actionlint": ("actionlint=1.7", "shellcheck"),
-    "compose": ("docker-compose=5.5",),
+    "compose": ("docker-compose=5.5", "docker-buildx=0.34"),
     "grpcurl": ("grpcurl",),
     "kubernetes": (
         "kubernetes-client=1.34",
@@ -164,13 +164,17 @@ def _install_conda(name: str, *packages: str) -> Provided:
 
 
 def _install_compose_plugin() -> Provided:
-    """Debian 12 has only docker-compose 1.29, and the README's commands need `docker compose`."""
+    """Debian 12 has only docker-compose 1.29, and the README's commands need `docker compose`.
+
+    With buildx, `docker build` uses BuildKit, which takes half the time of the classic builder.
+    """
     (programs,) = _install_conda("compose", *_CONDA["compose"]).path
-    plugin = programs.parent / "docker" / "cli-plugins" / "docker-compose"
-    plugin.parent.mkdir(parents=True, exist_ok=True)
-    plugin.unlink(missing_ok=True)
-    plugin.symlink_to(programs / "docker-compose")
-    return Provided(variables=(("DOCKER_CONFIG", str(plugin.parents[1])),))
+    plugins = programs.parent / "docker" / "cli-plugins"
+    plugins.mkdir(parents=True, exist_ok=True)
+    for name in ("docker-compose", "docker-buildx"):
+        (plugins / name).unlink(missing_ok=True)
+        (plugins / name).symlink_to(programs / name)
+    return Provided(variables=(("DOCKER_CONFIG", str(plugins.parent)),))
 
 
 @cache
