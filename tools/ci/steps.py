@@ -126,7 +126,8 @@ def _always() -> Iterator[Step]:
     yield Step("workflows", ("actionlint",), ("actionlint",))
     yield _python("newest-python", PYTHONS[-1], _CORE, "quick")
     yield _pytest("compat", "compat", "slow", "history", *_COMPILER, workers="3", by="worksteal")
-    yield _pytest("unit", "unit explore", "slow", *_COMPILER, workers="3", by="worksteal")
+    # The longest tests are in explore. At the end, they would leave a core idle.
+    yield _pytest("unit", "explore unit", "slow", *_COMPILER, workers="3", by="worksteal")
     yield _cluster("cluster", "slow")
 
 

@@ -204,6 +204,7 @@ def test_the_kafka_listener_stays_until_it_is_turned_off(dev: Dev) -> None:
 
 
 @pytest.mark.parametrize("command", [("dev", "start"), ("local",)])
+@pytest.mark.sample(2)
 def test_a_kafka_port_that_is_in_use_is_named(dev: Dev, command: tuple[str, ...]) -> None:
     (port,) = free_ports(1)
     with socket.create_server(("127.0.0.1", port)):

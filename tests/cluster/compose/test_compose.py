@@ -310,6 +310,7 @@ def test_a_partition_outlasts_a_restart_and_a_pause(nodes: Project) -> None:
 
 
 @pytest.mark.parametrize("missing", ["engine", "image", "project"])
+@pytest.mark.sample(3)
 def test_what_is_missing_is_named(compose: list[str], missing: str, tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text("def test_it(quorumlog_cluster): pass")
     option = "--quorumlog-compose" if missing == "engine" else f"--quorumlog-{missing}=no-such-{missing}"

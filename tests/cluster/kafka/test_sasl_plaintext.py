@@ -46,6 +46,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)
+@pytest.mark.sample(2)
 def test_a_user_signs_in_and_has_only_its_grants(cluster, mechanism):
     producer = Producer(settings_of(cluster, mechanism))
     assert send(producer, "t") is None

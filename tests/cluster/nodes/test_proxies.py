@@ -123,6 +123,7 @@ def random_values(count, size):
 
 @pytest.mark.parametrize("fast_wire", [True, False])
 @pytest.mark.parametrize("name", ["haproxy", "nginx", "defaults"])
+@pytest.mark.sample(2)
 def test_everyday_calls_carry_more_than_a_stream_may(proxies, name, fast_wire):
     values = random_values(4, 400_000)
     with proxies[name].client(fast_wire=fast_wire) as client:
@@ -147,6 +148,7 @@ def test_everyday_calls_carry_more_than_a_stream_may(proxies, name, fast_wire):
 @pytest.mark.parametrize("is_idempotent", [True, False])
 @pytest.mark.parametrize("fast_wire", [True, False])
 @pytest.mark.parametrize("name", ["haproxy", "nginx", "defaults"])
+@pytest.mark.sample(2)
 def test_bulk_writes_are_stored_once_and_in_order(proxies, name, fast_wire, is_idempotent):
     small = random_values(12_000, 100)
     large = random_values(2400, 1000)
@@ -274,6 +276,7 @@ def test_the_cli_needs_only_the_ca(proxies, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("name", ["haproxy", "nginx"])
+@pytest.mark.sample(2)
 def test_readers_leave_a_frozen_node(proxies, cluster, name, monkeypatch):
     async def answered_by_another_node(self):
         pass

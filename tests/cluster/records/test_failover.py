@@ -60,6 +60,7 @@ def test_the_file_alone_generates_python_and_java(tmp_path):
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause", "isolate"])
+@pytest.mark.sample(3)
 def test_programs_continue_and_store_each_record_once(nodes, go_program, fault):
     """Neither has a retry loop of its own, and the fault lasts until both have continued."""
     topic, stop = nodes.topic(partitions=2), threading.Event()

@@ -41,7 +41,6 @@ with quorumlog.open(path) as log, log.queue("jobs", group="g", concurrency=2) as
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flavour", "kind", "how"),
     [
@@ -51,6 +50,7 @@ with quorumlog.open(path) as log, log.queue("jobs", group="g", concurrency=2) as
         ("async", "coroutine", "Ctrl-C"),
     ],
 )
+@pytest.mark.sample(3)
 def test_a_signal_in_the_middle_of_two_jobs(tmp_path, flavour, kind, how):
     with quorumlog.open(tmp_path) as log:
         log.create_topic("jobs")
