@@ -14,6 +14,7 @@ EXTRAS = {
     "s3": ("boto3",),
     "docker": ("docker",),
     "otel": ("opentelemetry",),
+    "arrow": ("pyarrow",),
     "server": (
         "cramjam",
         "cryptography",
