@@ -14,7 +14,7 @@ import grpc
 import pytest
 
 from quorumlog.client import Client
-from quorumlog.local.addresses import free_addresses
+from quorumlog.local.addresses import free_addresses, free_ports
 from quorumlog.local.process import NodeProcess
 from quorumlog.proto import service_pb2, service_pb2_grpc
 from quorumlog.proto.child import python_child
@@ -35,7 +35,8 @@ def process(directory: Path, *flags: str) -> Iterator[subprocess.Popen[str]]:
 
 def test_a_kafka_node_writes_nothing_into_its_working_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    with process(tmp_path / "data", "--kafka-listen", "127.0.0.1:0") as node:
+    (port,) = free_ports(1)
+    with process(tmp_path / "data", "--kafka-listen", f"127.0.0.1:{port}") as node:
         assert json.loads(node.stdout.readline())["node_id"] == "n1"
     assert os.listdir() == ["data"]
 
