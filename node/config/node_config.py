@@ -44,7 +44,7 @@ _SECTIONS = {
     "": "node and cluster",
     "client": "clients",
     "peer": "peers",
-    "http": "probes, metrics and the status page",
+    "http": "the HTTP port",
     "wire": "clients",
     "kafka": "Kafka clients",
     "log": "the log",
@@ -76,6 +76,15 @@ class Endpoint:
 
     listen: Address
     advertised: Address
+
+
+@dataclass(frozen=True, slots=True)
+class HttpAccess:
+    """What the HTTP port serves beside the status, and to which sites."""
+
+    records: bool = False
+    origins: frozenset[str] = frozenset()
+    hosts: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,6 +193,7 @@ class Config:
     external: Address | None = None  # the client port's address from outside the cluster's network
     external_client: Endpoint | None = None  # the port for that address, if it has its own
     external_wire: Endpoint | None = None
+    http_access: HttpAccess = HttpAccess()
     # The settings as they were written, for display.
     settings: tuple[ShownSetting, ...] = field(default=(), compare=False)
 
@@ -395,6 +405,7 @@ class _Builder:
             external=self._external("client.external"),
             external_client=self._external_port("client"),
             external_wire=self._external_port("wire", "wire.listen", "client.external_listen"),
+            http_access=self._http_access(),
             settings=tuple(_shown(self._given, setting) for setting in SETTINGS.values()),
         )
 
@@ -465,6 +476,17 @@ class _Builder:
             # A client that reaches the client port probably reaches this one, or else falls back.
             return Endpoint(listen, Address(client_advertised.host, listen.port))
         return Endpoint(listen, self._advertised(section, listen))
+
+    def _http_access(self) -> HttpAccess:
+        records = self._required("http.records", bool)
+        origins = self._optional("http.origins", frozenset) or frozenset()
+        hosts = self._optional("http.hosts", frozenset) or frozenset()
+        for key, value in (("http.records", records), ("http.hosts", hosts)):
+            if value and self._optional("http.listen", Address) is None:
+                raise self._wrong(key, "http.listen to be set as well")
+        if origins and not records:
+            raise self._wrong("http.origins", "http.records to be true as well")
+        return HttpAccess(records, origins, hosts)
 
     def _members(self, node_id: str, peer_listen: Address) -> tuple[dict[str, Address], Address]:
         """Return the initial members of a new cluster, and this node's peer address."""

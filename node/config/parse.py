@@ -7,7 +7,7 @@ or raises BadValue, which says what was expected.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from ipaddress import ip_address
 from string import digits
@@ -31,6 +31,9 @@ _EXPECTED: Final = (
 _LABEL: Final = r"[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?"
 _DOMAIN: Final = re.compile(rf"{_LABEL}(?:\.{_LABEL})*")
 _RANGE: Final = re.compile(rf"([A-Za-z0-9-]*)\{{(\d{{1,9}})\.\.(\d{{1,9}})\}}(?:\.({_DOMAIN.pattern}))?")
+_HOST: Final = re.compile(r"[a-z0-9_.-]+")
+_ORIGIN: Final = re.compile(rf"(https?)://(?:{_HOST.pattern}|\[[0-9a-f:]+\])(?::[1-9][0-9]{{0,4}})?")
+_DEFAULT_PORTS: Final = {"http": ":80", "https": ":443"}
 
 
 class BadValue(ValueError):
@@ -166,6 +169,29 @@ def parse_addresses(value: object) -> tuple[Address, ...]:
     if not isinstance(given, list) or not given:
         raise BadValue("one or more addresses, such as 127.0.0.1:9092")
     return tuple(parse_address(each.strip() if isinstance(each, str) else each) for each in given)
+
+
+def parse_hosts(value: object) -> frozenset[str]:
+    """Parse a list of host names, or a comma-separated string."""
+    expected = "host names such as log.example.com, without a port or a wildcard"
+    return frozenset(match[0] for match in _matches(value, _HOST, expected))
+
+
+def parse_origins(value: object) -> frozenset[str]:
+    """Parse a list of web origins, or a comma-separated string, into the form that browsers send."""
+    expected = "origins such as https://app.example.com:8443, without a path or a wildcard"
+    matches = _matches(value, _ORIGIN, expected)
+    return frozenset(match[0].removesuffix(_DEFAULT_PORTS[match[1]]) for match in matches)
+
+
+def _matches(value: object, pattern: re.Pattern[str], expected: str) -> Iterator[re.Match[str]]:
+    items = value.split(",") if isinstance(value, str) else value
+    if not isinstance(items, list):
+        raise BadValue(expected)
+    for item in items:
+        if not isinstance(item, str) or not (match := pattern.fullmatch(item.strip().lower())):
+            raise BadValue(expected)
+        yield match
 
 
 def parse_switch(value: object) -> bool:

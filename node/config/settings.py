@@ -15,7 +15,9 @@ from quorumlog.node.config.parse import (
     parse_addresses,
     parse_count,
     parse_duration,
+    parse_hosts,
     parse_name,
+    parse_origins,
     parse_peers,
     parse_rate,
     parse_size,
@@ -102,6 +104,9 @@ _TABLE = (
         "wire.external_listen", parse_address, None, "listen address behind wire.external (default: off)"
     ),
     Setting("http.advertised", parse_address, None, "address that browsers and tools use for the HTTP port"),
+    Setting("http.records", parse_switch, "false", "serve writes and reads of records under /v1"),
+    Setting("http.origins", parse_origins, None, "origins of other sites whose pages may use /v1 (CORS)"),
+    Setting("http.hosts", parse_hosts, None, "further host names of the HTTP port, such as a proxy's"),
     Setting("kafka.listen", parse_addresses, None, "addresses of the ports for Kafka clients (default: off)"),
     Setting(
         "kafka.advertised",
