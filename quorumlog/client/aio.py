@@ -293,7 +293,8 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         `start`: "earliest", "latest", an offset, -N for the last N records of each partition, a datetime or
         its ISO 8601 form, or an age such as "-1h30m" or a timedelta.
         `end`: where to stop, exclusive, in the same forms. It is resolved when the consumer starts. None
-        follows the topic indefinitely.
+        follows the topic indefinitely. It may also be the result of end_offsets(), or a mapping
+        {(topic, partition): offset}, which leaves the partitions that it omits without an end.
         `from_node`: the replica to read: "any", "leader", a node's id or address, or "nearest", which
         measures round trips when a stream starts. "follower" uses the leader only while no follower can
         serve, and leaves a node that becomes the leader.

@@ -480,20 +480,24 @@ class Consumer(Surface, Generic[K, V], written_out=("getone", "getmany", "getbat
             self._thread.call(self._consumer._hand_over, ahead, wait_ms, limit=_reads(self._consumer))
         return self._handover.at_most(count, for_user=True)
 
-    def getbatch(self, timeout_ms: int | None = None) -> RecordBatch | None:
+    def getbatch(self, timeout_ms: int | None = None, *, merged: bool = False) -> RecordBatch | None:
         """Return the next RecordBatch, or None at `end` or if none arrives within `timeout_ms`.
 
-        Keys and values in a batch are bytes: deserializers are not applied.
+        Keys and values in a batch are bytes: deserializers are not applied. For `merged`, see batches().
         """
         limit = None if timeout_ms is None else _reads(self._consumer)
-        while self._thread.call(self._consumer._hand_over, None, timeout_ms, limit=limit):
+        while self._thread.call(self._consumer._hand_over, None, timeout_ms, merged, limit=limit):
             if (batch := self._handover.take_batch()) is not None:
                 return batch
         return None
 
-    def batches(self) -> Iterator[RecordBatch]:
-        """Iterate over RecordBatch objects. This is the fastest way to read: it creates no Record objects."""
-        while (batch := self.getbatch()) is not None:
+    def batches(self, *, merged: bool = False) -> Iterator[RecordBatch]:
+        """Iterate over RecordBatch objects, one for each batch that was produced.
+
+        `merged`: keep small batches together if the node has merged them. This is the fastest way to read.
+        The records of a batch can then differ in their `append_times_ms`.
+        """
+        while (batch := self.getbatch(merged=merged)) is not None:
             yield batch
 
     def assignment(self) -> list[TopicPartition]:
@@ -1333,7 +1337,8 @@ class Client(Surface):
         `start`: "earliest", "latest", an offset, -N for the last N records of each partition, a datetime or
         its ISO 8601 form, or an age such as "-1h30m" or a timedelta.
         `end`: where to stop, exclusive, in the same forms. It is resolved when the consumer starts. None
-        follows the topic indefinitely.
+        follows the topic indefinitely. It may also be the result of end_offsets(), or a mapping
+        {(topic, partition): offset}, which leaves the partitions that it omits without an end.
         `from_node`: the replica to read: "any", "leader", a node's id or address, or "nearest", which
         measures round trips when a stream starts. "follower" uses the leader only while no follower can
         serve, and leaves a node that becomes the leader.

@@ -90,6 +90,7 @@ def consuming(client, name):
         batch = next(consumer.batches())
         assert list(batch.values) == [record.value for record in batch.records()]
         assert (list(batch.offsets), len(batch.timestamps_ms), batch.keys) == ([0, 1, 2, 3], 4, None)
+        assert batch.append_times_ms == [batch.append_time_ms] * 4
         assert not consumer.finished
 
 

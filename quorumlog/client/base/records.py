@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, repeat
 from typing import Generic, NamedTuple
@@ -48,7 +48,7 @@ class Record(NamedTuple, Generic[K, V]):
 
 @dataclass(frozen=True, slots=True)
 class RecordBatch:
-    """Consecutive records of one produced batch, stored as columns for fast reading.
+    """Consecutive records of one produced or merged batch, stored as columns for fast reading.
 
     `keys[i]`, `values[i]`, `offsets[i]` and `timestamps_ms[i]` describe the same record.
     """
@@ -92,23 +92,26 @@ class RecordBatch:
             return [first_ms] * len(self)
         return [first_ms + delta for delta in self.columns.timestamp_deltas[self.first : self.last]]
 
+    @property
+    def append_times_ms(self) -> Sequence[int]:
+        """Each record's append time. In a merged batch, `append_time_ms` is only their upper bound."""
+        parts = self.columns.parts
+        if parts is None:
+            return [self.append_time_ms] * len(self)
+        return parts.times_at(self.columns.offset_deltas[self.first : self.last], self.append_time_ms)
+
     def records(self) -> Iterator[Record]:
         """Iterate over the batch as Record objects."""
         if len(self) > _RECORDS_AT_ONCE:
             parts = map(self._part, range(self.first, self.last, _RECORDS_AT_ONCE))
             return chain.from_iterable(map(RecordBatch.records, parts))
-        headers, merged = self.columns.headers, self.columns.parts
-        times_ms: Iterable[int] = repeat(self.append_time_ms)
-        if merged is not None:
-            times_ms = merged.times_at(
-                self.columns.offset_deltas[self.first : self.last], self.append_time_ms
-            )
+        headers = self.columns.headers
         columns = zip(
             repeat(self.topic),
             repeat(self.partition),
             self.offsets,
             self.timestamps_ms,
-            times_ms,
+            self.append_times_ms,
             self.keys or repeat(None),
             self.values,
             [headers.get(at, ()) for at in range(self.first, self.last)] if headers else repeat(()),

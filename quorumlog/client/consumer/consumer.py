@@ -107,6 +107,10 @@ def _checked(topics: Iterable[TopicChoice], options: ConsumerOptions) -> tuple[T
         log.warning("commit=%r has no effect without a group; also set group=", options.commit)
     if any(isinstance(each, re.Pattern) for each in chosen):
         raise errors.UnknownOption("topics: a regular expression requires a consumer group")
+    if options.ends_by_number and len(chosen) != 1:
+        raise errors.WrongType(
+            "end: expected {(topic, partition): offset}, unless there is exactly one topic"
+        )
     return tuple(map(topic_name, chosen))
 
 
@@ -291,19 +295,23 @@ class AsyncConsumer(Surface, Generic[K, V]):
         self._core.handover.given = records or None
         return self._core.handover.copy_of(records)
 
-    async def getbatch(self, timeout_ms: int | None = None) -> RecordBatch | None:
+    async def getbatch(self, timeout_ms: int | None = None, *, merged: bool = False) -> RecordBatch | None:
         """Return the next RecordBatch, or None at `end` or if none arrives within `timeout_ms`.
 
-        Keys and values in a batch are bytes: deserializers are not applied.
+        Keys and values in a batch are bytes: deserializers are not applied. For `merged`, see batches().
         """
         deadline = None if timeout_ms is None else Deadline.after(timeout_s(timeout_ms))
-        batch = await self._taken(self._core.take_batch, deadline)
+        batch = await self._taken(partial(self._core.take_batch, merged), deadline)
         self._core.handover.given = batch
         return None if batch is None else self._core.handover.view_of(batch)
 
-    async def batches(self) -> AsyncIterator[RecordBatch]:
-        """Iterate over RecordBatch objects. This is the fastest way to read: it creates no Record objects."""
-        while (batch := await self.getbatch()) is not None:
+    async def batches(self, *, merged: bool = False) -> AsyncIterator[RecordBatch]:
+        """Iterate over RecordBatch objects, one for each batch that was produced.
+
+        `merged`: keep small batches together if the node has merged them. This is the fastest way to read.
+        The records of a batch can then differ in their `append_times_ms`.
+        """
+        while (batch := await self.getbatch(merged=merged)) is not None:
             yield batch
 
     # Partitions.
@@ -456,12 +464,14 @@ class AsyncConsumer(Surface, Generic[K, V]):
         """Whether getmany() may decode extra records in advance. Consumer groups and tracing prevent it."""
         return self._options.group is None and self._tracing is None
 
-    async def _hand_over(self, max_records: int | None, timeout_ms: int | None = None) -> bool:
+    async def _hand_over(
+        self, max_records: int | None, timeout_ms: int | None = None, merged: bool = False
+    ) -> bool:
         """Wait for records (a batch if `max_records` is None) and queue them for the application thread.
 
         Returns False on timeout, or once the consumer has reached its end offsets.
         """
-        hand_over = self._core.hand_over_batch
+        hand_over = partial(self._core.hand_over_batch, merged)
         if max_records is not None:
             hand_over = partial(self._core.hand_over, max_records)
         deadline = None if timeout_ms is None else Deadline.after(timeout_s(timeout_ms))

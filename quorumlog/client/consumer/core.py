@@ -131,10 +131,13 @@ class OpenBatch(Generic[K, V]):
         finally:
             self.left -= len(taken) - before
 
-    def take_batch(self) -> RecordBatch:
-        """Remove and return the undelivered records, but only those that were produced in the same batch."""
+    def take_batch(self, merged: bool) -> RecordBatch:
+        """Remove and return the undelivered records: all if `merged`, else those of one produced batch."""
         whole = self._batch
-        batch = self.rest() if whole.columns.parts is None else original_batch(whole, whole.last - self.left)
+        if merged or whole.columns.parts is None:
+            batch = self.rest()
+        else:
+            batch = original_batch(whole, whole.last - self.left)
         self.left -= len(batch)
         self._records = None
         return batch
@@ -375,12 +378,14 @@ class ConsumerCore(Generic[K, V]):
             self._raise_obstacle()
         return taken
 
-    def take_batch(self) -> RecordBatch | None:
+    def take_batch(self, merged: bool = False) -> RecordBatch | None:
         """Return the undelivered records of the next buffered batch, or None. Raises UnreadableBatch."""
         self._pass_obstacle()
         if self.handover.batch is not None:
             batch, self.handover.batch = self.handover.batch, None
-            return batch
+            if merged or batch.columns.parts is None:
+                return batch
+            self._open = OpenBatch(batch, self._deserializers)  # an interrupted read left it uncut
         self._put_back()
         while self._obstacle is None and not (self._open is not None and self._open.left):
             if not self._open_next():
@@ -388,7 +393,7 @@ class ConsumerCore(Generic[K, V]):
         self._raise_obstacle()
         if self._open is None or not self._open.left:
             return None
-        batch = self._open.take_batch()
+        batch = self._open.take_batch(merged)
         if not self._open.left:
             self._open = None
         return batch
@@ -399,9 +404,9 @@ class ConsumerCore(Generic[K, V]):
             self.handover.put(self.take(max_records, max_bytes))
         return bool(self.handover.records)
 
-    def hand_over_batch(self) -> bool:
+    def hand_over_batch(self, merged: bool = False) -> bool:
         """Leave the next batch for the user's thread to collect. Return False if there is none."""
-        self.handover.batch = self.take_batch()
+        self.handover.batch = self.take_batch(merged)
         return self.handover.batch is not None
 
     # For metrics, from any thread.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal, SupportsIndex, TypeAlias
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import (
@@ -36,7 +36,7 @@ from quorumlog.proto.token import NO_TOKEN, RAFT_INDEX_MAX, BadToken, Token
 Consistency: TypeAlias = Literal["session", "committed", "linearizable"]
 # str: a token's text form; int: a Raft index (deprecated)
 After: TypeAlias = "bytes | str | int | RecordMetadata | BatchMetadata | None"
-End: TypeAlias = "Start | Offsets | None"
+End: TypeAlias = "Start | Offsets | Mapping[int, int] | None"
 
 _PARTITIONS_MAX: Final = 20_000
 
@@ -90,13 +90,16 @@ class ConsumerOptions:
         callback("value_deserializer", self.value_deserializer)
         # Store copies, converted to the types that requests need.
         object.__setattr__(self, "after", _token(self.after))
-        object.__setattr__(self, "partitions", _partition_numbers(self.partitions))
+        object.__setattr__(self, "partitions", partition_numbers(self.partitions))
         if isinstance(self.end, Mapping):
-            ends = {
-                parse_partition(pair): whole_number("end", end, 0, OFFSET_MAX)
-                for pair, end in self.end.items()
-            }
+            parse = partition_number if self.ends_by_number else parse_partition
+            ends = {parse(key): whole_number("end", end, 0, OFFSET_MAX) for key, end in self.end.items()}
             object.__setattr__(self, "end", ends)
+
+    @property
+    def ends_by_number(self) -> bool:
+        """Whether `end` has partition numbers as its keys, like the result of the client's end_offsets()."""
+        return isinstance(self.end, Mapping) and isinstance(next(iter(self.end), None), SupportsIndex)
 
     def in_group(self, topics: Sequence[TopicChoice]) -> GroupOptions:
         """Return the consumer's group options. Raises UnknownOption."""
@@ -118,6 +121,15 @@ class ConsumerOptions:
     def group_settings(self) -> entry_pb2.GroupSettings:
         """The settings for the group, in case this consumer creates it. Raises UnknownOption."""
         return start_settings(parse_start(self.start))
+
+
+def end_offset(ends: Mapping[int, int], partition: int) -> int:
+    """Return a partition's entry in an `end` mapping. Raises UnknownOption."""
+    if partition not in ends:
+        raise errors.UnknownOption(
+            f"end: no offset for partition {partition}; add one, or select the others with partitions="
+        )
+    return ends[partition]
 
 
 def consistency_of(name: Consistency) -> service_pb2.Consistency:
@@ -142,7 +154,8 @@ def _token(after: object) -> Token:
         raise errors.InvalidRequest(f"after: {error}") from error
 
 
-def _partition_numbers(partitions: object) -> tuple[int, ...] | None:
+def partition_numbers(partitions: object) -> tuple[int, ...] | None:
+    """Validate the `partitions` option. Raises WrongType, UnknownPartition."""
     if partitions is None:
         return None
     if isinstance(partitions, str) or not isinstance(partitions, Iterable):

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, cast
 
 from quorumlog.client.base import errors
-from quorumlog.client.base.topic_partition import TopicPartition
+from quorumlog.client.base.topic_partition import Offsets, TopicPartition
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.consumer.buffer import AnyCursor
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from quorumlog.client.consumer.offsets import look_up
-from quorumlog.client.consumer.options import CONSISTENCIES, ConsumerOptions
+from quorumlog.client.consumer.options import CONSISTENCIES, ConsumerOptions, end_offset
 from quorumlog.client.consumer.reverse_cursor import ReverseCursor
 from quorumlog.client.consumer.starts import LATEST, StartAt, parse_start
 from quorumlog.proto.deadline import Deadline
@@ -122,8 +122,10 @@ class Locator:
 
     def _end_of(self, topic: str, partition: int) -> StartAt | None:
         end = self._options.end
+        if self._options.ends_by_number:
+            return StartAt(offset=end_offset(cast("Mapping[int, int]", end), partition))
         if isinstance(end, Mapping):
-            offset = end.get(TopicPartition(topic, partition))
+            offset = cast(Offsets, end).get(TopicPartition(topic, partition))
             return None if offset is None else StartAt(offset=offset)
         return None if end is None else parse_start(end, name="end")
 
