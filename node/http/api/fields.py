@@ -1,0 +1,75 @@
+"""The fields and parameters of requests, with the names of proto/records.proto."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping
+from typing import Final, TypeAlias
+
+
+class Encoding(enum.StrEnum):
+    """How JSON holds the bytes of records."""
+
+    TEXT = "text"
+    BASE64 = "base64"
+    JSON = "json"  # for values; keys and headers are text
+
+
+class Kind(enum.Enum):
+    """The type of a field that is neither an integer nor a list of objects."""
+
+    SWITCH = enum.auto()
+    ENCODING = enum.auto()
+    NAME = enum.auto()  # text in every encoding
+    BYTES = enum.auto()  # in the request's encoding
+    KEY = enum.auto()  # the same, or null
+    VALUE = enum.auto()  # the same, or any JSON
+    BASE64 = enum.auto()  # stands for the field without BASE64_SUFFIX
+    OPAQUE = enum.auto()  # URL-safe base64 without padding
+    TOKENS = enum.auto()  # the same, repeated
+
+
+# A range stands for an integer in it, and a table for a list of objects with those fields.
+Field: TypeAlias = "Kind | range | Fields"
+Fields: TypeAlias = Mapping[str, Field]
+
+BASE64_SUFFIX: Final = "_base64"
+UINT32: Final = range(2**32)
+UINT64: Final = range(2**64)
+INT64: Final = range(-(2**63), 2**63)
+
+HEADER: Final[Fields] = {"name": Kind.NAME, "value": Kind.BYTES, "value_base64": Kind.BASE64}
+RECORD: Final[Fields] = {
+    "key": Kind.KEY,
+    "key_base64": Kind.BASE64,
+    "value": Kind.VALUE,
+    "value_base64": Kind.BASE64,
+    "headers": HEADER,
+    "timestamp_ms": INT64,
+}
+PRODUCE_BODY: Final[Fields] = {
+    "records": RECORD,
+    "partition": UINT32,
+    "expected_end_offset": UINT64,
+    "producer_id": Kind.OPAQUE,
+    "sequence": UINT32,
+}
+REQUIRED: Final = frozenset(("records", "name"))  # in each table that has them
+
+PRODUCE_QUERY: Final[Fields] = {"encoding": Kind.ENCODING}
+STARTS: Final[Fields] = {
+    "offset": UINT64,
+    "from_start": Kind.SWITCH,
+    "from_end": Kind.SWITCH,
+    "from_time_ms": INT64,
+}
+CONSUME_QUERY: Final[Fields] = {
+    "encoding": Kind.ENCODING,
+    "partition": UINT32,
+    **STARTS,
+    "max_records": UINT32,
+    "max_wait_ms": UINT32,
+    "after": Kind.TOKENS,
+    "allow_stale": Kind.SWITCH,
+    "topic_id": UINT64,
+}
