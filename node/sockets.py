@@ -1,4 +1,4 @@
-"""Connection handling that the fast wire and the Kafka listener share."""
+"""Connection handling that the listeners for the fast wire, Kafka and HTTP share."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ logger = logging.getLogger(__name__)
 
 UNAUTHENTICATED_MAX: Final = 256  # connections per listener with neither a certificate nor a login yet
 # The TLS handshakes of a burst share the processor, so each takes as long as all of them together.
-_HANDSHAKE_S: Final = 10.0
+HANDSHAKE_S: Final = 10.0
 _WARN_S: Final = 60.0
 # TCP keepalive timeout, which detects a client whose machine has disappeared.
 _SILENT_S: Final = 30
@@ -90,7 +90,7 @@ class TcpListener(Generic[_C]):
             return False
         self._connections[connection] = None
         if (buffer_bytes := self._limits.sizes.socket_buffer) is not None:
-            _limit_receive_buffers(connection.transport, buffer_bytes)
+            limit_receive_buffers(connection.transport, buffer_bytes)
         if connection.is_unauthenticated:
             self._unauthenticated[connection] = None
             if len(self._unauthenticated) > UNAUTHENTICATED_MAX:
@@ -124,7 +124,7 @@ class TcpListener(Generic[_C]):
         self, address: Address, connect: Callable[[], asyncio.Protocol], key: str = "listen"
     ) -> str:
         """Bind a port and return its address. Raises OSError."""
-        self._acceptors.append(acceptor := Acceptor(connect, self._tls, UNAUTHENTICATED_MAX, _HANDSHAKE_S))
+        self._acceptors.append(acceptor := Acceptor(connect, self._tls, UNAUTHENTICATED_MAX, HANDSHAKE_S))
         try:
             return await acceptor.start(address.host, address.port)
         except OSError as error:
@@ -145,7 +145,7 @@ class TcpListener(Generic[_C]):
             logger.warning("closed a connection to %s.listen: %s", self._section, reason)
 
 
-def _limit_receive_buffers(transport: asyncio.Transport, size: int) -> None:
+def limit_receive_buffers(transport: asyncio.Transport, size: int) -> None:
     """Limit what the kernel and TLS buffer outside the request budget while reading is paused."""
     transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, size)
     if transport.get_extra_info("ssl_object") is not None:

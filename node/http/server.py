@@ -7,15 +7,26 @@ during shutdown. As on the peer port, the number of concurrent TLS handshakes is
 from __future__ import annotations
 
 import asyncio
+import resource
 import ssl
+import weakref
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from uvicorn.config import Config
 from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
+from quorumlog.node.config.node_config import Limits
 from quorumlog.node.config.parse import Address
+from quorumlog.node.sockets import (
+    HANDSHAKE_S,
+    UNAUTHENTICATED_MAX,
+    enable_keepalive,
+    limit_receive_buffers,
+    peer_name,
+)
 from quorumlog.raft.network.acceptor import Acceptor
 
 if TYPE_CHECKING:
@@ -27,6 +38,21 @@ REQUEST_S: Final = 10.0
 WRITE_S: Final = 30.0
 
 CERTIFICATE: Final = "certificate"  # key in a request's state: the client certificate as DER, or None
+CONNECTION: Final = "connection"  # another: a weak reference to its HttpConnection
+_DESCRIPTOR_SHARE: Final = 2 / 3  # for clients; the rest is for probes, files and the other ports
+
+
+class Clients:
+    """The connections that write or read records. They have their own limit, so that probes still get in."""
+
+    def __init__(self, limits: Limits) -> None:
+        self.connections: set[HttpConnection] = set()
+        self.socket_buffer = limits.sizes.socket_buffer
+        self.write_s = limits.write_timeout_s
+        self.count_max = min(limits.connections, limits.concurrent_calls)  # each has one call at a time
+        descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        if descriptors != resource.RLIM_INFINITY:
+            self.count_max = min(self.count_max, int(descriptors * _DESCRIPTOR_SHARE))
 
 
 class HttpConnection(H11Protocol):
@@ -34,25 +60,51 @@ class HttpConnection(H11Protocol):
 
     - Each request's headers must arrive within REQUEST_S, which disconnects slowloris clients.
     - A client that reads nothing for WRITE_S is disconnected.
-    - Connections beyond MAX_CONNECTIONS are closed immediately.
+    - Connections beyond MAX_CONNECTIONS, plus the limit of `clients`, are closed immediately.
 
     The TLS handshake happens earlier: raft/network/acceptor.py limits the handshakes in progress.
     """
 
-    def __init__(self, config: Config, server_state: ServerState, write_s: float = WRITE_S) -> None:
+    def __init__(
+        self,
+        config: Config,
+        server_state: ServerState,
+        write_s: float = WRITE_S,
+        clients: Clients | None = None,
+    ) -> None:
         super().__init__(config, server_state, {}, asyncio.get_running_loop())
+        self.peer = ""  # as gRPC names it
+        self.is_lost = False
+        self.calls: set[asyncio.Task[object]] = set()  # cancelled when the connection is lost
+        self._clients = clients
         self._write_s = write_s
         self._head_timer: asyncio.TimerHandle | None = None
         self._write_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
-        if len(self.connections) > MAX_CONNECTIONS:
+        clients = self._clients
+        if len(self.connections) > MAX_CONNECTIONS + (clients.count_max if clients else 0):
             transport.abort()
             return
+        self.peer = peer_name(self.client)
+        if clients is not None:
+            enable_keepalive(transport.get_extra_info("socket"))
+            if clients.socket_buffer is not None:
+                limit_receive_buffers(transport, clients.socket_buffer)
         tls: ssl.SSLObject | None = transport.get_extra_info("ssl_object")
         self.app_state = {CERTIFICATE: tls.getpeercert(binary_form=True) if tls is not None else None}
+        self.app_state[CONNECTION] = weakref.ref(self)  # a cycle would keep its buffers after it closes
         self._await_head()
+
+    def count_as_client(self) -> bool:
+        """Count this connection among the clients, until it closes. Return False if there are too many."""
+        clients = self._clients
+        assert clients is not None, "only a port with http.records has clients"
+        if len(clients.connections) < clients.count_max:
+            clients.connections.add(self)
+            self._write_s = clients.write_s
+        return self in clients.connections
 
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
@@ -77,6 +129,11 @@ class HttpConnection(H11Protocol):
         _cancel(self._head_timer)
         _cancel(self._write_timer)
         super().connection_lost(exc)
+        self.is_lost = True
+        for task in self.calls:
+            task.cancel()
+        if self._clients is not None:
+            self._clients.connections.discard(self)
 
     @property
     def _is_responding(self) -> bool:
@@ -98,7 +155,13 @@ def _cancel(timer: asyncio.TimerHandle | None) -> None:
 class HttpServer:
     """Serves one ASGI application. It can be started and stopped once."""
 
-    def __init__(self, listen: Address, app: ASGIApp, tls: Callable[[], ssl.SSLContext] | None) -> None:
+    def __init__(
+        self,
+        listen: Address,
+        app: ASGIApp,
+        tls: Callable[[], ssl.SSLContext] | None,
+        clients: Clients | None = None,
+    ) -> None:
         """Create the server. `tls` returns the SSL context for each connection; None means plaintext."""
         self._listen = listen
         config = Config(
@@ -117,7 +180,19 @@ class HttpServer:
         )
         config.load()
         self._state = ServerState()
-        self._acceptor = Acceptor(lambda: HttpConnection(config, self._state), tls)
+        connect = partial(HttpConnection, config, self._state, clients=clients)
+        if clients is None:
+            self._acceptor = Acceptor(connect, tls)
+        else:
+            self._acceptor = Acceptor(connect, tls, UNAUTHENTICATED_MAX, HANDSHAKE_S)
+
+    def disconnect(self, peer: str) -> bool:
+        """Close a peer's connection; return False if it has none here. Thread-safe."""
+        for connection in list(self._state.connections):
+            if isinstance(connection, HttpConnection) and connection.peer == peer:
+                connection.loop.call_soon_threadsafe(connection.transport.abort)
+                return True
+        return False
 
     async def start(self) -> Address:
         """Listen, and return the address with the bound port. Raises OSError."""

@@ -1,4 +1,4 @@
-"""Runs each request from admission to response, for gRPC, the fast wire and the embedded log alike.
+"""Runs each request from admission to response, for gRPC, the fast wire, HTTP and the embedded log alike.
 
 A call is admitted, authorized, scheduled and throttled. Then its handler runs, and the response or the
 refusal is sent. At the end its resources are released and it is counted.
@@ -83,9 +83,18 @@ class CallRunner:
         return self._consensus.node_id
 
     async def run(
-        self, method: Method, request: bytes, call: ListenerCall, view: ExternalView | None = None
+        self,
+        method: Method,
+        request: bytes,
+        call: ListenerCall,
+        view: ExternalView | None = None,
+        handler: Handler | None = None,
     ) -> bytes | None:
-        """Run a call to its end, and return its response if it is unary. `view` is an external port's."""
+        """Run a call to its end, and return its response if it is unary. `view` is an external port's.
+
+        `handler` replaces the method's own, for a listener that combines several reads in one stream.
+        """
+        handler = handler or self.handlers[method]
         began_s, code = perf_counter(), "CANCELLED"  # unless it ends otherwise, the caller disconnected
         if method.is_stream:
             self.calls.open_streams[method.label] += 1
@@ -96,9 +105,9 @@ class CallRunner:
             if method.is_throttled and self._machine.quotas:
                 await _before_handler(method, call, self._throttle.allow(call.owner, ASKING, 1))
             if view is None:
-                response = await self.handlers[method](request, call)
+                response = await handler(request, call)
             else:
-                response = await view.handle(method, self.handlers[method], request, call)
+                response = await view.handle(method, handler, request, call)
             await call.respond(response)
             code = "OK"
         except Exception as error:  # noqa: BLE001 - the boundary: refused_for knows each, or logs it

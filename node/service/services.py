@@ -113,6 +113,7 @@ class Services:
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
         self.fetch = FetchService(raft_group, throttle)
         self._records = RecordProduceService(raft_group, router, config.limits, throttle, self.produce)
+        self.record_reads = RecordConsumeService(raft_group, self.fetch, throttle)
         self.cleaner = Cleaner(raft_group, config, lambda: Custody(raft_group, config))
         self.topics = TopicService(
             raft_group, router, self.cleaner, is_auditing=config.audit_topic_bytes is not None
@@ -138,7 +139,7 @@ class Services:
             *(self.produce, self.produce_streams, self.fetch, self.topics, keys),
             *(self.groups, self.group_streams, self.queues),
             self._records,
-            RecordConsumeService(raft_group, self.fetch, throttle),
+            self.record_reads,
             ProducerService(raft_group, router),
             TransactService(raft_group, router, config.limits, throttle),
             ClusterService(

@@ -10,7 +10,7 @@ from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import LINEARIZABLE_READ, WAIT_S
-from quorumlog.node.reading.selection import DEFAULT_BYTES, Selection, TopicPartition
+from quorumlog.node.reading.selection import DEFAULT_BYTES, Isolation, Selection, TopicPartition
 from quorumlog.node.service.authorization import is_restricted_in, require_job_topics, require_topic
 from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.node.service.fetch import MAX_WAIT_S, STALE_STREAM_S, FetchService
@@ -74,6 +74,19 @@ class RecordConsumeService:
             await self._send_next(cursor, call, wait_s)
             self._fetches.check_running()
             wait_s = min(request.max_wait_ms / 1000, MAX_WAIT_S) or STALE_STREAM_S
+
+    async def locate(self, request: ConsumeRecordsRequest, call: Call) -> tuple[TopicPartition, int]:
+        """Return where a read would start. Raises as the read would, also for a trimmed or lost offset."""
+        cursor = await self._open(request, call)
+        self._reader.select_now(cursor.place, cursor.fetch.offset, 1, Isolation.COMMITTED)
+        return cursor.place, cursor.fetch.offset
+
+    async def read(self, request: ConsumeRecordsRequest, call: Call) -> bytes:
+        """Return one response for a listener's own stream. It waits for the quota, but not for records."""
+        if self._throttle.is_active:
+            await self._throttle.wait(call.owner, READING, 0)
+        cursor = await self._open(request, call)
+        return await self._charged(cursor, await self._next(cursor, 0.0))
 
     async def _send_next(self, cursor: _Cursor, call: StreamCall, wait_s: float) -> None:
         offset = cursor.fetch.offset

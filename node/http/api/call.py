@@ -1,0 +1,81 @@
+"""An HTTP request as the handlers see it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorumlog.node.base.conversion_budget import ConversionBudget
+from quorumlog.node.http.api.errors import RETRY_CODES, code_of, error_json
+from quorumlog.node.http.api.exchange import Exchange
+from quorumlog.node.http.api.fields import Encoding
+from quorumlog.node.http.api.responses import consumed_json, produced_json
+from quorumlog.node.machine.result import Refused
+from quorumlog.node.service.call import Caller
+from quorumlog.node.service.runner import CallRunner
+from quorumlog.proto.methods import Method
+
+GROWTH: Final = 6  # of a response as JSON: a control character becomes \u0000
+_CONVERSION_US: Final = 20
+_BYTES_PER_US: Final = 4  # of small records
+
+
+class JsonCall:
+    """Implements ListenerCall, and responds with one JSON document."""
+
+    may_forward: Final = True
+    is_resent: Final = False
+    caller: Caller  # set by `identify`
+    owner: str
+
+    def __init__(self, exchange: Exchange, runner: CallRunner, conversions: ConversionBudget) -> None:
+        self.exchange = exchange
+        self.encoding = Encoding.TEXT
+        self._runner = runner
+        self._conversions = conversions
+
+    def identify(self, caller: Caller) -> None:
+        self.caller = caller
+        self.owner = self.exchange.peer if caller.identity is None else caller.identity.name
+
+    def admit(self, method: Method, request: bytes) -> None:
+        self._runner.admit(method=method)
+        self.caller.admit()  # it may have lost its permissions while it sent the body
+
+    def time_left_s(self, default_s: float) -> float:
+        return default_s
+
+    def end_retries(self) -> None:
+        """Do nothing: only gRPC channels repeat calls by themselves."""
+
+    def share(self) -> int:
+        return self.exchange.responses.share() // GROWTH
+
+    async def reserve(self, size: int) -> None:
+        await self.exchange.reserve(size * GROWTH)
+
+    async def respond(self, response: bytes | None) -> None:
+        assert response is not None, "a stream ends only with a refusal"
+        if self.exchange.method == "POST":
+            async with self._conversions.writes.permit(work_us(response)) as permit:
+                body = await produced_json(response, permit)
+        else:
+            async with self._conversions.reads.permit(work_us(response)) as permit:
+                body = await consumed_json(response, self.encoding, permit)
+        await self.exchange.send_json(200, body)
+
+    async def refuse(self, refused: Refused) -> None:
+        code = code_of(refused.reason)
+        if code in RETRY_CODES:  # no refusal asks for a longer pause
+            self.exchange.response_headers.append((b"retry-after", b"1"))
+        await self.refuse_with(code, refused)
+
+    async def refuse_with(self, code: int, refused: Refused) -> None:
+        await self.exchange.send_json(code, error_json(refused) + b"\n")
+
+    def close(self) -> None:
+        """Do nothing: the exchange holds the resources, and outlives the call."""
+
+
+def work_us(data: bytes | bytearray) -> int:
+    """Estimate the time to convert a message to or from JSON."""
+    return _CONVERSION_US + len(data) // _BYTES_PER_US

@@ -1,0 +1,167 @@
+"""One request and its response on a connection, within the node's memory budgets."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from starlette.types import Receive, Scope, Send
+
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.request_budget import SMALL_BYTES, Awaiting, Charge, RequestBudget
+from quorumlog.node.http.api.errors import HttpRefusal
+from quorumlog.node.http.server import CONNECTION, REQUEST_S, HttpConnection
+from quorumlog.node.service.call import CallerGone
+from quorumlog.node.service.response_budget import ResponseBudget, ResponseSlot
+from quorumlog.proto.protocol import MIB
+from quorumlog.proto.reason import Reason
+
+BODY_BYTES_MAX: Final = 4 * MIB  # as text it can take four times as much, and so can a string in it
+CLOSE: Final = b"connection", b"close"
+_CHUNK_BYTES: Final = 64 * 1024  # of a response, so that the transport never copies a large one
+
+
+class Exchange:
+    """The I/O of a request. `close` must follow."""
+
+    def __init__(
+        self, scope: Scope, receive: Receive, send: Send, requests: RequestBudget, responses: ResponseBudget
+    ) -> None:
+        self.connection: HttpConnection = scope["state"][CONNECTION]()
+        self.peer = self.connection.peer
+        self.method: str = scope["method"]
+        self.path: str = scope["path"]
+        self.query: bytes = scope["query_string"]
+        self.response_headers: list[tuple[bytes, bytes]] = []
+        self.has_begun = False  # the status code is sent
+        self.responses = responses
+        self._headers: dict[bytes, bytes] = dict(scope["headers"])
+        self._receive = receive
+        self._send = send
+        self._requests = requests
+        self._charge: Charge | None = None
+        self._granted: asyncio.Event | None = None
+        self._slot: ResponseSlot | None = None
+
+    def header(self, name: bytes) -> str:
+        """Return a header of the request; empty if it is absent."""
+        return self._headers.get(name, b"").decode("latin-1")
+
+    def close(self) -> None:
+        if self._charge is not None:
+            self._charge.release()
+        self.release()
+
+    # The request.
+
+    @property
+    def body_bytes_max(self) -> int:
+        """The announced size of the body, or the limit if it is chunked."""
+        if b"transfer-encoding" in self._headers:
+            return BODY_BYTES_MAX
+        return int(self._headers.get(b"content-length", 0))
+
+    async def read_body(self) -> bytearray:
+        """Return the body, which stays charged until `close`. Raises Refusal, CallerGone.
+
+        As on the fast wire, SMALL_BYTES may arrive before the charge, unless the client offers to wait.
+        """
+        size = self.body_bytes_max
+        _check_size(size)
+        body = bytearray()
+        has_more = b"expect" in self._headers or await self._read_part(body)
+        charge = self._charge = self._requests.charge(size if has_more else len(body), self)
+        if charge.is_waiting:
+            await self._wait_for_memory()
+        if has_more:
+            charge.awaiting = Awaiting.REST
+            while await self._read_part(body):
+                charge.note_progress(SMALL_BYTES)
+            charge.awaiting = None
+            charge.correct(len(body), charge.pool)
+        return body
+
+    def on_granted(self) -> None:
+        if self._granted is not None:
+            self._granted.set()
+
+    def abort(self) -> None:
+        self.connection.transport.abort()
+
+    async def _read_part(self, body: bytearray) -> bool:
+        """Read about SMALL_BYTES more, and return whether the body continues."""
+        wanted = len(body) + SMALL_BYTES
+        try:
+            async with asyncio.timeout(REQUEST_S):
+                while len(body) < wanted:
+                    message = await self._receive()
+                    if message["type"] != "http.request":
+                        raise CallerGone
+                    body += message["body"]
+                    _check_size(len(body))
+                    if not message["more_body"]:
+                        return False
+        except TimeoutError:
+            self.response_headers.append(CLOSE)
+            raise HttpRefusal(408, f"body: it stalled after {len(body)} bytes") from None
+        return True
+
+    async def _wait_for_memory(self) -> None:
+        self._granted = asyncio.Event()
+        self.connection.flow.pause_reading()
+        try:
+            async with asyncio.timeout(REQUEST_S):
+                await self._granted.wait()
+        except TimeoutError:
+            raise Refusal(Reason.BUSY, "the node has no memory for more requests; retry later") from None
+        self.connection.flow.resume_reading()
+
+    # The response.
+
+    async def reserve(self, size: int) -> None:
+        """Wait for buffer space for the next write. Raises Refusal (BUSY)."""
+        self.release()
+        self._slot = await self.responses.reserve(size)
+
+    def release(self) -> None:
+        if self._slot is not None:
+            self._slot.release()
+            self._slot = None
+
+    async def begin(self, code: int, headers: Sequence[tuple[bytes, bytes]]) -> None:
+        self.has_begun = True
+        if code >= 400 and b"expect" in self._headers:  # the client may or may not send its body now
+            self.response_headers.append(CLOSE)
+        headers = [*headers, *self.response_headers]
+        await self._send({"type": "http.response.start", "status": code, "headers": headers})
+
+    async def write(self, data: bytes | bytearray, *, is_last: bool = False) -> None:
+        """Send a part of the body. It counts against the response budget until the client takes it."""
+        self._hold(len(data))
+        for start in range(0, len(data) or 1, _CHUNK_BYTES):
+            end = start + _CHUNK_BYTES
+            has_more = end < len(data) or not is_last
+            await self._send({"type": "http.response.body", "body": data[start:end], "more_body": has_more})
+        await self.connection.flow.drain()
+        self.release()
+
+    async def send_json(self, code: int, body: bytes | bytearray) -> None:
+        if self.connection.flow.write_paused:  # the head waits for an earlier response
+            self._hold(len(body))
+        await self.begin(
+            code, ((b"content-type", b"application/json"), (b"content-length", b"%d" % len(body)))
+        )
+        await self.write(body, is_last=True)
+
+    def _hold(self, size: int) -> None:
+        self.release()
+        self._slot = self.responses.hold(size)
+        self._slot.sent_to(lambda: self.peer)
+
+
+def _check_size(size: int) -> None:
+    if size > BODY_BYTES_MAX:
+        raise HttpRefusal(
+            413, f"body: expected at most {BODY_BYTES_MAX} bytes, got {size}; split the request"
+        )
