@@ -24,6 +24,7 @@ from quorumlog.node.service.services import Services
 from quorumlog.node.wire.listener import WireListener
 
 if TYPE_CHECKING:
+    from quorumlog.node.http.listener import HttpListener
     from quorumlog.node.kafka.listener import KafkaListener
     from quorumlog.node.security.tls import Certificates
 
@@ -45,6 +46,7 @@ class Network:
         self._grants = Grants(config.grants)
         self._wire: WireListener | None = None
         self._kafka: KafkaListener | None = None
+        self._http: HttpListener | None = None
         self._raft_group: RaftGroup | None = None  # set by `listeners`, after the port is bound
         interceptor = (
             AuthInterceptor(config.cluster, self._grants, self._is_member)
@@ -102,11 +104,10 @@ class Network:
         if config.http is not None:
             from quorumlog.node.http.listener import HttpListener  # imported late to save memory
 
-            listeners.append(
-                HttpListener(
-                    config, raft_group, services, statuses, runner.calls, self._grants, self.certificates
-                )
+            self._http = HttpListener(
+                config, raft_group, services, statuses, budget, self._grants, self.certificates
             )
+            listeners.append(self._http)
         if (kept_bytes := config.audit_topic_bytes) is not None:
             from quorumlog.node.security.audit_topic import AuditTopic
 
@@ -117,7 +118,9 @@ class Network:
     def _disconnect(self, peer: str) -> None:
         """Close the connection of a client that does not read its responses. Thread-safe."""
         if not any(
-            listener.disconnect(peer) for listener in (self._wire, self._kafka) if listener is not None
+            listener.disconnect(peer)
+            for listener in (self._wire, self._kafka, self._http)
+            if listener is not None
         ):
             for port in filter(None, (self._port, self._external, self._login.port if self._login else None)):
                 port.disconnect(peer)

@@ -1,1 +1,1 @@
-"""The read-only HTTP listener: probes, metrics and the status page."""
+"""The HTTP listener: probes, metrics, the status page, and optionally records (api/)."""

@@ -1,4 +1,4 @@
-"""A node's read-only HTTP interface: probes, metrics, the status as JSON, and the status page.
+"""The read-only routes of the HTTP port: probes, metrics, the status as JSON, and the status page.
 
     /livez /healthz /readyz    checks by name; ?verbose, ?exclude=NAME, /readyz/NAME
     /metrics                   Prometheus
@@ -16,10 +16,8 @@ caching and framing.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Callable, Mapping
 from importlib import resources
-from ipaddress import ip_address
 from typing import Final
 
 from starlette.applications import Starlette
@@ -27,12 +25,14 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
-from quorumlog.node.config.node_config import Endpoint
 from quorumlog.node.http.server import CERTIFICATE
+from quorumlog.node.http.sites import Sites
 from quorumlog.node.http.viewers import Viewers
+from quorumlog.node.security.access import PERMISSIONS
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.node.service.runner import CallRunner
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
 _STATUS_CODES: Final = {
@@ -74,9 +74,9 @@ class HttpApp:
     """Identifies the caller, runs the handler, and maps refusals to HTTP status codes."""
 
     def __init__(
-        self, endpoint: Endpoint, runner: CallRunner, viewers: Viewers, handlers: Mapping[str, Handler]
+        self, sites: Sites, runner: CallRunner, viewers: Viewers, handlers: Mapping[str, Handler]
     ) -> None:
-        self._endpoint = endpoint
+        self._sites = sites
         self._runner = runner
         self._viewers = viewers
         self.asgi = Starlette(routes=[self._route(path, handler) for path, handler in handlers.items()])
@@ -94,7 +94,8 @@ class HttpApp:
         if request.headers.get("content-length", "0") != "0" or "transfer-encoding" in request.headers:
             # The body is never read, so close the connection to stop the client from sending it.
             return PlainTextResponse("request bodies are not accepted\n", 413, {"Connection": "close"})
-        if not self._is_valid_host(request.headers.get("host", "")):
+        shows_records = PERMISSIONS[method] == Method.RECORDS_CONSUME.permission
+        if not self._sites.allows_host(request.headers.get("host", ""), shows_records=shows_records):
             return PlainTextResponse("the Host header does not match this node\n", 421)
         peer = f"{request.client.host}:{request.client.port}" if request.client is not None else "?"
         try:
@@ -105,19 +106,6 @@ class HttpApp:
             refused = refused_for(error)
             body = {"reason": refused.reason.value, "message": refused.message}
             return JSONResponse(body, _STATUS_CODES.get(refused.reason, 500))
-
-    def _is_valid_host(self, host_and_port: str) -> bool:
-        """Check the Host header if the port is on loopback, to prevent DNS rebinding attacks."""
-        if not self._endpoint.listen.is_loopback:
-            return True
-        host = re.sub(r":\d*$", "", host_and_port).strip("[]").lower()
-        if host in ("", "localhost", self._endpoint.advertised.host.lower()):
-            return True
-        try:
-            ip_address(host)
-        except ValueError:
-            return False
-        return True
 
 
 class PageFiles:
