@@ -15,6 +15,7 @@ The subpackages and modules, lowest layer first:
     queue/          AsyncQueue and its jobs
     transaction/    AsyncTransaction, AsyncProcessor, AsyncOutbox
     table/          AsyncTable
+    arrow/          scans: ranges of a topic as Arrow streams
     admin/          the methods that administer topics, groups and the cluster
     serializers.py  serializers for JSON and strings; models.py has those for typed models
     aio.py          AsyncClient
@@ -56,6 +57,7 @@ if TYPE_CHECKING:
     )
     from quorumlog.client.admin.tiering import LostObject, OffsetRange, TieringStatus
     from quorumlog.client.aio import AsyncClient
+    from quorumlog.client.arrow.scan import AsyncScan, Scan, Split
     from quorumlog.client.base.access import AccessCheck, Grant, Rights, User
     from quorumlog.client.base.errors import (
         AlreadyDone,
@@ -164,6 +166,7 @@ if TYPE_CHECKING:
     PendingRecord = Delivery
     PendingRecords = BatchDelivery
 _HOMES = {
+    "arrow.scan": ("AsyncScan", "Scan", "Split"),
     "aio": ("AsyncClient",),
     "admin.comparing": ("Comparison", "SegmentComparison", "SegmentSum"),
     "base.metadata": ("BatchMetadata", "RecordMetadata", "Token"),
@@ -227,6 +230,7 @@ __all__ = [
     "AsyncProcessor",
     "AsyncProducer",
     "AsyncQueue",
+    "AsyncScan",
     "AsyncTable",
     "AsyncTransaction",
     "AsyncpgOffsets",
@@ -311,10 +315,12 @@ __all__ = [
     "RecordTooLarge",
     "Results",
     "Rights",
+    "Scan",
     "SegmentComparison",
     "SegmentSum",
     "ShuttingDown",
     "SlowReader",
+    "Split",
     "SqlOffsets",
     "Start",
     "StopCheck",

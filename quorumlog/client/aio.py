@@ -23,6 +23,9 @@ from quorumlog.client.admin.describe import (  # noqa: F401 - release 0.1.0 expo
 )
 from quorumlog.client.admin.groups import AsyncGroupAdmin
 from quorumlog.client.admin.topics import AsyncTopicAdmin
+from quorumlog.client.arrow.options import OnError, ScanOptions, Values, time_ms
+from quorumlog.client.arrow.ranges import Bound, resolve
+from quorumlog.client.arrow.scan import AsyncScan, open_scan
 from quorumlog.client.base import arguments, forking
 from quorumlog.client.base.callback_lock import exclusive
 from quorumlog.client.base.options import CLIENT_NAMES, CONSUMER_NAMES, PRODUCER_NAMES, with_overrides
@@ -35,7 +38,7 @@ from quorumlog.client.consumer.cursor import OnGap
 from quorumlog.client.consumer.evidence import Ending
 from quorumlog.client.consumer.group.options import Commit, OffsetStore, OnPartitions
 from quorumlog.client.consumer.options import After, Consistency, ConsumerOptions, End
-from quorumlog.client.consumer.starts import Start
+from quorumlog.client.consumer.starts import Moment, Start
 from quorumlog.client.network.link import NetworkLink
 from quorumlog.client.producer import exit_flush
 from quorumlog.client.producer.core import ProducerOptions
@@ -352,6 +355,43 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         )
         given = with_overrides(options, config or {}, CONSUMER_NAMES)
         return AsyncConsumer(self._connection, topics, given)
+
+    async def scan(
+        self,
+        topic: str,
+        *,
+        start: Bound = "earliest",
+        end: Bound = "latest",
+        partitions: Sequence[int] | None = None,
+        since: Moment | None = None,
+        until: Moment | None = None,
+        values: Values = "bytes",
+        schema: Any = None,
+        infer_rows: int | None = 10_000,
+        on_error: OnError = "raise",
+    ) -> AsyncScan:
+        """Fix a range of a topic, to be read as Arrow record batches. Requires `quorumlog[arrow]`.
+
+        The columns are partition, offset, timestamp, append_time, key and value.
+
+        `start`, `end`, `partitions`: as for consumer(), but a scan ends at the last record that exists now.
+        Both bounds may be mappings, as from end_offsets(). A partition that `start` omits is read from its
+        beginning; `end` must have every partition that is read.
+        `since`, `until`: keep the records whose own timestamp is in this range, excluding `until`. Each is a
+        datetime, milliseconds since the Unix epoch, or an age.
+        `values`: "bytes", "text" (UTF-8), or "json" for a column per field in place of value. A field that
+        is named like another column gets the prefix "value_", until its name is unique.
+        `schema`: the JSON fields to read, as anything that `pyarrow.schema()` takes. Others are ignored.
+        `infer_rows`: without `schema`, this call infers one from so many values; None reads all. A nested
+        object that is always empty gets the null field "_empty", because Parquet and DuckDB require one.
+        `on_error`: for a value that is malformed or does not fit the schema, "raise" DeserializationFailed,
+        or keep its row with "null" fields and the reason in a further column, parse_error.
+        """
+        since_ms = time_ms("since", since)
+        until_ms = time_ms("until", until)
+        options = ScanOptions(since_ms, until_ms, values, schema, infer_rows, on_error)
+        records = await resolve(self._connection, arguments.topic_name(topic), partitions, start, end)
+        return await open_scan(self._connection, records, options)
 
     # Processing.
 

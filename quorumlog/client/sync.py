@@ -45,6 +45,9 @@ from quorumlog.client.admin.describe_groups import (
 from quorumlog.client.admin.tiering import OffsetRange, TieringStatus
 from quorumlog.client.admin.topic_limits import Cleanup
 from quorumlog.client.aio import AsyncClient, connection_of
+from quorumlog.client.arrow.options import OnError, Values
+from quorumlog.client.arrow.ranges import Bound
+from quorumlog.client.arrow.scan import Scan
 from quorumlog.client.base import arguments, forking
 from quorumlog.client.base.access import AccessCheck, Grant, Rights, User
 from quorumlog.client.base.arguments import (
@@ -1397,6 +1400,56 @@ class Client(Surface):
                 on_gap=on_gap,
                 offsets=offsets,
                 config=config,
+            ),
+        )
+
+    def scan(
+        self,
+        topic: str,
+        *,
+        start: Bound = "earliest",
+        end: Bound = "latest",
+        partitions: Sequence[int] | None = None,
+        since: Moment | None = None,
+        until: Moment | None = None,
+        values: Values = "bytes",
+        schema: Any = None,
+        infer_rows: int | None = 10_000,
+        on_error: OnError = "raise",
+    ) -> Scan:
+        """Fix a range of a topic, to be read as Arrow record batches. Requires `quorumlog[arrow]`.
+
+        The columns are partition, offset, timestamp, append_time, key and value.
+
+        `start`, `end`, `partitions`: as for consumer(), but a scan ends at the last record that exists now.
+        Both bounds may be mappings, as from end_offsets(). A partition that `start` omits is read from its
+        beginning; `end` must have every partition that is read.
+        `since`, `until`: keep the records whose own timestamp is in this range, excluding `until`. Each is a
+        datetime, milliseconds since the Unix epoch, or an age.
+        `values`: "bytes", "text" (UTF-8), or "json" for a column per field in place of value. A field that
+        is named like another column gets the prefix "value_", until its name is unique.
+        `schema`: the JSON fields to read, as anything that `pyarrow.schema()` takes. Others are ignored.
+        `infer_rows`: without `schema`, this call infers one from so many values; None reads all. A nested
+        object that is always empty gets the null field "_empty", because Parquet and DuckDB require one.
+        `on_error`: for a value that is malformed or does not fit the schema, "raise" DeserializationFailed,
+        or keep its row with "null" fields and the reason in a further column, parse_error.
+        """
+        return Scan(
+            self._thread,
+            self._thread.run(
+                self._client.scan(
+                    topic,
+                    start=start,
+                    end=end,
+                    partitions=partitions,
+                    since=since,
+                    until=until,
+                    values=values,
+                    schema=schema,
+                    infer_rows=infer_rows,
+                    on_error=on_error,
+                ),
+                _reads(self._client),
             ),
         )
 

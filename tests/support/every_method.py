@@ -94,6 +94,11 @@ def consuming(client, name):
         assert not consumer.finished
 
 
+def scanning(client, name):
+    scan = client.scan(name)
+    assert [len(rows.to_table()) for rows in (scan, *scan.splits(2))] == [4, 2, 2]
+
+
 def groups(client, name):
     place = name, 0
     consumer = client.consumer(name, group=name, commit="manual")
@@ -246,6 +251,7 @@ def nodes(client, _):
 CASES = (
     producing,
     consuming,
+    scanning,
     groups,
     transactions,
     processing,

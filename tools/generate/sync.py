@@ -35,7 +35,7 @@ TWINS = {
 CHANGES = {
     r"\basync (def|with|for)\b": r"\1",
     r"\bawait ": "",
-    r"\bAsync(Client|Producer|Consumer|Transaction|Outbox|Processor|Queue|Job|Table|Iterator)\b": r"\1",
+    r"\bAsync(Client|Producer|Consumer|Transaction|Outbox|Processor|Queue|Job|Table|Scan|Iterator)\b": r"\1",
 }
 # The helper of the template that gives a generated method its WaitLimit. The first pattern that matches wins.
 LIMITS = {

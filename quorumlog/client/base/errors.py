@@ -602,8 +602,9 @@ class DeserializationFailed(QuorumlogError):
         self.part = part
         self.__cause__ = cause
 
-    def __reduce__(self) -> tuple[type[DeserializationFailed], tuple[Record, str, BaseException | None]]:
-        return DeserializationFailed, (self.record, self.part, self.__cause__)
+    def __reduce__(self) -> tuple[object, ...]:
+        wording = {"message": self.message, "hint": self.hint}  # a scan has its own
+        return DeserializationFailed, (self.record, self.part, self.__cause__), wording
 
 
 class BufferTimeout(QuorumlogError):

@@ -215,6 +215,15 @@ class AsyncConsumer(Surface, Generic[K, V]):
                 await self._assign_topics()
             self._started = True
 
+    def _start_at(self, cursor: AnyCursor, preferred_node: str) -> None:
+        """Begin fetching a range that a scan has already resolved."""
+        self._check_open()
+        self._reading.replicas.prefer(preferred_node)
+        self._core.add(cursor)
+        self._core.start(cursor.topic_partition)
+        self._reading.run_effects()
+        self._started = True
+
     async def _assign_topics(self) -> None:
         await self._reading.assign_topics([each for each in self._topics if isinstance(each, str)])
 

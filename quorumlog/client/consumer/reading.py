@@ -39,7 +39,7 @@ class Reading(Generic[K, V]):
         has_begun: Callable[[], None],
     ) -> None:
         """Set up a consumer's fetching. `has_begun` is called whenever a partition's fetch task starts."""
-        replicas = ReplicaChoice(connection, options.from_node)
+        self.replicas = replicas = ReplicaChoice(connection, options.from_node)
         self.locator = Locator(connection, options, replicas)
         self.changed = asyncio.Event()  # something came, ended or failed
         self.assigning = asyncio.Lock()

@@ -77,6 +77,12 @@ class ReplicaChoice:
             return self._connection.followers.watching(stream, target)
         return nullcontext()
 
+    def prefer(self, node_id: str) -> None:
+        """Try this node first, if any node will do."""
+        for number, endpoint in enumerate(self._connection.book):
+            if node_id and endpoint.node_id == node_id:
+                self._spread = number
+
     def failed(self) -> None:
         """Record that the chosen node has failed, so that the next stream chooses again."""
         self._spread += 1
