@@ -1,0 +1,275 @@
+"""Scans and merged batches, against an embedded log."""
+
+import datetime as dt
+import itertools
+import json
+import pickle
+import random
+from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
+
+import pytest
+
+import quorumlog
+from quorumlog.client import ProducerRecord, errors
+from tests.support.seeds import seed_for
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.slow  # pyarrow imports pandas
+
+NUMBERS = itertools.count()
+OWN = ["partition", "offset", "timestamp", "append_time", "key"]
+MALFORMED = [
+    *(b"", b" ", b"\n", b"null", b"7", b'"text"', b"[{}]", b"{", b"}", b"{}\0{}", b"{}\x0c", b"{}null{}"),
+    *(b'{"n":1}{"n":2}', b'{"n":1}\n{"n":2}', b'{"n":1},{"n":2}', b'{"n":', b"1}", b'{"o":{}', b'{"l":[]}}'),
+    *(b'{"s":"}', b'{"}', b'{"s":"\xff"}', b'{"s":"\\udc00"}', b'{"s":"a\nb"}', b'{"s":1}', b'{"n":"1"}'),
+    *(b'{"n":true}', b'{"n":1.5}', b'{"n":18446744073709551615}', b'{"f":9007199254740993}', b'{"f":1e999}'),
+    *(b'{"o":{"l":[-9007199254740993]}}', b'{"o":[]}', b'{"o":{"l":{}}}', b'{"n":01}', b'{"x":tru}'),
+    b'{"x":' + b"[" * 20_000 + b"}",
+]
+GOOD = b'{"n":1,"f":0.5,"s":"2025-01-31","o":{"l":[0.5]}}'
+
+
+@pytest.fixture(scope="module")
+def log(tmp_path_factory):
+    with quorumlog.open(tmp_path_factory.mktemp("log")) as opened:
+        yield opened
+
+
+def topic_of(log, *partitions):
+    topic = log.create_topic(f"topic-{next(NUMBERS)}", partitions=len(partitions)).name
+    with log.producer() as producer:
+        for number, values in enumerate(partitions):
+            producer.send_records(topic, [ProducerRecord(value, partition=number) for value in values])
+    return topic
+
+
+def fields(log, values, **options):
+    table = log.scan(topic_of(log, values), values="json", **options).to_table()
+    assert table["offset"].to_pylist() == list(range(len(values)))
+    return table.drop_columns(OWN).to_pylist()
+
+
+def column(scan, name="value"):
+    return scan.to_table()[name].to_pylist()
+
+
+@pytest.fixture(scope="module")
+def singles(log):
+    topic = topic_of(log, [])
+    with log.producer() as producer:
+        for number in range(60):
+            value = b"%d" % number if number % 7 else None
+            producer.send(topic, value, key=b"\xff" if number % 2 else None, timestamp_ms=number * 7 % 60 + 1)
+    return topic
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_merged_batches_have_the_same_records_and_append_times(log, singles, reverse):
+    options = {"start": 3, "end": 55, "reverse": reverse}
+    first, *records = log.consumer(singles, **options)
+    with log.consumer(singles, **options) as consumer:
+        assert list(consumer.getbatch().records()) == [first]
+        merged = list(consumer.batches(merged=True))
+    cut = list(log.consumer(singles, **options).batches())[1:]
+    assert len(merged) < len(cut) / 4
+    assert [record for batch in merged for record in batch.records()] == records
+    assert [time for batch in merged for time in batch.append_times_ms] == [
+        each.append_time_ms for each in cut
+    ]
+
+
+def test_a_consumer_ends_at_the_clients_end_offsets(log):
+    topic = topic_of(log, [b"a"], [], [b"b"])
+    assert sorted(each.value for each in log.consumer(topic, end=log.end_offsets(topic))) == [b"a", b"b"]
+    with pytest.raises(errors.UnknownOption):
+        list(log.consumer(topic, end={0: 1}))
+    with pytest.raises(errors.WrongType):
+        log.consumer(topic, "other", end={0: 1})
+
+
+def test_rows_equal_records(log, singles):
+    table = log.scan(singles).to_table()
+    assert table.column_names == [*OWN, "value"]
+    columns = [each.cast("int64") for each in table.columns[:4]] + table.columns[4:]
+    rows = list(zip(*(each.to_pylist() for each in columns), strict=True))
+    assert rows == [record[1:7] for record in log.consumer(singles, end="latest")]
+
+
+def test_a_redacted_record_has_no_row(log):
+    topic = topic_of(log, [b"a", b"b", b"c"])
+    scan = log.scan(topic)
+    log.redact(topic, 0, 1)
+    assert (column(scan, "offset"), column(scan)) == ([0, 2], [b"a", b"c"])
+
+
+def test_event_times_need_not_rise(log, singles):
+    scan = log.scan(singles, since=10, until=dt.datetime.fromtimestamp(0.02, dt.UTC))
+    expected = [each for each in log.consumer(singles, end="latest") if 10 <= each.timestamp_ms < 20]
+    assert column(scan, "offset") == [each.offset for each in expected]
+    assert column(scan) == [each.value for each in expected]
+    assert list(log.scan(singles, since="-1h", values="json")) == []  # no value is a JSON object
+
+
+def test_a_range_is_fixed_and_can_be_read_again_from_any_thread(log):
+    topic = topic_of(log, [b"a", b"b"], [], [b"c"])
+    scan = log.scan(topic, values="text")
+    ends = log.end_offsets(topic)
+    log.add_partitions(topic, 4)
+    with log.producer() as producer:
+        producer.send(topic, b"d", partition=0)
+        producer.send(topic, b"e", partition=3)
+    with ThreadPoolExecutor() as pool:
+        assert list(pool.map(column, [scan] * 3)) == [["a", "b", "c"]] * 3
+    assert column(log.scan(topic, start=ends)) == [b"d", b"e"]
+    assert column(log.scan(topic, end=ends, partitions=[0])) == [b"a", b"b"]
+    assert column(log.scan(topic, start=-1, end=99)) == [b"d", b"c", b"e"]
+    assert column(log.scan(topic, end={(topic, 0): 1}, partitions=[0])) == [b"a"]
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"end": {}}, errors.UnknownOption),
+        ({"end": None}, errors.UnknownOption),
+        ({"end": {0: 61}}, errors.OffsetOutOfRange),
+        ({"start": 61}, errors.OffsetOutOfRange),
+        ({"start": {("other", 0): 1}}, errors.UnknownOption),
+        ({"start": {1: 0}}, errors.UnknownPartition),
+        ({"partitions": [1]}, errors.UnknownPartition),
+        ({"since": 2, "until": 1}, errors.UnknownOption),
+        ({"values": "csv"}, errors.UnknownOption),
+        ({"on_error": "skip"}, errors.UnknownOption),
+        ({"infer_rows": 0}, errors.InvalidRequest),
+        ({"schema": {"a": "int64"}}, errors.UnknownOption),
+        ({"values": "json", "schema": {"a": "float32"}}, errors.UnknownOption),
+        ({"values": "json", "schema": ["a"]}, errors.WrongType),
+        ({"values": "json", "schema": {"a": int}}, errors.WrongType),
+    ],
+)
+def test_bad_options_are_refused_at_the_call(log, singles, options, error):
+    with pytest.raises(error):
+        log.scan(singles, **options)
+
+
+def test_an_embedded_log_has_no_splits(log, singles):
+    with pytest.raises(errors.Unsupported):
+        log.scan(singles).splits(2)
+
+
+def test_a_trimmed_or_recreated_topic_is_an_error(log):
+    topic = topic_of(log, [b"a", b"b"])
+    scan = log.scan(topic)
+    log.trim_topic(topic, 1)
+    with pytest.raises(errors.OffsetOutOfRange):
+        scan.to_table()
+    log.delete_topic(topic)
+    log.create_topic(topic)
+    with pytest.raises(errors.TopicReplaced):
+        scan.to_table()
+
+
+def test_batches_are_bounded_and_an_abandoned_read_frees_its_consumer(log):
+    scan = log.scan(topic_of(log, [bytes(100_000)] * 120, [b""] * 70_000))
+    sizes = [(len(batch), batch.nbytes) for batch in scan]
+    assert sum(rows for rows, _ in sizes) == 70_120
+    assert all(rows <= 65_536 and size < 4_000_000 for rows, size in sizes)
+    consumers = log._client._connection.consumers
+    batches = iter(scan)
+    next(batches)
+    assert consumers
+    del batches
+    eventually(lambda: not consumers, "the consumer is closed")
+
+
+@pytest.mark.parametrize("value", MALFORMED, ids=range(len(MALFORMED)))
+def test_an_error_names_the_record(log, value):
+    topic = topic_of(log, [GOOD], [GOOD, None, value, GOOD])
+    with pytest.raises(errors.DeserializationFailed) as caught:
+        log.scan(topic, values="json", infer_rows=1).to_table()
+    assert caught.value.record[:3] == (topic, 1, 2)
+    assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)
+
+
+@pytest.mark.parametrize("halves", [(b'{"n":', b"1}"), (b'{"o":{}', b"}"), (b'{"x":[{}', b"{}]}")])
+def test_a_split_object_does_not_make_up_for_a_double_one(log, halves):
+    rows = fields(log, [b'{"n":1}{"n":2}', GOOD, *halves], schema={"n": "int64"}, on_error="null")
+    assert [row["n"] for row in rows] == [None, 1, None, None]
+
+
+def random_value(choose):
+    content = {
+        "n": choose([None, 0, -(2**63), 2**63 - 1, 2**53 + 1]),
+        "f": choose([None, 3, 0.1, -1e-300] * 200 + [2**60, 1e300, float("inf")]),
+        "s": choose([None, "", "}\n{", "2025-01-31", "é\0😀"]),
+        "o": choose([None, {"l": None}, {"l": []}, {"l": [None, 1, 2.5]}]),
+    }
+    text = json.dumps(content, indent=choose([None, 1]), ensure_ascii=choose([True, False]))
+    return choose([None, text.encode(), text.encode(), f" {text}\r\n".encode()])
+
+
+@pytest.mark.parametrize("is_inferred", [True, False])
+def test_each_row_is_what_json_loads_makes_of_its_value(log, is_inferred):
+    import pyarrow as pa
+
+    rng = random.Random(seed_for(f"scan-{is_inferred}"))
+    schema = None if is_inferred else pa.Table.from_pylist([json.loads(GOOD)]).schema
+    for count in [3] * 30 + [300, 3000]:
+        values = [GOOD, *(random_value(rng.choice) for _ in range(count))]
+        for _ in range(rng.randrange(4)):
+            at = rng.randrange(1, len(values))
+            values[at:at] = rng.choices(MALFORMED, k=rng.randint(1, 2))
+        rows = fields(log, values, schema=schema, infer_rows=1, on_error="null")
+        for value, row in zip(values, rows, strict=True):
+            assert (row.pop("parse_error") is not None) == (value in MALFORMED), value
+            assert row == (dict.fromkeys("nfso") if value in (None, *MALFORMED) else json.loads(value))
+
+
+@pytest.mark.parametrize(
+    ("early", "late"), [(None, "a"), (1, 1.5), (1, 2**64 - 1), ([], [1]), ({"a": 1}, {"a": 1, "b": 2})]
+)
+def test_a_late_field_or_type_is_an_error_unless_all_rows_are_inferred(log, early, late):
+    values = [json.dumps({"x": each}).encode() for each in [early] * 200 + [late]]
+    with pytest.raises(errors.DeserializationFailed) as caught:
+        fields(log, values, infer_rows=200)
+    assert caught.value.record.offset == 200
+    assert fields(log, values, infer_rows=None)[-1] == {"x": late}
+
+
+def test_inference_is_bounded_and_ignores_malformed_values(log):
+    deep = b'{"d":' * 200 + b"1" + b"}" * 200
+    values = [b"{", deep, b'{"\\ud800":1}', b'{"\\u0000":1}', b'{"a":1}', b'{"a":"x","b":1}']
+    rows = fields(log, values, on_error="null")
+    assert [row for row in rows if not row["parse_error"]] == [{"a": 1, "parse_error": None}]
+    with pytest.raises(errors.InvalidRequest):
+        fields(log, [json.dumps(dict.fromkeys(range(1001))).encode()])
+    assert fields(log, [None, b"{}"]) == [{}, {}]
+
+
+def test_fields_named_like_columns_get_a_prefix(log):
+    rows = fields(log, [b'{"key":1,"value_key":2,"timestamp":3,"value":4}'])
+    assert rows == [{"value_value_key": 1, "value_key": 2, "value_timestamp": 3, "value": 4}]
+
+
+@pytest.mark.parametrize("neighbour", [b"{}", b"malformed"])
+def test_a_schema_selects_and_converts_fields(log, neighbour):
+    import pyarrow as pa
+
+    schema = {"at": pa.timestamp("ms", "UTC"), "sum": pa.decimal128(30, 2), "absent": pa.int8()}
+    value = b'{"at":"2025-01-31T01:00:00+01:00","sum":18446744073709551616.25,"other":1}'
+    row, _ = fields(log, [value, neighbour], schema=schema, on_error="null")
+    at = dt.datetime(2025, 1, 31, tzinfo=dt.UTC)
+    assert row == {"at": at, "sum": Decimal("18446744073709551616.25"), "absent": None, "parse_error": None}
+    unfit = [b'{"at":"soon"}', b'{"sum":0.125}', b'{"sum":"NaN"}', b'{"sum":1e-99999}', b'{"absent":128}']
+    for value in unfit:
+        assert fields(log, [value, neighbour], schema=schema, on_error="null")[0]["parse_error"], value
+
+
+def test_text_must_be_utf_8(log):
+    topic = topic_of(log, ["é".encode(), None, b"", b"\xc3", b"\xa9"])
+    with pytest.raises(errors.DeserializationFailed) as caught:
+        log.scan(topic, values="text").to_table()
+    assert caught.value.record.offset == 3
+    scan = log.scan(topic, values="text", on_error="null")
+    assert column(scan) == ["é", None, "", None, None]
+    assert list(map(bool, column(scan, "parse_error"))) == [False, False, False, True, True]
