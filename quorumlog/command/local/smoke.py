@@ -30,6 +30,7 @@ from quorumlog.client.base.metadata import BatchMetadata
 from quorumlog.client.producer.deliveries import BatchDelivery
 from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.command.produce.lines import LineSplitter, SkippedLine
+from quorumlog.command.produce.signatures import check_file
 from quorumlog.command.shell.kafka_listeners import add_listeners, bootstrap_servers, level_warning
 from quorumlog.local.addresses import usual_or_free_addresses
 from quorumlog.local.cluster import START_TIMEOUT_S, ProcessCluster
@@ -89,6 +90,7 @@ def choose_input(path: str | None) -> Path:
         chosen = Path(path)
         if not _usable(chosen):
             raise UnknownOption(f"--input: {path}: expected a readable, non-empty file")
+        check_file(path)
         return chosen
     for candidate in (_FIRST_CHOICE, *sorted(_LOGS.glob("*.log")), *_own_texts()):
         if _usable(candidate):

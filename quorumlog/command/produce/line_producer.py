@@ -20,6 +20,7 @@ from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.command.produce.csv_format import BadTable
 from quorumlog.command.produce.line_parser import LineParser
 from quorumlog.command.produce.lines import LineSplitter, SkippedLine
+from quorumlog.command.produce.signatures import SIGNATURE_BYTES, check_file, check_start
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.parser import Options
 from quorumlog.command.terminal.blocking_output import wait_until_ready
@@ -73,9 +74,13 @@ class LineProducer:
     """Sends the input, and counts acknowledged, failed and skipped records."""
 
     def __init__(self, options: Options) -> None:
-        """Prepare to send the input. Raises UnknownOption if the options are invalid or conflict."""
+        """Prepare to send the input. Raises UnknownOption for invalid options, or a file without lines."""
         self._options = options
         self._lines = LineParser(options)
+        self._expects_lines = not options.raw and self._lines.splitter(0).delimiter == b"\n"
+        if self._expects_lines:
+            for path in options.input:
+                check_file(path)
         # Deliveries in flight, with the position in the input after each; None: the end. put() never blocks,
         # since a cancellation would lose the delivery: _send() waits for queue capacity before it sends.
         self._deliveries: asyncio.Queue[tuple[Delivery | BatchDelivery, int] | None] = asyncio.Queue()
@@ -152,10 +157,14 @@ class LineProducer:
     async def _send_file(self, path: str | None, producer: AsyncProducer, splitter: LineSplitter) -> bool:
         """Send a file or stdin. Return False after a failed delivery, since the rest would fail too.
 
-        Raises BadText, BadTable.
+        Raises BadText, BadTable, UnknownOption.
         """
         text = self._lines.text_stream()
+        start = b""
         async for chunk in read_chunks(path):
+            if self._expects_lines and len(start) < SIGNATURE_BYTES:
+                start += chunk[:SIGNATURE_BYTES]
+                check_start(path or "stdin", start)
             self._position += len(chunk)
             await self._send(producer, splitter, splitter.feed(text.feed(chunk) if text else chunk))
             if self.failed:
