@@ -9,20 +9,46 @@ tombstone. For dataclasses, pydantic and msgspec, use ModelSerializer and ModelD
 from __future__ import annotations
 
 import json
+import logging
+import re
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
+
+log = logging.getLogger("quorumlog.client")
+
+_STRING_OR_NAN: Final = r'("(?:[^"\\]++|\\.)*+")|NaN|-?Infinity'
 
 
 class JsonSerializer:
-    """Encodes a value as compact UTF-8 JSON. `default` has the same meaning as in json.dumps()."""
+    """Encodes a value as compact UTF-8 JSON. `default` has the same meaning as in json.dumps().
 
-    def __init__(self, default: Callable[[Any], Any] | None = None) -> None:
+    NaN and infinity are written as `NaN` and `Infinity`, which strict JSON parsers reject; the first one in a
+    process logs a warning. `nan_as_null=True` writes null for both.
+    """
+
+    _has_warned = False
+
+    def __init__(self, default: Callable[[Any], Any] | None = None, *, nan_as_null: bool = False) -> None:
+        self._nan_as_null = nan_as_null
         self._default = default  # the application's code: see is_user_code()
         self._encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), default=default).encode
 
     def __call__(self, value: Any) -> bytes:
         """Encode a value as JSON bytes. Raises TypeError or ValueError if it cannot be encoded."""
-        return self._encode(value).encode()
+        text = self._encode(value)
+        # Not allow_nan=False and a second attempt: that would call `default` twice.
+        if "NaN" in text or "Infinity" in text:
+            if self._nan_as_null:
+                text = _with_nulls(text)
+            elif not JsonSerializer._has_warned and _with_nulls(text) != text:
+                JsonSerializer._has_warned = True
+                # Not warnings.warn(): under `-W error` the record would no longer be sent.
+                log.warning("NaN or Infinity is not valid JSON; JsonSerializer(nan_as_null=True) writes null")
+        return text.encode()
+
+
+def _with_nulls(text: str) -> str:
+    return re.sub(_STRING_OR_NAN, lambda found: found[1] or "null", text)
 
 
 class JsonDeserializer:
