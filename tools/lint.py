@@ -24,6 +24,7 @@ TASKS: Final = "proto/tasks.py"
 FEATURES: Final = "proto/features.py"
 CONVERSIONS: Final = "node/base/conversion_budget.py"
 FORKING: Final = "quorumlog/client/base/forking.py"
+ARGUMENTS: Final = "quorumlog/client/base/arguments.py"
 SUPPORT: Final = "tests/support"
 WAITING: Final = "tests/support/waiting.py"
 # They check the limits of a request before they parse it.
@@ -74,6 +75,8 @@ def problems(name: str, source: str) -> Iterator[str]:
         is_fork_hook = any(each.arg == "after_in_child" for each in node.keywords)
         if is_fork_hook and name.startswith("quorumlog/") and name != FORKING:
             yield f"{name}:{node.lineno}: a fork in C skips this hook: use reset_in_children() of {FORKING}"
+        if called == "timestamp" and owner and name.startswith("quorumlog/") and name != ARGUMENTS:
+            yield f"{name}:{node.lineno}: pandas takes a naive time as UTC: use epoch_s() of {ARGUMENTS}"
         is_request = owner.endswith("Request") and name.startswith("node/")
         if called == "FromString" and is_request and name not in PARSERS:
             yield f"{name}:{node.lineno}: FromString skips the request limits: use parse() of {PARSERS[0]}"

@@ -64,7 +64,7 @@ def partition_number(value: object) -> int:
 def timestamp_ms(value: object) -> int:
     """Validate a timestamp and convert it to milliseconds since 1970. A naive datetime is local time."""
     if isinstance(value, dt.datetime):
-        value = _milliseconds(value)
+        value = round(epoch_s("timestamp_ms", value) * 1000)
     elif isinstance(value, float):
         raise WrongType(
             f"timestamp_ms: expected whole milliseconds or a datetime, got {value!r}; "
@@ -172,11 +172,27 @@ def function(name: str, value: object) -> None:
         raise WrongType(f"{name}: expected a function, got {shown(value)}")
 
 
-def _milliseconds(moment: dt.datetime) -> int:
+def refuse_table(name: str, value: object) -> None:
+    """Raise WrongType for a table: iterating over one gives its columns, their names, or batches of rows."""
+    kind = type(value)
+    is_frame = hasattr(kind, "__dataframe__") or hasattr(kind, "collect_schema")  # older pandas, lazy Polars
+    has_columns = hasattr(kind, "columns") or hasattr(kind, "schema")  # a Series is an Arrow stream, too
+    if is_frame or (has_columns and hasattr(kind, "__arrow_c_stream__")):
+        raise WrongType(f"{name}: expected a list, got a {kind.__name__}; send its rows with send_frame()")
+
+
+def epoch_s(name: str, moment: dt.datetime) -> float:
+    """Convert a user's datetime to seconds since 1970. A naive one is local time. Raises InvalidRequest."""
+    if moment != moment:
+        raise InvalidRequest(f"{name}: expected a time, got the missing value {moment!r}")
     try:
-        return round(moment.timestamp() * 1000)
+        if type(moment) is dt.datetime:
+            return moment.timestamp()
+        # A subclass may differ: pandas takes a naive Timestamp as UTC.
+        day = dt.date(moment.year, moment.month, moment.day)
+        return dt.datetime.combine(day, dt.datetime.timetz(moment)).timestamp()
     except (OverflowError, OSError, ValueError) as error:
-        raise InvalidRequest(f"timestamp_ms: {moment!r} cannot be converted: {error}") from None
+        raise InvalidRequest(f"{name}: {shown(moment)} cannot be converted: {error}") from None
 
 
 def _header(pair: object) -> tuple[str, bytes]:

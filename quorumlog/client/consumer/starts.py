@@ -7,8 +7,8 @@ import operator
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from quorumlog.client.base.arguments import OFFSET_MAX, parse_duration, shown
-from quorumlog.client.base.errors import UnknownOption
+from quorumlog.client.base.arguments import OFFSET_MAX, epoch_s, parse_duration, shown
+from quorumlog.client.base.errors import InvalidRequest, UnknownOption
 from quorumlog.proto import service_pb2
 
 Start: TypeAlias = "str | int | dt.datetime | dt.timedelta"
@@ -106,8 +106,8 @@ def _check_number(name: str, number: int) -> None:
 
 def _milliseconds(moment: object, now: dt.datetime | None, name: str, others: str) -> int:
     try:
-        return int(_datetime(moment, now or dt.datetime.now(dt.UTC)).timestamp() * 1000)
-    except (ValueError, OverflowError):
+        return int(epoch_s(name, _datetime(moment, now or dt.datetime.now(dt.UTC))) * 1000)
+    except (InvalidRequest, ValueError, OverflowError):
         expected = f"{others}a datetime, or a relative time (a timedelta or '-1h30m')"
         raise UnknownOption(f"{name}: expected {expected}; got {shown(moment)}") from None
 

@@ -9,7 +9,14 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from quorumlog.client.base import errors
-from quorumlog.client.base.arguments import HeadersArgument, duration_ms, header_pairs, shown, whole_number
+from quorumlog.client.base.arguments import (
+    HeadersArgument,
+    duration_ms,
+    epoch_s,
+    header_pairs,
+    shown,
+    whole_number,
+)
 from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.producer.producer import AsyncProducer
@@ -109,7 +116,7 @@ def _delay_ms(delay: str | dt.timedelta | None, at: object, now_ms: int) -> int:
     if at is None:
         delay_ms = 0 if delay is None else duration_ms("delay", delay)
     elif isinstance(at, dt.datetime):
-        delay_ms = max(0, int(at.timestamp() * 1000) - now_ms)
+        delay_ms = max(0, int(epoch_s("at", at) * 1000) - now_ms)
     else:
         raise errors.WrongType(f"at: expected a datetime, got {shown(at)}")
     return whole_number("at" if at is not None else "delay", delay_ms, 0, MAX_DELAY_MS)
