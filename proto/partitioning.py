@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from struct import unpack_from
 
-_SEED = 0x9747B28C
-_M = 0x5BD1E995
+SEED = 0x9747B28C
+MULTIPLIER = 0x5BD1E995
+POSITIVE = 0x7FFFFFFF  # Kafka drops the sign bit of a hash
 _MASK = 0xFFFFFFFF
 
 
@@ -13,16 +14,16 @@ def murmur2(data: bytes) -> int:
     """Return the 32-bit murmur2 hash of Kafka's Java client (org.apache.kafka.common.utils.Utils)."""
     size = len(data)
     whole = size & ~3
-    hashed = (_SEED ^ size) & _MASK
+    hashed = (SEED ^ size) & _MASK
     for given in unpack_from(f"<{size >> 2}I", data):
-        word = given * _M & _MASK
-        hashed = (hashed * _M ^ (word ^ word >> 24) * _M) & _MASK
+        word = given * MULTIPLIER & _MASK
+        hashed = (hashed * MULTIPLIER ^ (word ^ word >> 24) * MULTIPLIER) & _MASK
     if size > whole:
-        hashed = (hashed ^ int.from_bytes(data[whole:], "little")) * _M & _MASK
-    hashed = (hashed ^ (hashed >> 13)) * _M & _MASK
+        hashed = (hashed ^ int.from_bytes(data[whole:], "little")) * MULTIPLIER & _MASK
+    hashed = (hashed ^ (hashed >> 13)) * MULTIPLIER & _MASK
     return hashed ^ (hashed >> 15)
 
 
 def partition_of_key(key: bytes, partitions: int) -> int:
     """Return the partition of a keyed record, as Kafka's default partitioner does."""
-    return (murmur2(key) & 0x7FFFFFFF) % partitions
+    return (murmur2(key) & POSITIVE) % partitions

@@ -87,6 +87,7 @@ from quorumlog.client.producer.deliveries import (
     Delivery,
     OnDelivery,
 )
+from quorumlog.client.producer.frame.write import Frame
 from quorumlog.client.producer.inbox import Inbox
 from quorumlog.client.producer.outgoing import ProducerRecord
 from quorumlog.client.producer.partitioner import Partitioner
@@ -275,7 +276,8 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         """Send many values in order, and return the metadata of their batches once all are acknowledged.
 
         This is the fastest way to send. Without `partition`, batches rotate through the partitions. Use
-        send_records() for keys, headers, individual timestamps or trace propagation.
+        send_records() for keys, headers, individual timestamps or trace propagation, and send_frame() for a
+        DataFrame.
         """
         _before_submit(self)
         given = topic, self._producer._contents(values), partition, timestamp_ms
@@ -325,6 +327,39 @@ class Producer(Surface, Generic[K, V], written_out=("submit",)):
         return self._thread.call(
             self._producer._submit_checked, topic, checked, accepted, limit=self._bulk_limit
         )
+
+    def send_frame(
+        self,
+        topic: str,
+        frame: Frame,
+        *,
+        key: str | None = None,
+        timestamp: str | None = None,
+        accepted: list[Delivery] | None = None,
+    ) -> list[BatchMetadata]:
+        """Send each row of a table as a JSON object, and return the metadata of the acknowledged batches.
+
+        `frame`: anything with `__arrow_c_stream__`, such as a DataFrame; this needs the `arrow` extra. NaN
+        becomes null, and times become ISO 8601 text. A pandas index is a column if it has a name. Infinity,
+        binary columns, and a `value_serializer` other than a plain JsonSerializer() are refused.
+        `key`: a column of text, integers or bytes. Without a `key_serializer`, integers become decimal text.
+        The column also stays in the object, unless it is binary.
+        `timestamp`: a column of times (local time if naive), or of milliseconds since the Unix epoch.
+        `accepted`: a list to which the Delivery of each buffered row is appended, in the frame's order.
+
+        The call is not atomic. After an error, the first `error.metadata["rows_stored"]` rows are stored, and
+        none after the first `"rows_sent"`. `accepted` has the outcome of each row, also after a cancellation.
+        """
+        _before_submit(self)
+        write = self._producer._frame_write(topic, accepted)
+        with _then_callbacks([self._callbacks]):
+            try:
+                for chunk in write.chunks(frame, key, timestamp):  # a database cursor may need this thread
+                    self._thread.call(write.add, chunk, limit=self._bulk_limit)
+                    _before_submit(self)
+            except Exception as error:  # noqa: BLE001 - finish() raises it
+                return self._thread.call(write.finish, error, limit=self._bulk_limit)
+            return self._thread.call(write.finish, limit=self._bulk_limit)
 
     def flush(self, timeout_ms: int | None = None) -> None:
         """Wait until all records buffered so far are acknowledged.

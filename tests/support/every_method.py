@@ -58,6 +58,8 @@ def fill(client, name):
 
 
 def producing(client, name):
+    import pyarrow as pa
+
     producer = client.producer()
     records = [api.ProducerRecord(b"value")]
     assert producer.send(name, b"value").offset == 4
@@ -65,6 +67,7 @@ def producing(client, name):
     deliveries = [producer.submit(name, b"value"), *producer.submit_records(name, records)]
     for delivery in deliveries + producer.submit_many(name, [b"value"]):
         assert (delivery.result().topic, delivery.count, delivery.done) == (name, 1, True)
+    assert producer.send_frame(name, pa.table({"id": [1]}), key="id")[0].count == 1
     producer.flush()
     assert producer.pending == 0
     producer.close()

@@ -7,7 +7,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum
 from itertools import accumulate, count, pairwise
-from typing import TYPE_CHECKING, Final, Protocol, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, cast
 
 from quorumlog.client.base.arguments import Headers, content
 from quorumlog.client.base.callback_thread import CallbackThread
@@ -64,6 +64,15 @@ class Waiter(Protocol):
 
     def set_result(self, outcome: RecordMetadata | Batch, /) -> None:
         """Wake the caller. The result is the finished Batch, or RecordMetadata if batching was skipped."""
+
+
+class Columns(NamedTuple):
+    """The records of a whole batch, without headers."""
+
+    values: list[bytes]
+    keys: list[bytes | None]
+    timestamps_ms: list[int]
+    size: int  # bytes counted against the buffer
 
 
 class Batch:
@@ -166,6 +175,12 @@ class Batch:
         batch.count = len(values)
         batch.size = size
         return batch
+
+    def fill(self, columns: Columns) -> None:
+        """Give an empty batch all its records."""
+        assert not self.count
+        self._values, self._keys, self._timestamps, self.size = columns
+        self.count = len(columns.values)
 
     @property
     def result(self) -> BatchMetadata | None:

@@ -34,6 +34,7 @@ from quorumlog.client.producer.batch import (
     RECORD_OVERHEAD_BYTES,
     REQUEST_BYTES,
     Batch,
+    Columns,
     batch_limit,
     buffered_size,
 )
@@ -170,11 +171,11 @@ class ProducerCore:
     _sent_records: int = 0  # in the last request
     _fast_path: FastPath | None = None
     _codec: batch_pb2.Codec = field(init=False)
-    _batch_bytes: int = field(init=False)
+    batch_bytes: int = field(init=False)
 
     def __post_init__(self) -> None:
         self._codec = CODECS[self.options.compression_type]
-        self._batch_bytes = min(self.options.max_batch_size, batch_limit(self.options.max_batch_size))
+        self.batch_bytes = min(self.options.max_batch_size, batch_limit(self.options.max_batch_size))
 
     @property
     def has_capacity(self) -> bool:
@@ -245,7 +246,7 @@ class ProducerCore:
         if (
             batch is None
             or is_alone
-            or batch.size + size + batch.count * batch.trace_bytes > self._batch_bytes
+            or batch.size + size + batch.count * batch.trace_bytes > self.batch_bytes
             or (batch.slot is not partition and not batch.takes(partition))
         ):
             stream.close_open()
@@ -262,7 +263,7 @@ class ProducerCore:
         self, batch: Batch, value: bytes | None, key: bytes | None, headers: Headers, stamp: int, size: int
     ) -> int:
         """Add a record to an open, non-empty batch. Return its index there, or 0 if it does not fit."""
-        if batch.size + size + batch.count * batch.trace_bytes > self._batch_bytes:
+        if batch.size + size + batch.count * batch.trace_bytes > self.batch_bytes:
             return 0
         self.buffered_bytes += size
         return batch.add(value, key, headers, stamp, size)
@@ -271,14 +272,23 @@ class ProducerCore:
         self, topic: str, partition: int, values: Sequence[bytes], size: int, timestamp_ms: int, now_s: float
     ) -> Batch:
         """Buffer keyless values, of `size` bytes in total, as a batch of their own, and return it."""
-        self._adopt()
-        stream = self._activate(topic, partition)
-        stream.close_open()
         counted = size + len(values) * RECORD_OVERHEAD_BYTES
         deadline_s = now_s + self.options.delivery_timeout_ms / 1000
         batch = Batch.of_values(topic, partition, deadline_s, self._codec, values, counted, timestamp_ms)
+        return self._add_whole(batch, partition)
+
+    def add_columns(self, topic: str, partition: int, columns: Columns, now_s: float) -> Batch:
+        """Buffer records as a batch of their own, and return it."""
+        batch = Batch(topic, partition, now_s + self.options.delivery_timeout_ms / 1000, self._codec)
+        batch.fill(columns)
+        return self._add_whole(batch, partition)
+
+    def _add_whole(self, batch: Batch, partition: int) -> Batch:
+        self._adopt()
+        stream = self._activate(batch.topic, partition)
+        stream.close_open()
         stream.closed.append(self._counted(batch))
-        self.buffered_bytes += counted
+        self.buffered_bytes += batch.size
         return batch
 
     def failed_batch(self, topic: str, cause: Exception) -> Batch:

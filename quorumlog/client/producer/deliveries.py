@@ -132,12 +132,12 @@ class BatchDelivery:
 
     def __await__(self) -> Generator[Any, None, BatchMetadata]:
         yield from ended(self._batch).__await__()
-        return _outcome(self._batch)
+        return batch_outcome(self._batch)
 
     def result(self) -> BatchMetadata:
         """Block until the batch is acknowledged. On an event loop, await the delivery instead."""
         _wait(self._batch)
-        return _outcome(self._batch)
+        return batch_outcome(self._batch)
 
 
 def record_outcome(batch: Batch, position: int) -> RecordMetadata:
@@ -158,7 +158,7 @@ def _record_at(first: RecordMetadata, position: int) -> RecordMetadata:
     return tuple.__new__(RecordMetadata, fields)  # its constructor is slow
 
 
-def _outcome(batch: Batch) -> BatchMetadata:
+def batch_outcome(batch: Batch) -> BatchMetadata:
     """Return the metadata of a finished batch, or raise its error."""
     return batch.result or _raise_error(batch, batch.count)
 

@@ -128,7 +128,7 @@ def test_nothing_stands_in_the_table_that_is_there() -> None:
         if kind:
             for flavour in (kinds[kind], kinds[f"Async{kind}"]):
                 assert isinstance(vars(flavour)[method], MissingMethod), entry
-        else:
+        elif entry != "timestamp":  # send_frame() takes a column's name; send() still needs the hint
             assert entry not in arguments, entry
 
 
