@@ -7,13 +7,13 @@
 # where the node advertises the published ones.
 # Kafka clients connect to localhost:9092 from the host, and to n1:9092 from a container in this network. A node has
 # a listener for each, because a Kafka client connects to the addresses that the brokers advertise.
-# Status pages, probes and metrics are at http://localhost:9652, 9662 and 9672. They show records, so the ports are open
-# on loopback only.
+# Status pages, probes and metrics are at http://localhost:9652, 9662 and 9672. These ports also read and write
+# records (docs/how-to/http.md), so they are open on loopback only.
 # Without TLS (docs/security.md), every container in this network has full access: add only those that you trust.
 
 x-node: &node
   # The tag changes with the version and with the settings below, which an older image would refuse.
-  image: ${QUORUMLOG_IMAGE:-quorumlog:0.5.0-451bdbd4}
+  image: ${QUORUMLOG_IMAGE:-quorumlog:0.5.0-2ce23177}
   restart: unless-stopped
   # To stop, a node transfers leadership, finishes its requests and syncs. That takes less than a second, unless the
   # disk is slow.
@@ -32,6 +32,7 @@ x-node: &node
 x-environment: &environment
   QUORUMLOG_CLUSTER: ${QUORUMLOG_CLUSTER:-compose}
   QUORUMLOG_HTTP__LISTEN: 0.0.0.0:9652
+  QUORUMLOG_HTTP__RECORDS: "true"
   QUORUMLOG_WIRE__LISTEN: 0.0.0.0:9653
   QUORUMLOG_CLIENT__EXTERNAL_LISTEN: 0.0.0.0:19650
   QUORUMLOG_WIRE__EXTERNAL_LISTEN: 0.0.0.0:19653

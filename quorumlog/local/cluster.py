@@ -13,6 +13,8 @@ from quorumlog.local.process import STOP_TIMEOUT_S, NodeProcess
 
 START_TIMEOUT_S = 30.0
 _NAME = "local"
+# What `quorumlog local` and `dev` enable, because they serve on loopback only.
+DEVELOPMENT_SETTINGS = {"http.records": "true"}
 _POLL_S = 0.02
 
 _HOSTS = ("127.0.0.1", "::1", "localhost")

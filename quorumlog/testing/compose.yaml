@@ -2,7 +2,7 @@
 
 x-node: &node
   # The tag changes with the version and with the settings below, which an older image would refuse.
-  image: ${QUORUMLOG_IMAGE:-quorumlog:0.5.0-451bdbd4}
+  image: ${QUORUMLOG_IMAGE:-quorumlog:0.5.0-2ce23177}
   restart: unless-stopped
   # To stop, a node transfers leadership, finishes its requests and syncs. That takes less than a second, unless the
   # disk is slow.
@@ -21,6 +21,7 @@ x-node: &node
 x-environment: &environment
   QUORUMLOG_CLUSTER: ${QUORUMLOG_CLUSTER:-compose}
   QUORUMLOG_HTTP__LISTEN: 0.0.0.0:9652
+  QUORUMLOG_HTTP__RECORDS:
   QUORUMLOG_WIRE__LISTEN: 0.0.0.0:9653
   QUORUMLOG_CLIENT__EXTERNAL_LISTEN: 0.0.0.0:19650
   QUORUMLOG_WIRE__EXTERNAL_LISTEN: 0.0.0.0:19653

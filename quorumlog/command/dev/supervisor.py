@@ -16,7 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from quorumlog.command.dev.cluster import DevState, read_state, take_lock
-from quorumlog.local.cluster import ProcessCluster
+from quorumlog.local.cluster import DEVELOPMENT_SETTINGS, ProcessCluster
 from quorumlog.local.process import NodeProcess
 
 _IN_USE = 3
@@ -32,7 +32,8 @@ class Supervisor:
     def __init__(self, directory: Path, state: DevState) -> None:
         self._directory = directory
         self._state = replace(state, supervisor=os.getpid())
-        self._nodes = ProcessCluster(directory, [node.addresses for node in state.nodes])
+        addresses = [node.addresses for node in state.nodes]
+        self._nodes = ProcessCluster(directory, addresses, settings=DEVELOPMENT_SETTINGS)
         self._ended: dict[str, float] = {}  # node id -> the time of its restart
         self._pauses: dict[str, float] = {}
         self._started: dict[str, float] = {}

@@ -21,6 +21,7 @@ from quorumlog.local.addresses import Addresses, free_ports
 from quorumlog.proto.features import Feature
 from tests.support.nodes import four_ports_in_a_row
 from tests.support.waiting import UNIT_S, eventually
+from tests.support.web import fetch
 
 COMMAND = [sys.executable, "-m", "quorumlog.command.main"]
 
@@ -72,6 +73,7 @@ def test_a_background_cluster_serves_until_stopped_and_keeps_its_data(dev: Dev) 
     assert dev("produce", "orders", given="one\n").returncode == 0
     (node,) = dev.status()["nodes"]
     assert node["state"] == "running"
+    assert fetch(node["http"], "/v1/topics/orders/records").json["records"][0]["value"] == "one"
     stopped = dev("dev", "stop")
     assert (stopped.returncode, stopped.stderr) == (0, "stopped\n")
     assert not dev.status()["running"]

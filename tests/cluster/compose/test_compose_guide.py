@@ -90,7 +90,9 @@ def test_a_cluster_is_upgraded_repaired_and_restored(shop):
         producer.send("orders", b"old")
         assert __version__ not in {node.version for node in client.status().nodes}
 
+        shop.run("echo QUORUMLOG_HTTP__RECORDS=true >> .env")
         shop.run(shop.block("check-stop"))
+        shop.run("curl --fail localhost:$QUORUMLOG_HTTP_PORT_N1/v1/topics/orders/records")
         producer.send("orders", b"new")
         shop.run("docker compose exec n1 quorumlog cluster upgrade")
         assert [client.status(node=node).node(node).version for node in NODES] == [__version__] * 3
