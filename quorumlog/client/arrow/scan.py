@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorumlog.client.arrow.options import ScanOptions
 from quorumlog.client.arrow.ranges import Chunk, Chunks, TopicRange
+from quorumlog.client.arrow.stream import Stream
 from quorumlog.client.base import errors
 from quorumlog.client.base.arguments import whole_number
 from quorumlog.client.base.loop_thread import LoopThread
@@ -122,16 +123,18 @@ class _BlockingRows(_Rows, ABC):
         """Return new chunks, and the thread on which to fetch them."""
 
     def __iter__(self) -> Iterator[Any]:
+        return filter(None, self._batches())
+
+    def _batches(self) -> Iterator[Any]:
         thread, chunks = self._open()
         try:
             while chunk := thread.call(_next_chunk, chunks, limit=self._limit):
-                if (batch := self._columns.batch(chunk)) is not None:
-                    yield batch
+                yield self._columns.batch(chunk)
         finally:
             del chunks  # asyncio now closes it on its loop. Waiting for that could hang a garbage collection
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        return self._columns.reader(self).__arrow_c_stream__(requested_schema)
+        return self._columns.reader(Stream(self._batches())).__arrow_c_stream__(requested_schema)
 
     def to_table(self) -> Any:
         """Read all rows into a `pyarrow.Table`."""
