@@ -63,6 +63,7 @@ _COMMANDS = {
         "topic": Entry("topic.command:topic", "create, list, change and delete topics"),
         "produce": Entry("produce.command:produce", "send records to a topic"),
         "consume": Entry("consume.command:consume", "print topics' records, and wait for new ones"),
+        "export": Entry("export:export", "write a topic to a Parquet file"),
         "quota": Entry("quota:quota", "limit the throughput of clients"),
         "grant": Entry("access.grant:grant", "manage access control: grant roles to clients"),
         "role": Entry("access.grant:role", "manage custom roles, which are named sets of permissions"),

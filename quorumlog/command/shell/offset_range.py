@@ -142,6 +142,16 @@ def parse_offset(text: str, option: str = "--offset") -> OffsetRange:
         raise UnknownOption(f"{option}: {error}", hint="see quorumlog consume --help") from None
 
 
+def parse_time(text: str | None, option: str) -> dt.datetime | None:
+    """Parse an option that is one time, if it was given. Raises UnknownOption."""
+    if text is None:
+        return None
+    moment = _moment(text.removeprefix("@"), dt.datetime.now(dt.UTC))
+    if moment is None:
+        raise UnknownOption(f"{option}: expected a time such as 2025-01-31T12:00 or -1h30m, got {text!r}")
+    return moment
+
+
 def parse_place(text: str, option: str) -> Bound:
     """Parse the position up to which records are deleted or skipped. Raises UnknownOption.
 

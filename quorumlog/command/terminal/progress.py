@@ -57,10 +57,12 @@ def _can_draw() -> bool:
 class Progress:
     """Shows how much of an input of `total` bytes the cluster has acknowledged since time `start_s`.
 
-    It is a bar on a terminal, and otherwise a line every few seconds.
+    It is a bar on a terminal, and otherwise a line every few seconds. With `of_offsets`, it shows how many of
+    `total` offsets have been read.
     """
 
-    def __init__(self, total: int, start_s: float) -> None:
+    def __init__(self, total: int, start_s: float, *, of_offsets: bool = False) -> None:
+        self._of_offsets = of_offsets
         self._total = total
         self._start_s = start_s
         self._last_line_s = start_s
@@ -69,7 +71,7 @@ class Progress:
 
     def __enter__(self) -> Progress:
         if _can_draw():
-            self._bar = _bar()
+            self._bar = _bar(self._of_offsets)
             self._task = self._bar.add_task("", total=self._total, records="0 records")
             self._bar.start()
         return self
@@ -88,30 +90,34 @@ class Progress:
             self._bar.update(self._task, completed=position, records=text)
         elif now_s - self._last_line_s >= LINE_EVERY_S:
             self._last_line_s = now_s
-            print_stderr(progress_line(records, position, self._total, now_s - self._start_s))
+            print_stderr(
+                progress_line(records, position, self._total, now_s - self._start_s, self._of_offsets)
+            )
 
 
-def progress_line(records: int, position: int, total: int, seconds: float) -> str:
+def progress_line(records: int, position: int, total: int, seconds: float, of_offsets: bool = False) -> str:
     """Return a line with the amount, the rate and the remaining time."""
     parts = [
         f"{pluralize(records, 'record')} acknowledged",
         f"{format_size(position)} of {format_size(total)} ({100 * position // max(total, 1)} %)",
         f"{records / seconds:,.0f} records/s",
     ]
+    if of_offsets:
+        parts[:2] = [f"{pluralize(records, 'record')} read ({100 * position // max(total, 1)} %)"]
     if position:
         parts.append(f"{format_duration(int(1000 * seconds * (total - position) / position))} left")
     return ", ".join(parts)
 
 
-def _bar() -> Bar:
+def _bar(of_offsets: bool) -> Bar:
     from rich.console import Console
     from rich.progress import BarColumn, DownloadColumn, TextColumn, TimeRemainingColumn, TransferSpeedColumn
     from rich.progress import Progress as RichProgress
 
+    sizes = [] if of_offsets else [DownloadColumn(binary_units=True), TransferSpeedColumn()]
     return RichProgress(
         BarColumn(),
-        DownloadColumn(binary_units=True),
-        TransferSpeedColumn(),
+        *sizes,
         TextColumn("{task.fields[records]}"),
         TimeRemainingColumn(compact=True),
         console=Console(stderr=True),

@@ -1,0 +1,1 @@
+"""Scans with pandas, Polars, DuckDB, Dask and Parquet, on real nodes."""
