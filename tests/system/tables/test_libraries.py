@@ -1,0 +1,60 @@
+"""pandas, Polars and DuckDB take a scan in one line."""
+
+import subprocess
+import sys
+
+import duckdb
+import pandas as pd
+import polars as pl
+import pytest
+
+from quorumlog.client import AsyncClient
+from tests.support.waiting import UNIT_S
+
+READERS = {
+    "pandas": pd.DataFrame.from_arrow,
+    "polars": pl.DataFrame,
+    "duckdb": lambda scan: duckdb.sql("select * from scan").pl(),
+}
+
+
+@pytest.mark.parametrize("library", READERS)
+def test_a_library_gets_all_rows_or_an_error_that_names_the_record(client, events, malformed, library):
+    read = READERS[library]
+    assert list(read(client.scan(events, values="json"))["id"]) == list(range(30_000))
+    assert read(client.scan(events, partitions=[1])).shape == (0, 6)
+    with pytest.raises(Exception, match=f"{malformed}/0 at offset 10000.*infer_rows"):
+        read(client.scan(malformed, values="json"))
+
+
+def test_duckdb_joins_a_scan_with_itself(client, events):
+    scan = client.scan(events, values="json", partitions=[2])  # noqa: F841 - DuckDB finds it by its name
+    assert duckdb.sql("select count(*) from scan a join scan b on a.id = b.id + 1").fetchone() == (4999,)
+
+
+@pytest.mark.parametrize("fast_wire", [True, False])
+async def test_an_asynchronous_scan_has_the_same_rows(nodes, client, events, fast_wire):
+    async with AsyncClient(nodes.servers, fast_wire=fast_wire) as other:
+        scan = await other.scan(events, values="json", start=-3000)
+        assert await scan.to_table() == client.scan(events, values="json", start=-3000).to_table()
+
+
+@pytest.mark.parametrize(
+    "abandon",
+    [
+        "duckdb.sql('select id from scan limit 1').fetchall()",
+        "duckdb.sql('select id from split limit 1').fetchall()",
+        "kept = [pyarrow.RecordBatchReader.from_stream(scan), iter(split)]; list(map(next, kept))",
+    ],
+)
+def test_a_program_exits_with_an_abandoned_stream(nodes, events, abandon):
+    program = f"""
+import duckdb, pyarrow
+from quorumlog.client import Client
+with Client({nodes.servers!r}) as client:
+    scan = client.scan({events!r}, values="json")
+    (split,) = scan.splits(1)
+    {abandon}
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=30 * UNIT_S)
+    assert (done.returncode, done.stderr) == (0, b"")
