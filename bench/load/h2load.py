@@ -1,4 +1,4 @@
-"""Unary gRPC calls from h2load, so that no Python client limits the rate."""
+"""Unary gRPC calls and HTTP requests from h2load, so that no Python client limits the rate."""
 
 from __future__ import annotations
 
@@ -58,12 +58,25 @@ async def successes_per_s(rpc: Rpc, seconds: float, connections: int, *options: 
     h2load ignores gRPC's status, but a failed call has no response message. So this divides the bytes
     received by the size of a later response, whose numbers take at least as many bytes.
     """
-    program = found("h2load", "nghttp2-client")
-    with tempfile.NamedTemporaryFile(buffering=0) as body:
-        body.write(rpc.framed)
-        load = f"--clients={connections}", f"--duration={round(seconds * 1000)}ms", f"--data={body.name}"
-        command = [program, *load, *_HEADERS, *options, f"http://{rpc.address}{rpc.path}"]
-        output = await asyncio.to_thread(subprocess.check_output, command, timeout=seconds + _TIMEOUT_S)
+    output = await _post(
+        f"http://{rpc.address}{rpc.path}", rpc.framed, seconds, connections, *_HEADERS, *options
+    )
     (received_bytes,) = re.findall(rb"\((\d+)\) data", output)
     response_bytes = MESSAGE_PREFIX.size + len(await rpc.call())
     return int(received_bytes) / response_bytes / seconds
+
+
+async def json_posts_per_s(url: str, body: bytes, seconds: float, connections: int) -> float:
+    """Repeat an HTTP/1.1 request on each connection, and return the rate of successes. Raises Missing."""
+    output = await _post(url, body, seconds, connections, "--h1", "--header=content-type: application/json")
+    (successes,) = re.findall(rb"(\d+) 2xx", output)
+    return int(successes) / seconds
+
+
+async def _post(url: str, body: bytes, seconds: float, connections: int, *options: str) -> bytes:
+    program = found("h2load", "nghttp2-client")
+    with tempfile.NamedTemporaryFile(buffering=0) as file:
+        file.write(body)
+        load = f"--clients={connections}", f"--duration={round(seconds * 1000)}ms", f"--data={file.name}"
+        command = [program, *load, *options, url]
+        return await asyncio.to_thread(subprocess.check_output, command, timeout=seconds + _TIMEOUT_S)
