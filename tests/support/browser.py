@@ -119,9 +119,9 @@ class Page:
             "Target.closeTarget", targetId=self.call("Target.getTargetInfo")["targetInfo"]["targetId"]
         )
 
-    def ask(self, expression: str) -> Any:
-        """Return what JavaScript says."""
-        answer = self.call("Runtime.evaluate", expression=expression, returnByValue=True)
+    def ask(self, expression: str, *, awaits: bool = False) -> Any:
+        """Return what JavaScript says, or with `awaits` the value of its promise."""
+        answer = self.call("Runtime.evaluate", expression=expression, returnByValue=True, awaitPromise=awaits)
         assert "exceptionDetails" not in answer, answer["exceptionDetails"]
         return answer["result"].get("value")
 
@@ -160,6 +160,7 @@ def start_browser(command: str, profile: Path) -> Iterator[Browser]:
         "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--disable-extensions",
         "--disable-background-networking", "--disable-component-update", "--no-proxy-server",
         "--ignore-certificate-errors", "--hide-scrollbars",
+        "--host-resolver-rules=MAP *.test 127.0.0.1",  # other sites, and what DNS rebinding achieves
     ]  # fmt: skip
     launcher = [sys.executable, "-I", "-S", "-c", _LAUNCHER, str(child_reads), str(child_writes)]
     process = subprocess.Popen(

@@ -22,6 +22,7 @@ CONSTRAINTS: Final = Path(__file__).with_name("constraints.txt")
 _DEBIAN: Final = {
     "chromium": "chromium",
     "containernetworking-plugins": "/usr/lib/cni/bridge",
+    "curl": "curl",
     "debootstrap": "debootstrap",
     "docker-compose": "docker-compose",
     "fish": "fish",

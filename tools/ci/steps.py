@@ -25,24 +25,26 @@ _GO: Final = (
 SUITES: Final = {
     "abuse": (),
     "aged": (),
-    "browser": ("chromium",),
-    "docs": ("python3-venv", "docker-compose", *_PROMETHEUS),
+    "browser": ("chromium", "haproxy"),
+    "docs": ("python3-venv", "curl", "docker-compose", *_PROMETHEUS),
     "install": ("python3-venv",),
     "kafka_suites": ("python3-venv",),
     "kubernetes": (*_DOCKER, "kubernetes", "containernetworking-plugins"),
     "languages": (*_GO, "protobuf-compiler", "nodejs", "grpcurl"),
     "monitoring": (*_COMPILER, *_PROMETHEUS),
+    "openapi": (),
     "postgres": ("postgresql",),
     "shells": ("zsh", "fish"),
     "sick_nodes": ("haproxy",),
     "systemd": (*_DOCKER, "systemd"),
+    "tables": (),
     "typing": (),
 }
 # The seed chooses one of these turns, each of one to three minutes. A suite in none runs only in `all`.
 ROTATION: Final = (
     ("abuse", "install", "shells", "systemd"),
-    ("aged",),
-    ("browser", "monitoring", "postgres", "typing"),
+    ("aged", "tables"),
+    ("browser", "monitoring", "openapi", "postgres", "typing"),
     ("docs",),
     ("kubernetes",),
     ("sick_nodes",),
@@ -109,7 +111,7 @@ def _python(name: str, version: str, folders: str, tiers: str) -> Step:
 
 def _cluster(name: str, tier: str) -> Step:
     needs = *_COMPILER, *_DOCKER, *_GO, "protobuf-compiler", "grpcurl", "history", "kcat", "seaweedfs", "uv"
-    return _pytest(name, "cluster", tier, *needs, "haproxy", "nginx", workers="3")
+    return _pytest(name, "cluster", tier, *needs, "curl", "haproxy", "nginx", workers="3")
 
 
 def _suite(suite: str, tiers: str, suffix: str = "") -> Step:

@@ -19,22 +19,13 @@ from quorumlog.node.machine.bucket import Bucket
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.raft.base.alarms import Alarm
-from tests.support.browser import Browser, Page, browser_command, start_browser
+from tests.support.browser import Browser, Page
 from tests.support.local_node import LocalNode, batch_of
 from tests.support.node.fixtures import StartNode
 from tests.support.waiting import eventually
 
 SIZES = [(1280, 900), (390, 844)]
 NASTY = "<img src=x onerror=\"document.title='stolen'\"><script>document.title='stolen'</script>"
-
-
-@pytest.fixture(scope="module")
-def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
-    command = browser_command()
-    if command is None:
-        pytest.skip("no Chromium is installed")
-    with start_browser(command, tmp_path_factory.mktemp("browser")) as browser:
-        yield browser
 
 
 @pytest.fixture
