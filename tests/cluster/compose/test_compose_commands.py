@@ -23,6 +23,7 @@ from quorumlog import Client
 from tests.support.compose import DEPLOY, NODES, ensure_base
 from tests.support.docs.pages import DOCS, blocks
 from tests.support.nodes import free_ports
+from tests.support.web import fetch
 from tests.support.wheel import Environment, build_wheel
 from tools.ci.needs import CONSTRAINTS
 
@@ -95,6 +96,7 @@ def check_readme(image: str, compose: list[str], clone: Path, **variables: str) 
         (text,) = (each.text for each in blocks(clone / "README.md") if each.text.startswith(start))
         for node, port in {"N1": 9650, "N2": 9660, "N3": 9670}.items():
             text = text.replace(f":{port}", f":{variables[f'QUORUMLOG_PORT_{node}']}")
+            text = text.replace(f":{port + 2}", f":{variables[f'QUORUMLOG_HTTP_PORT_{node}']}")
         return text
 
     script = f'docker() {{ shift; command {shlex.join(compose)} "$@"; }}\n{block("docker compose up")}'
@@ -102,6 +104,12 @@ def check_readme(image: str, compose: list[str], clone: Path, **variables: str) 
         assert run(["bash", "-ec", script], clone, **variables).splitlines()[-1] == "espresso"
         _, read = (json.loads(run(shlex.split(line), clone)) for line in block("grpcurl").splitlines())
         assert [b64decode(each["value"]) for each in read["records"]] == [b"espresso", b"milk"]
+        _, read = (json.loads(run([*shlex.split(line), "-s"], clone)) for line in block("curl").splitlines())
+        assert [each["value"] for each in read["records"]] == ["espresso", "milk", "espresso"]
+        http = f"localhost:{variables['QUORUMLOG_HTTP_PORT_N2']}"
+        for route in ("/v1/topics/orders/records", "/topics/orders/records"):
+            assert fetch(http, route, headers={"Host": "rebound.example"}).status == 421
+            assert fetch(http, route, headers={"Host": "n2:9652"}).status == 200
         assert "one espresso" in run([sys.executable, "-c", block("from quorumlog")], TOP)
         assert "one espresso" in run(["bash", "-ec", block("export")], clone, PATH=path)
         running = run([*compose, "ps", "--services", "--status=running"], clone, **variables)

@@ -76,6 +76,21 @@ def test_cli(wheel: Path, servers: str, tmp_path: Path) -> None:
     assert isinstance(yaml.safe_load(alone.output("quorumlog", "version", "-o", "yaml")), dict)
 
 
+def test_arrow(wheel: Path, servers: str, tmp_path: Path) -> None:
+    alone = Environment(tmp_path, f"{wheel}[arrow]")  # without numpy and pandas
+    write = """if True:
+        import sys, pyarrow
+        from quorumlog.client import Client
+        with Client(sys.argv[1]) as client, client.producer() as producer:
+            client.create_topic("prices", partitions=2)
+            producer.send_frame("prices", pyarrow.table({"drink": ["tea"], "price": [2.5]}), key="drink")
+    """
+    alone.python(write, servers)
+    alone.output("quorumlog", "export", "prices", "prices.parquet", "--values=json", "-s", servers)
+    read = "import pyarrow.parquet as p; print(p.read_table('prices.parquet')['price'].to_pylist())"
+    assert alone.python(read) == "[2.5]"
+
+
 def test_s3(wheel: Path, servers: str, seaweed: Seaweed, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[s3]")
     bucket = seaweed.new_bucket()
