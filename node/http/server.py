@@ -14,6 +14,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+import h11
 from uvicorn.config import Config
 from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
@@ -116,6 +117,15 @@ class HttpConnection(H11Protocol):
         super().on_response_complete()
         if not self._is_responding:
             self._await_head()
+
+    def send_400_response(self, msg: str) -> None:
+        """End a malformed request. If its body is at fault, uvicorn would respond twice and log an error."""
+        if self.cycle is not None:
+            self.cycle.disconnected = True
+        if self.conn.our_state in (h11.IDLE, h11.SEND_RESPONSE):
+            super().send_400_response(msg)
+        else:
+            self.transport.close()
 
     def pause_writing(self) -> None:
         super().pause_writing()

@@ -11,10 +11,13 @@ from quorumlog.node.http.api.fields import Encoding
 from quorumlog.node.http.api.responses import consumed_json, produced_json
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.service.call import Caller
+from quorumlog.node.service.response_budget import SHARE_BYTES_MIN
 from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method
 
-GROWTH: Final = 6  # of a response as JSON: a control character becomes \u0000
+_GROWTH: Final = 6  # of a response as JSON: a control character becomes \u0000
+# The part of the budget that one response may reserve for that. Few need it, and all are charged once built.
+_GROWTH_SHARE: Final = 1 / 8
 _CONVERSION_US: Final = 20
 _BYTES_PER_US: Final = 4  # of small records
 
@@ -30,6 +33,7 @@ class JsonCall:
     def __init__(self, exchange: Exchange, runner: CallRunner, conversions: ConversionBudget) -> None:
         self.exchange = exchange
         self.encoding = Encoding.TEXT
+        self.framing_bytes = 0  # that the next response needs beside its JSON
         self._runner = runner
         self._conversions = conversions
 
@@ -48,10 +52,11 @@ class JsonCall:
         """Do nothing: only gRPC channels repeat calls by themselves."""
 
     def share(self) -> int:
-        return self.exchange.responses.share() // GROWTH
+        return max(SHARE_BYTES_MIN, self.exchange.responses.share() // _GROWTH)
 
     async def reserve(self, size: int) -> None:
-        await self.exchange.reserve(size * GROWTH)
+        spare = int(self.exchange.responses.limit_bytes * _GROWTH_SHARE)
+        await self.exchange.reserve(min(size * _GROWTH, size + spare) + self.framing_bytes)
 
     async def respond(self, response: bytes | None) -> None:
         assert response is not None, "a stream ends only with a refusal"

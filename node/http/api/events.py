@@ -15,8 +15,7 @@ from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.session_tokens import token_at
-from quorumlog.node.base.yield_budget import sliced, yield_now
-from quorumlog.node.http.api.call import GROWTH, JsonCall, work_us
+from quorumlog.node.http.api.call import JsonCall, work_us
 from quorumlog.node.http.api.errors import RETRY_CODES, code_of, error_json, invalid
 from quorumlog.node.http.api.responses import add_record
 from quorumlog.node.machine.result import Refused
@@ -37,18 +36,12 @@ EVENT_ID: Final = re.compile(
 _HEARTBEAT_S: Final = 5.0  # well within the idle timeouts of proxies
 _CHECK_S: Final = 1.0  # an idle stream notices new partitions and a revoked grant within this time
 _IDS_BYTES: Final = 64 * 1024  # of one page's events
-_LOCATE_US: Final = 100
 _HEADERS: Final = (b"content-type", MEDIA_TYPE.encode()), (b"x-accel-buffering", b"no")
 _RETRY: Final = b"retry: 500\n"  # in milliseconds: about one election
 
 
 class EventCall(JsonCall):
     """A call whose refusals suit EventSource, which never reconnects after a status other than 200."""
-
-    ids_bytes = 0  # of the page that is being read
-
-    async def reserve(self, size: int) -> None:
-        await self.exchange.reserve(size * GROWTH + self.ids_bytes)
 
     async def begin(self) -> None:
         await self.exchange.begin(200, _HEADERS)
@@ -94,14 +87,19 @@ class EventStream:
     async def follow(self, raw: bytes, call: EventCall) -> None:
         """Handle a ConsumeRecordsRequest, until it is refused or the client leaves."""
         self._request.ParseFromString(raw)
+        await self._wait_for_turn()
         await self._open(call)
         await call.begin()
         await call.exchange.write(self._position_event())
         while True:
             for number in await self._wait_for_records(call):
-                self._check_serving()
+                await self._wait_for_turn()
                 await self._send_page(number, call)
-                await yield_now()
+
+    async def _wait_for_turn(self) -> None:
+        """Queue like a request, because hundreds of streams may have work at once."""
+        await self._services.runner.scheduler.wait(EventStream)
+        self._check_serving()
 
     async def _open(self, call: EventCall) -> None:
         """Find where each partition starts. The request's consistency applies to the first lookup."""
@@ -117,7 +115,11 @@ class EventStream:
         numbers = self._partitions()
         if request.offset and len(numbers) > 1 and not resumed:
             raise invalid("offset", f"set `partition` too, because the topic has {len(numbers)} partitions")
-        async for number in sliced(numbers, _LOCATE_US):
+        for number in numbers:
+            if resumed.get(number) == self._place.topic.partitions[number].next_offset:
+                self._offsets[number] = resumed[number]  # the usual case when many clients fail over at once
+                continue
+            await self._wait_for_turn()
             request.partition = number
             if resumed:
                 request.offset = resumed.get(number, 0)
@@ -183,7 +185,7 @@ class EventStream:
         request.offset = self._offsets[number]
         request.max_records = min(request.max_records or _IDS_BYTES, _IDS_BYTES // id_bytes)
         unsent = self._place.topic.partitions[number].stable_offset - request.offset
-        call.ids_bytes = id_bytes * min(unsent, request.max_records)
+        call.framing_bytes = id_bytes * min(unsent, request.max_records)
         raw = await self._services.record_reads.read(request, call)
         events = await self._events(number, raw, call)
         del raw  # a slow reader holds only the bytes that the response budget counts

@@ -68,10 +68,9 @@ class Scanner:
         """Read a string, and return it as UTF-8."""
         if self.peek() != '"':
             raise self._expected(expected)
-        text: str
         text, self._at = _decode(self._text, self._at)
         try:
-            return text.encode()
+            return str.encode(text)
         except UnicodeEncodeError:
             raise ValueError("a lone surrogate is not text; send bytes as base64") from None
 
