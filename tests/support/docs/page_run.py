@@ -27,19 +27,19 @@ class PageRun:
     """Runs the blocks of a page in a shell's directory.
 
     - `servers`, if given, are the nodes that the page's addresses stand for; a page that starts
-      `quorumlog local` has its own.
+      `quorumlog local` has its own. `http` are their HTTP ports.
     - Python blocks share their names, and have a `client` as if the page had made it.
     - `plain`: Python blocks without async and await, for the other flavour of the client.
     """
 
-    def __init__(self, page: Path, shell: Shell, servers: str = "", *, plain: bool = False) -> None:
+    def __init__(self, page: Path, shell: Shell, servers: str = "", *, plain: bool = False, http=()) -> None:
         self._page = page
         self._shell = shell
         self._servers = servers
         self._plain = plain
         self._names: dict[str, Any] = {"__name__": "__main__"}
         self._printed = ""  # by the newest Python block
-        self._translate = to_nodes(servers)
+        self._translate = to_nodes(servers, http)
 
     def all_blocks(self) -> None:
         """Run it. Raises the error of a block, or Differs if the page shows something else."""

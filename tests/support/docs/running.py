@@ -24,7 +24,7 @@ CLIENT_PAGE = DOCS / "client.md"
 _CREATED = {CLIENT_PAGE: ("orders", "drinks"), DOCS / "cli.md": ("orders",)}
 
 
-def run_page(page: Path, servers: str, directory: Path, *, plain: bool = False) -> None:
+def run_page(page: Path, servers: str, directory: Path, *, plain: bool = False, http=()) -> None:
     for name in PROGRAMS.get(page, ()):
         program(name)
     with Client(servers) as client:
@@ -33,7 +33,7 @@ def run_page(page: Path, servers: str, directory: Path, *, plain: bool = False) 
     own = any(block.kind == "background" and "quorumlog local" in block.text for block in blocks(page))
     environment = shell_environment("" if own else servers, directory)
     with usual_ports() if own else nullcontext(), Shell(directory / "page", environment) as shell:
-        PageRun(page, shell, servers, plain=plain).all_blocks()
+        PageRun(page, shell, servers, plain=plain, http=http).all_blocks()
 
 
 def shell_environment(servers: str, home: Path) -> dict[str, str]:

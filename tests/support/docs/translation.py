@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from tests.support.nodes import free_ports
@@ -52,12 +52,13 @@ class LocalCluster:
         return cls(leader[1], nodes)
 
 
-def to_nodes(servers: str) -> Translation:
+def to_nodes(servers: str, http: Sequence[str] = ()) -> Translation:
     """Pages show three nodes at 9650, 9660 and 9670, or on several hosts: these are meant."""
     given = servers.split(",") if servers else []
     local = {f"127.0.0.1:{9650 + 10 * number}": address for number, address in enumerate(given)}
     hosts = {f"host{number}:9650": address for number, address in enumerate(given, 1)}
-    return Translation(local | hosts)
+    web = {f"127.0.0.1:{9652 + 10 * number}": address for number, address in enumerate(http)}
+    return Translation(local | hosts | web)
 
 
 def to_run(page: LocalCluster, run: LocalCluster) -> Translation:

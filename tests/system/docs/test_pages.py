@@ -16,6 +16,7 @@ import pytest
 import yaml
 
 from quorumlog.client import AsyncClient, Client, UnknownOption
+from quorumlog.testing.cluster import LocalCluster
 from quorumlog.testing.compose import compose_command
 from tests.support.docs.page_run import SHELL
 from tests.support.docs.pages import DOCS, blocks, name_of, pages
@@ -28,6 +29,7 @@ from tests.support.nodes import NodeCluster
 from tests.support.reports import SHOWN_ON_FAILURE
 
 QUICKSTART = DOCS / "quickstart.md"
+HTTP_PAGE = DOCS / "how-to" / "http.md"
 
 
 def pages_with(*languages: str) -> list[Any]:
@@ -35,7 +37,7 @@ def pages_with(*languages: str) -> list[Any]:
     return [
         pytest.param(page, id=name_of(page))
         for page in pages()
-        if page not in (QUICKSTART, TIERED_STORAGE)
+        if page not in (QUICKSTART, HTTP_PAGE, TIERED_STORAGE)
         and any(block.language in languages and block.kind != "not run" for block in blocks(page))
     ]
 
@@ -72,6 +74,12 @@ def test_a_page_does_what_it_says(page: Path, servers: str, tmp_path: Path) -> N
 
 def test_the_client_page_is_right_without_async_and_await(servers: str, tmp_path: Path) -> None:
     run_page(CLIENT_PAGE, servers, tmp_path, plain=True)
+
+
+def test_the_http_page_does_what_it_says(tmp_path: Path) -> None:
+    with LocalCluster(tmp_path / "nodes", settings={"http.records": True}) as cluster:
+        http = [cluster.http_address(node_id) for node_id in ("n1", "n2", "n3")]
+        run_page(HTTP_PAGE, cluster.servers, tmp_path, http=http)
 
 
 # Blocks that are only parsed.
