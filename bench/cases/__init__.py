@@ -43,6 +43,7 @@ from bench.cases import (
     records,
     singles,
     small_nodes,
+    tables,
     tracing,
     writes,
 )
@@ -163,6 +164,10 @@ CASES = (
     Case(("open-1g-clean", "open-1g-killed"), opening.one_gib, timeout_s=180),
     Case(("open-10g-clean", "open-10g-killed", "growth-after-10g"), opening.ten_gib, timeout_s=400),
     Case(("csv-memory",), csv_input.memory, timeout_s=900),
+    Case(("tables-frame", "tables-distinct", "tables-timed"), tables.frames, timeout_s=400),
+    Case(("tables-scan",), tables.scan),
+    Case(("tables-singles", "tables-batches"), tables.singles, timeout_s=400),
+    Case(("tables-export",), tables.export, timeout_s=900),
     Case(("small-nodes",), small_nodes.peaks, timeout_s=400),
     Case(("reader-memory",), reader_memory.peaks, timeout_s=400),
     Case(("memory-idle",), memory.idle),
