@@ -23,7 +23,7 @@ _FIELDS_MAX: Final = 1000  # objects whose keys are data would otherwise get a c
 _RUNS: Final = 16  # into which a run is divided
 _SHORT_RUN: Final = 128  # Python parses this many values about as fast as pyarrow parses their 16 runs
 _EXACT_MAX: Final = 2.0**53  # a float from here on may be a rounded integer
-_WHITESPACE: Final = b" \t\r\n"
+_WHITESPACE: Final = " \t\r\n"
 
 
 class JsonParser:
@@ -42,7 +42,7 @@ class JsonParser:
         """Widen the shape for these values. Malformed ones have no effect. Raises InvalidRequest."""
         for _, run, parsed in self._runs(_objects(values)):
             if parsed is None:
-                for value in run:
+                for value in run.to_pylist():
                     self._learn_one(value)
 
     def _learn_one(self, value: bytes) -> None:
@@ -65,7 +65,7 @@ class JsonParser:
         for first, run, parsed in self._runs(_objects(values)):
             if parsed is None:
                 rows = []
-                for index, value in enumerate(run, first):
+                for index, value in enumerate(run.to_pylist(), first):
                     try:
                         rows.append(shapes.fitted(self.shape, shapes.load(value), self._is_selection))
                     except ValueError as error:
@@ -75,7 +75,7 @@ class JsonParser:
             tables.append(parsed)
         return [column.chunk(0) for column in pa.concat_tables(tables).combine_chunks().columns]
 
-    def _runs(self, values: list[bytes], first: int = 0) -> Iterator[tuple[int, list[bytes], Any]]:
+    def _runs(self, values: pa.Array, first: int = 0) -> Iterator[tuple[int, pa.Array, Any]]:
         """Yield runs of values: the first index, the values, and their table if pyarrow can parse them."""
         parsed = self._in_bulk(values)
         if parsed is not None or len(values) <= _SHORT_RUN:
@@ -85,10 +85,10 @@ class JsonParser:
         for at in range(0, len(values), step):
             yield from self._runs(values[at : at + step], first + at)
 
-    def _in_bulk(self, values: list[bytes]) -> Any:
-        if not (_are_braced(values) or _are_braced([each.strip(_WHITESPACE) for each in values])):
+    def _in_bulk(self, values: pa.Array) -> Any:
+        if not (_are_braced(values) or _are_braced(pc.ascii_trim(values.view(pa.string()), _WHITESPACE))):
             return None
-        lines = b"\n".join(values)
+        lines = pc.binary_join(pa.ListArray.from_arrays([0, len(values)], values), b"\n")[0].as_py()
         if b"\0" in lines:  # older versions of pyarrow take it for the end
             return None
         reading = pyarrow.json.ReadOptions(use_threads=False, block_size=len(lines) + 1)
@@ -104,14 +104,13 @@ class JsonParser:
         return table
 
 
-def _objects(values: Sequence[bytes | None]) -> list[bytes]:
+def _objects(values: Sequence[bytes | None]) -> pa.Array:
     """Replace tombstones with objects that have no fields."""
-    return [b"{}" if value is None else value for value in values]
+    return pa.array(values, pa.binary()).fill_null(b"{}")
 
 
-def _are_braced(values: list[bytes]) -> bool:
-    array = pa.array(values, pa.binary())
-    return bool(pc.all(pc.and_(pc.starts_with(array, "{"), pc.ends_with(array, "}"))).as_py())
+def _are_braced(values: pa.Array) -> bool:
+    return bool(pc.all(pc.and_(pc.starts_with(values, "{"), pc.ends_with(values, "}"))).as_py())
 
 
 def _may_be_rounded(column: pa.ChunkedArray) -> bool:
