@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -19,6 +19,7 @@ from quorumlog.command.shell.parser import Options, command
 
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
+    from quorumlog.client.base.records import RecordBatch
     from quorumlog.client.consumer.starts import Start
 
 _TAIL_COUNT = 10  # as tail(1)
@@ -254,7 +255,7 @@ async def _print(
             group=group,
             config={"commit_interval_ms": POLL_MS} if group and end else None,
         )
-        getbatch = consumer.getbatch
+        getbatch: Callable[[int | None], Awaitable[RecordBatch | None]] = consumer.getbatch
         if group and end:
             getbatch = GroupEnd(client, consumer, group, await end_offsets(client, topics)).getbatch
         awaited = topics if end is not None or reverse else ()

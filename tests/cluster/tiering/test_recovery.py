@@ -91,6 +91,9 @@ async def check_gap(tiered, offsets):
         True,
         offsets.stop,
     )
+    scan = await tiered.log.scan("events")
+    with pytest.raises(OffsetOutOfRange):
+        await scan.to_table()
     async with tiered.log.consumer("events", group="g", on_gap=lambda _, *gap: gaps.append(gap)) as consumer:
         seen = [(await consumer.getone()).offset for _ in range(offsets.start + 1)]
     assert (seen[-1], gaps) == (offsets.stop, [(offsets.start, offsets.stop)])

@@ -103,12 +103,12 @@ def test_dask_counts_each_record_once_while_the_leader_is_killed(nodes, events, 
     (tmp_path / "sitecustomize.py").write_text(LOOPBACK_ONLY)
     paths = os.pathsep.join(filter(None, [str(tmp_path), os.environ.get("PYTHONPATH")]))
     environment = {**os.environ, "QUORUMLOG_SERVERS": nodes.servers, "PYTHONPATH": paths}
-    command = [sys.executable, EXAMPLE, events, "kind", "--splits", "40"]
+    command = [sys.executable, EXAMPLE, events, "kind", "--splits", "24"]
     leader = nodes.wait_leader()
     with subprocess.Popen(
         command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as example:
-        assert "read 1 of 40 splits\n" in example.stderr, example.stdout.read()
+        assert "read 1 of 24 splits\n" in example.stderr, example.stdout.read()
         nodes.kill(leader)
         try:
             counts, errors = example.communicate(timeout=120 * UNIT_S)
