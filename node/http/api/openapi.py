@@ -29,6 +29,7 @@ _KINDS: Final[dict[Kind, _Json]] = {
     Kind.OPAQUE: _OPAQUE,
     Kind.TOKENS: {"type": "array", "items": _OPAQUE},
 }
+_EXAMPLE: Final = {"records": [{"key": "table-7", "value": "espresso"}]}
 _ERROR_CODES: Final = sorted({*CODES.values(), 408, 415, 421, 500})
 
 
@@ -68,7 +69,7 @@ def _schemas() -> _Json:
     produced = {"positions": _array(_object(position)), "token": _OPAQUE, "duplicate": _schema(Kind.SWITCH)}
     metadata = {"type": "object", "additionalProperties": _STRING}
     return {
-        "Produce": _request(fields.PRODUCE_BODY),
+        "Produce": _request(fields.PRODUCE_BODY) | {"examples": [_EXAMPLE]},
         "Produced": _object(produced),
         "Consumed": _object({"records": _array(record), **offsets, **topic}),
         "OpenProducer": _request({}),
