@@ -22,6 +22,7 @@ from quorumlog.proto.service_pb2 import TopicBatch
 
 _COUNT: Final = 1_000_000
 _PARTITIONS: Final = 6
+_SERIALIZED_PART: Final = 10  # JsonSerializer gets a tenth of the events, or it would take most of the run
 _SINGLES_AT_ONCE: Final = 1_000
 _SINGLES_COUNT: Final = 200_000  # a million take minutes to write
 _SCAN: Final = "a scan into a table; peer: pyarrow.json.read_json() of the same lines"
@@ -31,12 +32,13 @@ _EVENTS: Final = f"JSON events of about 100 bytes, {_PARTITIONS} partitions, one
 async def frames(run: Run) -> Sequence[Result]:
     """Compare send_frame() with send_many() of the same values, without keys."""
     table = _events()
-    rows = table.to_pylist()
-    encoded = list(map(JsonSerializer(), rows))
+    rows = table.slice(0, _COUNT // _SERIALIZED_PART).to_pylist()
     async with run.ours(1) as ours:
         with Client(await ours.addresses()) as client:
             client.create_topic("events", _PARTITIONS)
             plain = client.producer()
+            await asyncio.to_thread(plain.send_frame, "events", table)
+            encoded = await asyncio.to_thread(_batched, client)
             serializing = client.producer(value_serializer=JsonSerializer())
             series = await _cpu_in_turn(
                 run,
@@ -46,7 +48,11 @@ async def frames(run: Run) -> Sequence[Result]:
                 encoded=lambda: plain.send_many("events", encoded),
                 serialized=lambda: serializing.send_many("events", rows),
             )
-    peers = f"peers: send_many() of ready bytes, and of dicts with JsonSerializer; {_COUNT:,} {_EVENTS}"
+    series["serialized"].values[:] = [each * _SERIALIZED_PART for each in series["serialized"].values]
+    peers = (
+        f"peers: send_many() of ready bytes, and of dicts with JsonSerializer (scaled from {len(rows):,}); "
+        f"{_COUNT:,} {_EVENTS}"
+    )
     keys = {"frame": "1,000 keys", "distinct": "distinct keys", "timed": "1,000 keys and a timestamp column"}
     return [
         _result(run, ours, series, name, ("encoded", "serialized"), f"send_frame() with {what}; {peers}")
