@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -13,8 +14,6 @@ from quorumlog.local.process import STOP_TIMEOUT_S, NodeProcess
 
 START_TIMEOUT_S = 30.0
 _NAME = "local"
-# What `quorumlog local` and `dev` enable, because they serve on loopback only.
-DEVELOPMENT_SETTINGS = {"http.records": "true"}
 _POLL_S = 0.02
 
 _HOSTS = ("127.0.0.1", "::1", "localhost")
@@ -143,3 +142,15 @@ class ProcessCluster:
         for node in running:
             signal(node)
         await asyncio.gather(*(node.ended(self.stop_timeout_s) for node in running))
+
+
+def development_settings() -> dict[str, str]:
+    """Return the settings of `quorumlog local` and `dev`, which serve records over HTTP on loopback.
+
+    Their nodes ignore the environment, so this passes on the variables that admit a developer's own pages.
+    """
+    settings = {"http.records": "true"}
+    for name in ("records", "origins", "hosts"):
+        if value := os.environ.get(f"QUORUMLOG_HTTP__{name.upper()}"):
+            settings[f"http.{name}"] = value
+    return settings

@@ -16,7 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from quorumlog.command.dev.cluster import DevState, read_state, take_lock
-from quorumlog.local.cluster import DEVELOPMENT_SETTINGS, ProcessCluster
+from quorumlog.local.cluster import ProcessCluster, development_settings
 from quorumlog.local.process import NodeProcess
 
 _IN_USE = 3
@@ -33,7 +33,7 @@ class Supervisor:
         self._directory = directory
         self._state = replace(state, supervisor=os.getpid())
         addresses = [node.addresses for node in state.nodes]
-        self._nodes = ProcessCluster(directory, addresses, settings=DEVELOPMENT_SETTINGS)
+        self._nodes = ProcessCluster(directory, addresses, settings=development_settings())
         self._ended: dict[str, float] = {}  # node id -> the time of its restart
         self._pauses: dict[str, float] = {}
         self._started: dict[str, float] = {}

@@ -33,7 +33,7 @@ from quorumlog.command.produce.lines import LineSplitter, SkippedLine
 from quorumlog.command.produce.signatures import check_file
 from quorumlog.command.shell.kafka_listeners import add_listeners, bootstrap_servers, level_warning
 from quorumlog.local.addresses import usual_or_free_addresses
-from quorumlog.local.cluster import DEVELOPMENT_SETTINGS, START_TIMEOUT_S, ProcessCluster
+from quorumlog.local.cluster import START_TIMEOUT_S, ProcessCluster, development_settings
 from quorumlog.local.observer import ClusterObserver
 from quorumlog.local.process import NodeProcess
 from quorumlog.proto.protocol import RECORD_BYTES_MAX
@@ -157,7 +157,7 @@ class SmokeTest:
         addresses = usual_or_free_addresses(nodes)
         if kafka_port is not None:
             addresses = add_listeners(addresses, kafka_port)
-        self._nodes = ProcessCluster(self._directory, addresses, tls=tls, settings=DEVELOPMENT_SETTINGS)
+        self._nodes = ProcessCluster(self._directory, addresses, tls=tls, settings=development_settings())
         self._report = Report(input=str(self._input.path))
         self._killed_s = 0.0
 

@@ -36,6 +36,7 @@ class Dev:
             **{key: value for key, value in os.environ.items() if not key.startswith("QUORUMLOG_")},
             "XDG_STATE_HOME": str(directory / "state"),
             "XDG_CONFIG_HOME": str(directory / "config"),
+            "QUORUMLOG_HTTP__ORIGINS": "http://localhost:5173",
         }
 
     def __call__(self, *arguments: str, given: str = "") -> subprocess.CompletedProcess[str]:
@@ -74,6 +75,8 @@ def test_a_background_cluster_serves_until_stopped_and_keeps_its_data(dev: Dev) 
     (node,) = dev.status()["nodes"]
     assert node["state"] == "running"
     assert fetch(node["http"], "/v1/topics/orders/records").json["records"][0]["value"] == "one"
+    for origin, status in {"http://localhost:5173": 200, "http://localhost:5174": 403}.items():
+        assert fetch(node["http"], "/v1/topics/orders/records", headers={"Origin": origin}).status == status
     stopped = dev("dev", "stop")
     assert (stopped.returncode, stopped.stderr) == (0, "stopped\n")
     assert not dev.status()["running"]
