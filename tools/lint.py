@@ -75,7 +75,8 @@ def problems(name: str, source: str) -> Iterator[str]:
         is_fork_hook = any(each.arg == "after_in_child" for each in node.keywords)
         if is_fork_hook and name.startswith("quorumlog/") and name != FORKING:
             yield f"{name}:{node.lineno}: a fork in C skips this hook: use reset_in_children() of {FORKING}"
-        if called == "timestamp" and owner and name.startswith("quorumlog/") and name != ARGUMENTS:
+        converts_time = called == "timestamp" and not node.args  # pyarrow.timestamp(unit) is a type
+        if converts_time and name.startswith("quorumlog/") and name != ARGUMENTS:
             yield f"{name}:{node.lineno}: pandas takes a naive time as UTC: use epoch_s() of {ARGUMENTS}"
         is_request = owner.endswith("Request") and name.startswith("node/")
         if called == "FromString" and is_request and name not in PARSERS:

@@ -283,3 +283,4 @@ def test_the_times_of_pandas_mean_what_the_equal_datetimes_mean(zone, pd):
     assert parse_start(pd.Timedelta("90s"), aware) == parse_start("-90s", aware)
     assert duration_ms("delay", pd.Timedelta("90s")) == 90_000
     assert list(problems("quorumlog/client/new.py", "moment.timestamp()"))
+    assert not list(problems("quorumlog/client/new.py", "pa.timestamp('ms')"))
