@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import signal
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
@@ -132,9 +134,11 @@ def _fields(given: Sequence[str]) -> list[Any]:
     for text in given:
         try:
             name, kind = text.rsplit("=", 1)
+            if digits := re.fullmatch(r"decimal128\((\d\d?), ?(\d\d?)\)", kind):  # pyarrow has no alias
+                kind = pa.decimal128(int(digits[1]), int(digits[2]))
             fields.append(pa.field(name, kind))
         except ValueError:
-            expected = "NAME=TYPE, with a type such as string, int64, float64, bool or timestamp[ms]"
+            expected = "NAME=TYPE, with a type such as string, int64, bool, decimal128(9,2) or timestamp[ms]"
             raise UnknownOption(f"--field: expected {expected}; got {text!r}") from None
     return fields
 
@@ -154,6 +158,13 @@ def _target(name: str, may_replace: bool) -> Path:
 def _complete_file(path: Path) -> Iterator[BinaryIO]:
     """Yield a file that becomes `path` if the block succeeds. Parquet's readers skip its hidden name."""
     partial = path.with_name(f".export-{os.urandom(4).hex()}.partial")
+
+    def terminate(number: int, _frame: object) -> None:
+        partial.unlink(missing_ok=True)
+        signal.signal(number, signal.SIG_DFL)
+        signal.raise_signal(number)
+
+    before = signal.signal(signal.SIGTERM, terminate)
     try:
         with partial.open("xb") as file:
             if path.exists():
@@ -164,6 +175,7 @@ def _complete_file(path: Path) -> Iterator[BinaryIO]:
         partial.replace(path)
     finally:
         partial.unlink(missing_ok=True)
+        signal.signal(signal.SIGTERM, before)
 
 
 async def _write(scan: AsyncScan, file: BinaryIO) -> int:

@@ -63,10 +63,11 @@ class Columns:
         columns = dict(_OF_RECORD)
         if self._options.values != "json":
             columns["value"] = pa.string() if self._options.values == "text" else pa.binary()
+        taken = {name.lower() for name in self._parser.shape}  # SQL ignores case
         for field in self._parser.schema:
             name = field.name
-            if name in _OF_RECORD or name == _ERROR:
-                while name in self._parser.shape:
+            if name.lower() in (*_OF_RECORD, _ERROR):
+                while name.lower() in taken:
                     name = f"value_{name}"
             columns[name] = field.type
         if self._options.on_error == "null":

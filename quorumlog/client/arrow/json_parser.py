@@ -36,7 +36,7 @@ class JsonParser:
     @property
     def schema(self) -> pa.Schema:
         """The fields of the values."""
-        return pa.schema({name: shapes.arrow_type(shape) for name, shape in self.shape.items()})
+        return _schema(self.shape)
 
     def learn(self, values: Sequence[bytes | None]) -> None:
         """Widen the shape for these values. Malformed ones have no effect. Raises InvalidRequest."""
@@ -93,15 +93,22 @@ class JsonParser:
             return None
         reading = pyarrow.json.ReadOptions(use_threads=False, block_size=len(lines) + 1)
         others = "ignore" if self._is_selection else "error"
-        parsing = pyarrow.json.ParseOptions(explicit_schema=self.schema, unexpected_field_behavior=others)
+        as_text = _schema(shapes.with_times_as_text(self.shape))
+        parsing = pyarrow.json.ParseOptions(explicit_schema=as_text, unexpected_field_behavior=others)
         try:
             table = pyarrow.json.read_json(pa.BufferReader(lines), reading, parsing)
             table.validate(full=True)  # and they do not check UTF-8
+            if as_text != self.schema:
+                table = table.cast(self.schema)
         except pa.ArrowInvalid:
             return None
         if table.num_rows != len(values) or any(map(_may_be_rounded, table.columns)):
             return None
         return table
+
+
+def _schema(shape: dict[str, shapes.Shape]) -> pa.Schema:
+    return pa.schema({name: shapes.arrow_type(each) for name, each in shape.items()})
 
 
 def _objects(values: Sequence[bytes | None]) -> pa.Array:

@@ -122,6 +122,15 @@ def arrow_type(shape: Shape) -> pa.DataType:
     return shape
 
 
+def with_times_as_text(shape: Shape) -> Shape:
+    """Replace timestamps with strings. pyarrow's parser takes a time without a zone as UTC; a cast fails."""
+    if isinstance(shape, dict):
+        return {name: with_times_as_text(each) for name, each in shape.items()}
+    if isinstance(shape, list):
+        return [with_times_as_text(shape[0])]
+    return pa.string() if pa.types.is_timestamp(shape) else shape
+
+
 def shape_of(kind: pa.DataType, path: str = "schema") -> Shape:
     """Return the shape of a type that the user gave. Raises UnknownOption."""
     if pa.types.is_struct(kind):

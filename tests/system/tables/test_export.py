@@ -1,10 +1,17 @@
 """`quorumlog export`."""
 
+import signal
+import socket
+import subprocess
+import sys
+from decimal import Decimal
+
 import pytest
 from pyarrow import parquet
 
 from quorumlog.command.main import main
 from quorumlog.command.terminal import progress
+from tests.support.waiting import eventually
 
 
 @pytest.fixture
@@ -55,4 +62,23 @@ def test_options_select_rows_and_columns(export, path, malformed, options, rows,
 @pytest.mark.parametrize("options", ["--infer-all", "--values json --field id=number", "--since soon"])
 def test_bad_options_are_usage_errors(export, path, malformed, options):
     assert export(malformed, options) == 2
+    assert list(path.parent.iterdir()) == []
+
+
+def test_decimals_keep_their_digits(export, path, nodes, client):
+    topic = nodes.topic()
+    with client.producer() as producer:
+        producer.send(topic, b'{"price":12345678901234567890.12}')
+    assert export(topic, "--values json --field price=decimal128(22,2)") == 0
+    assert parquet.read_table(path)["price"].to_pylist() == [Decimal("12345678901234567890.12")]
+
+
+def test_sigterm_leaves_no_file(path):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        servers = f"--servers=127.0.0.1:{silent.getsockname()[1]}"
+        command = [sys.executable, "-m", "quorumlog.command.main", "export", "events", path, servers]
+        with subprocess.Popen(command) as process:
+            eventually(lambda: list(path.parent.iterdir()), "it has begun its file")
+            process.terminate()
+    assert process.returncode == -signal.SIGTERM
     assert list(path.parent.iterdir()) == []

@@ -58,3 +58,11 @@ with Client({nodes.servers!r}) as client:
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=30 * UNIT_S)
     assert (done.returncode, done.stderr) == (0, b"")
+
+
+def test_pandas_keeps_large_integers_beside_nulls_with_arrow_types(nodes, client):
+    topic = nodes.topic()
+    with client.producer() as producer:
+        producer.send_frame(topic, pd.DataFrame({"id": pd.array([2**53 + 1, None], "Int64")}))
+    frame = client.scan(topic, values="json").to_table().to_pandas(types_mapper=pd.ArrowDtype)
+    assert int(frame["id"][0]) == 2**53 + 1

@@ -273,3 +273,24 @@ def test_text_must_be_utf_8(log):
     scan = log.scan(topic, values="text", on_error="null")
     assert column(scan) == ["é", None, "", None, None]
     assert list(map(bool, column(scan, "parse_error"))) == [False, False, False, True, True]
+
+
+@pytest.mark.parametrize("neighbour", [b"{}", b"malformed"])
+@pytest.mark.parametrize("zone", [None, "America/New_York"])
+def test_a_time_has_a_zone_only_if_its_column_has_one(log, neighbour, zone):
+    import pyarrow as pa
+
+    schema = {"o": pa.struct({"at": pa.list_(pa.timestamp("us", zone))})}
+    for suffix in ("", "-04:00"):
+        text = f"2024-11-02T01:30:00{suffix}"
+        value = json.dumps({"o": {"at": [text]}}).encode()
+        row, _ = fields(log, [value, neighbour], schema=schema, on_error="null")
+        if bool(suffix) == bool(zone):
+            assert row["o"] == {"at": [dt.datetime.fromisoformat(text)]}
+        else:
+            assert row["parse_error"]
+
+
+def test_no_field_differs_from_a_column_of_the_record_only_by_case(log):
+    rows = fields(log, [b'{"Offset":9,"value_offset":1}'])
+    assert rows == [{"value_value_Offset": 9, "value_offset": 1}]
