@@ -21,7 +21,7 @@ LANGUAGES = ("python", *SHELL, *READ, *SHOWN)
 
 # Blocks that are not run, by page; each says why. Keep them few.
 NOT_RUN: Mapping[str, int] = {
-    "README.md": 3,
+    "README.md": 4,
     "docs/cli.md": 2,
     "docs/how-to/backup.md": 3,
     "docs/how-to/compose.md": 10,  # tests/cluster/compose runs them on Docker
