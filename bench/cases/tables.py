@@ -24,7 +24,6 @@ _COUNT: Final = 1_000_000
 _PARTITIONS: Final = 6
 _SERIALIZED_PART: Final = 10  # JsonSerializer gets a tenth of the events, or it would take most of the run
 _SINGLES_AT_ONCE: Final = 1_000
-_SINGLES_COUNT: Final = 200_000  # a million take minutes to write
 _SCAN: Final = "a scan into a table; peer: pyarrow.json.read_json() of the same lines"
 _EVENTS: Final = f"JSON events of about 100 bytes, {_PARTITIONS} partitions, one node"
 
@@ -66,7 +65,7 @@ async def scan(run: Run) -> Sequence[Result]:
         with Client(await ours.addresses()) as client, run.new_directory() as directory:
             await asyncio.to_thread(_fill, client, "events")
             read_file = await asyncio.to_thread(_file_reader, client, directory)
-            series = await _cpu_in_turn(run, scan=partial(_scan, client, _COUNT), file=read_file)
+            series = await _cpu_in_turn(run, scan=partial(_scan, client), file=read_file)
     return [_result(run, ours, series, "scan", ("file",), f"{_SCAN}; {_COUNT:,} {_EVENTS}")]
 
 
@@ -77,12 +76,12 @@ async def singles(run: Run) -> Sequence[Result]:
         with Client(await ours.addresses()) as client, run.new_directory() as directory:
             series = await _cpu_in_turn(
                 run,
-                singles=partial(_scan, client, _SINGLES_COUNT),
+                singles=partial(_scan, client),
                 file=await asyncio.to_thread(_file_reader, client, directory),
                 batches=partial(_batched, client),
                 iteration=partial(_iterated, client),
             )
-    what = f"single-record batches of {_SINGLES_COUNT:,} {_EVENTS}"
+    what = f"single-record batches of {_COUNT:,} {_EVENTS}"
     return [
         _result(run, ours, series, "singles", ("file",), f"{_SCAN}; {what}"),
         _result(run, ours, series, "batches", ("iteration",), f"batches(merged=True); {what}"),
@@ -110,10 +109,10 @@ async def export(run: Run) -> Sequence[Result]:
     return [run.result("tables-export", "MB", "lower", series, Sides(ours), what)]
 
 
-def _events(count: int = _COUNT) -> Any:
+def _events() -> Any:
     import pyarrow as pa
 
-    numbers = range(count)
+    numbers = range(_COUNT)
     columns = {
         "id": numbers,
         "user": [f"user-{number % 1_000}" for number in numbers],
@@ -138,7 +137,7 @@ async def _fill_singly(servers: Sequence[str]) -> None:
     serialize = JsonSerializer()
     async with AsyncClient(servers) as client:
         await client.create_topic("events", _PARTITIONS)
-        for rows in _events(_SINGLES_COUNT).to_batches(_SINGLES_AT_ONCE):
+        for rows in _events().to_batches(_SINGLES_AT_ONCE):
             batches = []
             for row in rows.to_pylist():
                 key = row["user"].encode()
@@ -157,9 +156,9 @@ def _file_reader(client: Client, directory: Path) -> Callable[[], object]:
     return partial(pyarrow.json.read_json, file)
 
 
-def _scan(client: Client, count: int) -> None:
+def _scan(client: Client) -> None:
     table = client.scan("events", values="json").to_table()
-    assert len(table) == count
+    assert len(table) == _COUNT
 
 
 def _batched(client: Client) -> list[Any]:
