@@ -26,6 +26,16 @@ from tests.support.flavours import Connect
 
 Both = tuple[Connect, FakeCluster]
 
+
+class Frame:
+    """A table that imports pyarrow only when it is read."""
+
+    def __arrow_c_stream__(self, requested_schema=None):
+        import pyarrow
+
+        return pyarrow.table({"id": [1, 2]}).__arrow_c_stream__(requested_schema)
+
+
 QUICK = {"connect_timeout_ms": 5_000, "request_timeout_ms": 1000, "attempt_timeout_ms": 300}
 PLACE = ("one", 0)
 USUAL: dict[str, Any] = {
@@ -119,7 +129,17 @@ USUAL: dict[str, Any] = {
     "emptied": False,
     "before": "earliest",
     "config": None,
+    "frame": Frame(),
+    "timestamp": None,
+    "merged": False,
+    "end": "latest",
+    "since": None,
+    "until": None,
+    "schema": None,
+    "infer_rows": 10,
+    "on_error": "raise",
 }
+USUAL_BY_METHOD = {"scan": {"values": "json", "partitions": [0], "start": "earliest"}}
 # What ends the client that the others need, or takes its cluster apart.
 LEFT_OUT = {
     "close",
@@ -137,6 +157,13 @@ LEFT_OUT = {
 }
 # What a mistake may raise, and what the odd values raise themselves.
 EXPECTED = (QuorumlogError, TypeError, ValueError, OverflowError, RuntimeError, MemoryError)
+
+
+@pytest.fixture(autouse=True)
+def _pyarrow_is_loaded(request):
+    """Importing it, and with it pandas, must not count against a call's deadline."""
+    if request.node.get_closest_marker("slow"):
+        Frame().__arrow_c_stream__()
 
 
 def methods(kind: type) -> list[str]:
@@ -157,8 +184,9 @@ def odd_call(kind: type, name: str, dice: random.Random) -> tuple[list[Any], dic
     chosen = {each.name for each in dice.sample(parameters, min(len(parameters), dice.choice((1, 1, 2))))}
     positional: list[Any] = []
     named: dict[str, Any] = {}
+    usual = USUAL | USUAL_BY_METHOD.get(name, {})
     for each in parameters:
-        value = odd(dice) if each.name in chosen else USUAL[each.name]
+        value = odd(dice) if each.name in chosen else usual[each.name]
         if each.kind is inspect.Parameter.VAR_POSITIONAL:
             positional += [value] if each.name in chosen else value
         elif each.kind is inspect.Parameter.KEYWORD_ONLY:
