@@ -44,12 +44,20 @@ class IncrementalGroup:
                 return await client.ensure_topic(TOPIC, PARTITIONS)
             await asyncio.sleep(0.5)
 
-    async def work(self, instance_id=None):
-        """Run one member after the other, until cancelled."""
+    async def work(self, instance_id=None, *, awaits_assignment=False):
+        """Run one member after the other, until cancelled.
+
+        A dead member keeps its partitions for a session timeout, which each failover restarts. That can be a
+        whole short run, so with `awaits_assignment` no member ends before the group has taken a partition.
+        """
+
+        def is_over():
+            return _now() > until_s and (self.counts["taken"] or not awaits_assignment)
+
         while True:
             member = _Member(self, f"member-{next(self._numbers)}", instance_id)
             until_s = _now() + self.dice.uniform(1, 12)
-            await member.run(lambda: _now() > until_s, leaves=self.dice.random() < 0.85)  # noqa: B023
+            await member.run(is_over, leaves=self.dice.random() < 0.85)
             await asyncio.sleep(self.dice.uniform(0, 2))
 
     async def audit(self):

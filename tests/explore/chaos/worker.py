@@ -457,7 +457,8 @@ async def incremental(worker: Worker, role: dict[str, Any]) -> None:
     group = IncrementalGroup(clients, worker.dice, safe_s=40)  # the default session timeout is 45 s
     async with worker.client("any") as client, asyncio.TaskGroup() as tasks:
         await group.create_topic(client)
-        running = [tasks.create_task(group.work(each)) for each in (None, None, "static")]
+        work = [group.work(each, awaits_assignment=True) for each in (None, None, "static")]
+        running = [tasks.create_task(each) for each in work]
         await worker.stopping.wait()
         for task in running:
             task.cancel()
@@ -492,10 +493,10 @@ async def main() -> None:
     with open(config["history"], "w", encoding="utf-8") as notes:  # noqa: ASYNC230 - once, before the work
         worker = Worker(config, notes)
         threading.Thread(target=_wait_for_the_end, args=(loop, worker), daemon=True).start()
-        async with asyncio.TaskGroup() as roles:
-            for role in config["roles"]:
-                roles.create_task(ROLES[role["role"]](worker, role))
-        worker.close()
+        with contextlib.closing(worker):
+            async with asyncio.TaskGroup() as roles:
+                for role in config["roles"]:
+                    roles.create_task(ROLES[role["role"]](worker, role))
 
 
 def _wait_for_the_end(loop: asyncio.AbstractEventLoop, worker: Worker) -> None:
