@@ -149,6 +149,14 @@ def test_a_named_index_is_a_column(stored, pd):
         assert (last.key, json.loads(last.value)) == (b"8", {"id": 8, "name": "d"})
 
 
+def test_an_index_that_repeats_a_column_is_stored_once(stored, pd):
+    frame = pd.DataFrame({"id": [5, 6, 7, 8], "name": list("abcd")})
+    for table in frame, frame.iloc[[0, 1, 3]], frame.astype({"id": "int32"}):
+        for index in "id", "name", ["id", "name"]:
+            last = stored(table.set_index(index, drop=False))[-1]
+            assert json.loads(last.value) == {"id": 8, "name": "d"}
+
+
 async def test_a_bad_frame_is_refused_before_anything_is_sent(log, pa, pd, monkeypatch):
     good = pa.table({"a": [1.5]})
     cases = [
@@ -156,6 +164,8 @@ async def test_a_bad_frame_is_refused_before_anything_is_sent(log, pa, pd, monke
         (pd.Series([1]), {}, errors.WrongType, "frame"),
         (pd.DataFrame({"a": [1, "x"]}), {}, errors.WrongType, "frame"),
         (pd.DataFrame({"a": [1]}, index=["x"]), {}, errors.InvalidRequest, "index"),
+        (pd.DataFrame({"a": [1]}).rename_axis("a"), {}, errors.InvalidRequest, "'a'"),
+        (pd.DataFrame({"a": [1]}, index=["x"]).rename_axis("a"), {}, errors.InvalidRequest, "'a'"),
         (pa.table([[1], [2]], names=["a", "a"]), {}, errors.InvalidRequest, "'a'"),
         (pa.table({"a": [{"b": b"x"}]}), {}, errors.WrongType, "'a.b'"),
         (pa.table({"a": [0.0] * 1000 + [inf]}), {}, errors.InvalidRequest, "'a'"),

@@ -71,13 +71,37 @@ def _record_batches(frame: object) -> Iterator[pa.RecordBatch]:
         raise WrongType(f"frame: expected a table that Arrow can read, got {kind}: {error}") from error
     with reader:
         row_numbers = _unnamed_index(reader.schema)
+        renamed = _renamed_index(reader.schema)
         ranges = _named_ranges(frame, reader.schema)
         for batch in reader:
-            rows = batch.drop_columns(row_numbers)
+            rows = batch.drop_columns([*row_numbers, *renamed])
+            for field, name in renamed.items():
+                rows = _with_index(rows, name, batch[field])
             for name, values in ranges.items():
-                rows = rows.append_column(name, pa.array(values[: len(batch)], pa.int64()))
+                rows = _with_index(rows, name, pa.array(values[: len(batch)], pa.int64()))
                 ranges[name] = values[len(batch) :]
             yield rows
+
+
+def _with_index(rows: pa.RecordBatch, name: str, index: pa.Array) -> pa.RecordBatch:
+    """Add an index as a column, unless it repeats one, as after set_index(drop=False)."""
+    if name not in rows.schema.names:
+        return rows.append_column(name, index)
+    column = rows.column(rows.schema.names.index(name))
+    if column.equals(index) or column.to_pylist() == index.to_pylist():  # their types may differ
+        return rows
+    raise InvalidRequest(f"frame: the index and the column {name!r} differ; rename one")
+
+
+def _renamed_index(schema: pa.Schema) -> dict[str, str]:
+    """Return the index's real names by field, where pyarrow has replaced one that a column has too."""
+    metadata = schema.pandas_metadata or {}
+    indexes = [field for field in schema.names if field in metadata.get("index_columns", ())]
+    return {
+        each["field_name"]: str(each["name"])
+        for each in metadata.get("columns", ())
+        if each.get("field_name") in indexes and each["name"] not in (None, each["field_name"])
+    }
 
 
 def _unnamed_index(schema: pa.Schema) -> list[str]:
