@@ -6,9 +6,10 @@ import sys
 import duckdb
 import pandas as pd
 import polars as pl
+import pyarrow as pa
 import pytest
 
-from quorumlog.client import AsyncClient
+from quorumlog.client import AsyncClient, WrongType
 from tests.support.waiting import UNIT_S
 
 READERS = {
@@ -66,3 +67,22 @@ def test_pandas_keeps_large_integers_beside_nulls_with_arrow_types(nodes, client
         producer.send_frame(topic, pd.DataFrame({"id": pd.array([2**53 + 1, None], "Int64")}))
     frame = client.scan(topic, values="json").to_table().to_pandas(types_mapper=pd.ArrowDtype)
     assert int(frame["id"][0]) == 2**53 + 1
+
+
+def test_only_send_frame_takes_the_tables_of_polars_and_duckdb(nodes, client):
+    topic = nodes.topic()
+    columns = {"price": [2.0, None], "name": ["x", None]}
+    frames = (
+        duckdb.from_arrow(pa.table(columns)),
+        pl.DataFrame(columns, schema_overrides={"name": pl.Categorical}),
+    )
+    with client.producer() as producer:
+        for frame in *frames, frames[-1].lazy():
+            for call in "send_many", "submit_many", "send_records", "submit_records":
+                with pytest.raises(WrongType, match="send_frame"):
+                    getattr(producer, call)(topic, frame)
+        for frame in frames:
+            producer.send_frame(topic, frame, key="name")
+        producer.send_many(topic, pl.Series(["a", "b"]))
+    rows = [b'{"price":2.0,"name":"x"}', b'{"price":null,"name":null}']
+    assert client.scan(topic).to_table()["value"].to_pylist() == [*rows, *rows, b"a", b"b"]

@@ -80,15 +80,11 @@ def id_of(record):
 
 
 async def test_only_send_frame_takes_a_table(log, pa, pd):
-    import duckdb
-    import polars as pl
-
     columns = {"price": [2.0, None], "name": ["x", None]}
     table = pa.table(columns)
-    frames = [table, table.to_batches()[0], table.to_reader(), duckdb.from_arrow(table)]
-    frames += [pd.DataFrame(columns), pl.DataFrame(columns, schema_overrides={"name": pl.Categorical})]
+    frames = [table, table.to_batches()[0], table.to_reader(), pd.DataFrame(columns)]
     async with log.producer(value_serializer=JsonSerializer()) as producer:
-        for frame in *frames, frames[-1].lazy():
+        for frame in frames:
             for call in "send_many", "submit_many", "send_records", "submit_records":
                 with pytest.raises(errors.WrongType, match="send_frame"):
                     await getattr(producer, call)("t", frame)
@@ -98,7 +94,7 @@ async def test_only_send_frame_takes_a_table(log, pa, pd):
         rows = [b'{"price":2.0,"name":"x"}', b'{"price":null,"name":null}']
         assert sorted(await values(log, "t")) == sorted(rows * len(frames))
         series = pd.Series(["a", "b"], index=["columns", "schema"])
-        for column in series, series.to_numpy(), pl.Series(["a", "b"]):
+        for column in series, series.to_numpy():
             assert (await producer.send_many("t", column))[0].count == 2
 
 
