@@ -102,8 +102,8 @@ class Events:
             name, _, value = line.decode().rstrip("\n").partition(": ")
             if name:
                 fields[name] = value
-            elif "event" in fields:
-                return fields["event"], json.loads(fields["data"]), fields.get("id", "")
+            elif "data" in fields:
+                return fields.get("event", "message"), json.loads(fields["data"]), fields.get("id", "")
             else:
                 fields = {}
         raise EOFError

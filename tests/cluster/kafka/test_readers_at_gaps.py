@@ -6,6 +6,7 @@ The lost and compacted records are left out of a backup, from which the node is 
 
 import asyncio
 import itertools
+import json
 from functools import partial
 
 import grpc
@@ -82,7 +83,8 @@ def node(tmp_path_factory):
             write(client, topic)
         backup = backed_up(old, target, Omitting)
     restore(backup, target, path / "new" / "n1", "n1", backup.cluster, silent)
-    with KafkaCluster(path / "new", 1) as new, Wire(new.bootstrap_servers) as wire:
+    settings = {"http.records": True}
+    with KafkaCluster(path / "new", 1, settings=settings) as new, Wire(new.bootstrap_servers) as wire:
         client = new.client()
         client.create_topic("redacted")
         write(client, "redacted")
@@ -211,6 +213,43 @@ def records(read, *, streams):
                 offset = read.resumes_at(int(info.metadata["earliest"]))
 
 
+def http_pages(read):
+    read.begin()
+    offset = 0
+    while offset < END:
+        page = fetch(read.node.http_address("n1"), f"/v1/topics/{read.topic}/records?offset={offset}")
+        if page.status == 416:
+            offset = read.resumes_at(int(page.json["metadata"]["earliest"]))
+        else:
+            read.offsets += [each["offset"] for each in page.json["records"]]
+            offset = page.json["next_offset"]
+
+
+def http_events(read):
+    read.begin()
+    offset = 0
+    while offset < END:
+        path = f"/v1/topics/{read.topic}/records?offset={offset}"
+        with opened(read.node.http_address("n1"), path, headers={"Accept": "text/event-stream"}) as response:
+            name, data = ("refused", json.load(response)) if response.status == 416 else ("", None)
+            while offset < END and name != "refused":
+                name, data, event_id = Events(response).next()
+                read.offsets += [data["offset"]] if name == "message" else []
+                offset = int(event_id.rpartition(".")[2] or offset)
+        if name == "refused":
+            offset = read.resumes_at(int(data["metadata"]["earliest"]))
+
+
+def scan(read, start):
+    read.begin()
+    try:
+        table = read.client.scan(read.topic, start=start).to_table()
+    except OffsetOutOfRange as error:
+        table = read.client.scan(read.topic, start=read.resumes_at(error.earliest)).to_table()
+        read.expected = [each for each in read.expected if each >= error.earliest]
+    read.offsets = table["offset"].to_pylist()
+
+
 def kafka(read, version):
     """The protocol has no error for a gap, so the node's log must name it."""
     read.begin()
@@ -270,6 +309,10 @@ READERS = {
     "table": (table, False),
     "Records.Consume": (partial(records, streams=False), True),
     "Records.ConsumeStream": (partial(records, streams=True), True),
+    "HTTP pages": (http_pages, True),
+    "HTTP events": (http_events, True),
+    "scan from an offset": (partial(scan, start=0), True),
+    "scan from the start": (partial(scan, start="earliest"), False),
     "Kafka": (partial(kafka, version=12), True),
     "older Kafka": (partial(kafka, version=10), True),
     "page, oldest first": (partial(page_search, order="oldest"), False),
