@@ -83,6 +83,6 @@ def test_only_send_frame_takes_the_tables_of_polars_and_duckdb(nodes, client):
                     getattr(producer, call)(topic, frame)
         for frame in frames:
             producer.send_frame(topic, frame, key="name")
-        producer.send_many(topic, pl.Series(["a", "b"]))
+        producer.send_many(topic, pl.Series([b"a", b"b"]))
     rows = [b'{"price":2.0,"name":"x"}', b'{"price":null,"name":null}']
     assert client.scan(topic).to_table()["value"].to_pylist() == [*rows, *rows, b"a", b"b"]
