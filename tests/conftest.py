@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import sys
-import traceback
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -18,12 +17,12 @@ from hypothesis import HealthCheck, settings
 from quorumlog.client.base.log_relay import log_relay
 from quorumlog.proto.invariants import enforce
 from quorumlog.raft import loop_guard
-from quorumlog.storage.disk.files import SYNC_CHECKS
 from quorumlog.testing.compose import compose_command
 from tests.support.compose import build_image
 from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.object_store import WEED, Seaweed
 from tests.support.reports import SHOWN_ON_FAILURE, HasLogs
+from tests.support.sync_check import check_syncs
 
 pytest_plugins = [f"tests.support.{each}" for each in ("constants", "seeds", "skips", "tiers")]
 _ASSERTING = "backups client cluster command embedded kafka machine node raft releases storage tiered"
@@ -40,19 +39,8 @@ settings.register_profile(
 )
 settings.load_profile("quorumlog")
 
-
-def _check_sync():
-    """Exempt the backup tool: it has a process of its own, but tests run it beside an embedded log."""
-    try:
-        loop_guard.check()
-    except AssertionError:
-        modules = (frame.f_globals["__name__"] for frame, _ in traceback.walk_stack(None))
-        if not any(name.startswith("quorumlog.backup.") for name in modules):
-            raise
-
-
 os.environ[loop_guard.VARIABLE] = "1"  # for node processes
-SYNC_CHECKS[:] = [_check_sync]
+check_syncs()
 enforce()  # every change of an object with invariants is checked
 
 

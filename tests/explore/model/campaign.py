@@ -6,6 +6,7 @@ import traceback
 
 from quorumlog.proto.invariants import enforce
 from tests.explore.model.runs import Runs
+from tests.support.sync_check import check_syncs
 
 MINUTES = 10
 _BATCH = 100  # Hypothesis begins with simple runs, so a batch should not be short
@@ -14,6 +15,7 @@ _BATCH = 100  # Hypothesis begins with simple runs, so a batch should not be sho
 def explore(options):
     logging.disable(logging.CRITICAL)
     enforce()
+    check_syncs()
     gc.freeze()  # a run makes many short-lived cycles
     gc.set_threshold(50_000)
     runs, failures = Runs(), 0
