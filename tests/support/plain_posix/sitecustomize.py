@@ -53,6 +53,7 @@ if hasattr(os, "process_cpu_count"):  # its definition used a function that is g
 fcntl.F_FULLFSYNC = 51  # type: ignore[attr-defined]
 sysconfig.get_config_vars()  # what it reads is named after the real platform
 sys.platform = "plain-posix"
+sys.modules["psutil"] = None  # pytest-xdist imports it if it can, and it refuses an unknown platform
 
 
 def _look(event: str, arguments: tuple[Any, ...]) -> None:
