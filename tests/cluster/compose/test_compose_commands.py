@@ -69,7 +69,7 @@ def base_with_pip(docker_engine: docker.DockerClient, clone: Path, tmp_path: Pat
     if sys.version_info[:2] != (3, 11):
         pytest.skip("the wheels must match the base image's Python 3.11")
     source = shutil.copytree(clone, tmp_path / "source", symlinks=True)  # pip leaves files in it
-    wanted = [f"{source}[server,cli,kafka,otel,s3]", "pip", "setuptools"]
+    wanted = [f"{source}[server,cli,kafka,otel,s3]", "pip", "setuptools", f"--constraint={CONSTRAINTS}"]
     run([sys.executable, "-m", "pip", "wheel", "--wheel-dir", "wheels", *wanted], tmp_path)
     (pip,) = tmp_path.glob("wheels/pip-*.whl")
     (tmp_path / "Dockerfile").write_text(
@@ -168,7 +168,8 @@ def test_the_readme_builds_a_missing_image(
 ) -> None:
     tag = f"{base_with_pip}-built"
     try:
-        check_readme(tag, compose_v2, clone, QUORUMLOG_BASE=base_with_pip)
+        # Compose refuses the buildx of conda-forge, which reports no version.
+        check_readme(tag, compose_v2, clone, QUORUMLOG_BASE=base_with_pip, DOCKER_BUILDKIT="0")
         check_pinned(tag)
     finally:
         if docker_engine.images.list(tag):
