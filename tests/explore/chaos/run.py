@@ -181,6 +181,7 @@ class Load:
         self.acknowledged = 0
         self.probe_acked_s = 0.0
         self.probe_term = 0  # of its last acknowledgement
+        self.committed: set[str] = set()  # transactional ids
         self._processes: list[subprocess.Popen[bytes]] = []
         self._tails: list[Tail] = []
         self._directory = directory
@@ -244,6 +245,8 @@ class Load:
                     if b'"producer":"%s"' % PROBE.encode() in line:
                         acked = json.loads(line)
                         self.probe_acked_s, self.probe_term = acked["ended_s"], acked["raft_term"]
+                elif line.startswith(b'{"event":"transaction"') and b'"outcome":"ok"' in line:
+                    self.committed.add(json.loads(line)["transactional_id"])
 
     def finish(self) -> None:
         """Send nothing more, and wait until all that is under way has ended."""
@@ -292,6 +295,7 @@ class Run:
                 self._load.wait_until_started()
                 self._resumes("the load begins", time.monotonic())
                 self._do_faults()
+                self._transactions_commit()
             finally:
                 self._revive()
             self._load.finish()
@@ -367,6 +371,14 @@ class Run:
                 limit_s = float("inf") if self._gave_up(since_s) else limit_s + RECOVERY_UNITS * UNIT_S
             self._wait(0.05)
 
+    def _transactions_commit(self) -> None:
+        """Wait for a commit of each producer. Faults, timeouts and fencing can abort all of a short run's."""
+        assert self._load is not None
+        limit_s = time.monotonic() + 4 * RECOVERY_UNITS * UNIT_S
+        while (idle := set(TRANSACTIONAL_IDS) - self._load.committed) and time.monotonic() < limit_s:
+            self._wait(0.05)
+        self._problems += [f"the Kafka producer {name} has committed no transaction" for name in sorted(idle)]
+
     def _gave_up(self, since_s: float) -> bool:
         if time.monotonic() - since_s > 4 * RECOVERY_UNITS * UNIT_S:
             raise Stuck(
@@ -431,11 +443,6 @@ class Run:
 
     async def _audit_transactions(self) -> None:
         target, history = self._target, self._history
-        for name in TRANSACTIONAL_IDS:
-            if not any(
-                each.outcome is Outcome.OK and each.transactional_id == name for each in history.transactions
-            ):
-                self._problems.append(f"the Kafka producer {name} has committed no transaction")
         clients = transactional_clients.over_tcp(
             target.kafka, random.Random(self._options.seed), self._audited.append
         )
