@@ -105,8 +105,8 @@ def _pytest(
     return Step(name, program, ("venv", *needs), "arguments", variables)
 
 
-def _python(name: str, version: str, folders: str, tiers: str) -> Step:
-    return _pytest(name, folders, tiers, f"python{version}", by="worksteal", venv=f".venv-{version}")
+def _python(name: str, version: str, folders: str, tiers: str, *needs: str) -> Step:
+    return _pytest(name, folders, tiers, f"python{version}", *needs, by="worksteal", venv=f".venv-{version}")
 
 
 def _cluster(name: str, tier: str) -> Step:
@@ -149,8 +149,8 @@ def all_steps() -> list[Step]:
         _pytest("unit-rest", "unit", "rest", *_COMPILER, by="worksteal"),
         _pytest("explore-rest", "explore", "rest", by="worksteal"),
         _cluster("cluster-rest", "rest"),
-        _pytest("plain-posix", _PLATFORM, "quick slow", by="worksteal", variables=plain),
-        *(_python(f"python{version}", version, _RUNTIME, "quick slow") for version in PYTHONS),
+        _pytest("plain-posix", _PLATFORM, "quick slow", "seaweedfs", by="worksteal", variables=plain),
+        *(_python(f"python{version}", version, _RUNTIME, "quick slow", "seaweedfs") for version in PYTHONS),
         *(_suite(suite, "rest", "-rest") for suite in in_rotation),
         *(_suite(suite, "quick slow rest") for suite in SUITES if suite not in in_rotation),
         LEFTOVERS,
