@@ -89,6 +89,13 @@ def is_restricted_in(caller: Caller, topic: Topic) -> bool:
     return topic.name.startswith(PREFIX) and queue_id_of(topic) is not None and not caller.sees("*")
 
 
+def require_all_records(caller: Caller, machine: LogMachine, topic: Topic) -> None:
+    """Raise Refusal unless the caller may read any record of the topic. For readers that check no jobs."""
+    require_topic(caller, machine, topic.name)
+    if is_restricted_in(caller, topic):
+        caller.require("*")
+
+
 def trusted_subscription(
     caller: Caller,
     machine: LogMachine,

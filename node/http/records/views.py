@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from starlette.requests import Request
@@ -18,6 +19,7 @@ from quorumlog.node.http.records.scan import PartitionCursor, Scan
 from quorumlog.node.http.viewers import HttpCall
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
+from quorumlog.node.service.authorization import require_all_records
 from quorumlog.node.service.call import Caller
 from quorumlog.node.service.services import Services
 from quorumlog.node.service.throttle import ASKING, READING
@@ -52,7 +54,7 @@ class RecordViews:
         }
 
     async def _search(self, request: Request, viewer: Caller) -> Response:
-        places = await self._places(request, viewer)
+        places = await self._places(request, viewer, query.number(request, "partition"))
         if len(places) > PARTITIONS_MAX:
             raise Refusal(
                 Reason.BAD_REQUEST, f"the topic has more than {PARTITIONS_MAX} partitions; select one"
@@ -84,7 +86,7 @@ class RecordViews:
     async def _record(self, request: Request, viewer: Caller) -> Response:
         given = request.path_params
         partition, offset = (query.as_number(name, given[name]) for name in ("partition", "offset"))
-        place = await self._topics.find_partition(given["topic"], partition, HttpCall(viewer))
+        (place,) = await self._places(request, viewer, partition)
         scan = Scan(self._reads, RecordFilter({}), 1, record_detail)
         await self._run(viewer, scan, [PartitionCursor(self._raft_group, place, offset, backwards=False)])
         if not scan.records or scan.records[0]["offset"] != offset:
@@ -93,10 +95,11 @@ class RecordViews:
         return JSONResponse(scan.records[0])
 
     async def _tail(self, request: Request, viewer: Caller) -> Response:
-        places = await self._places(request, viewer)
+        places = await self._places(request, viewer, query.number(request, "partition"))
         last = min(query.as_number("last", request.query_params.get("last", str(_LAST))), EVENT_RECORDS)
         resume = request.headers.get("last-event-id")
-        events = self._live_tails.open(places, last, resume, lambda: viewer.require(places[0].topic.name))
+        check = partial(require_all_records, viewer, self._raft_group.machine, places[0].topic)
+        events = self._live_tails.open(places, last, resume, check)
         return StreamingResponse(events, media_type="text/event-stream")
 
     async def _run(self, viewer: Caller, scan: Scan, cursors: Sequence[PartitionCursor]) -> None:
@@ -115,12 +118,16 @@ class RecordViews:
             self._scans -= 1
             self._throttle.owe(owner, READING, sum(cursor.read_bytes for cursor in cursors))
 
-    async def _places(self, request: Request, viewer: Caller) -> list[TopicPartition]:
-        name, partition = request.path_params["topic"], query.number(request, "partition")
+    async def _places(self, request: Request, viewer: Caller, partition: int | None) -> list[TopicPartition]:
+        """Return one partition of the requested topic, or all of them, if the viewer may read its records."""
+        name = request.path_params["topic"]
         if partition is not None:
-            return [await self._topics.find_partition(name, partition, HttpCall(viewer))]
-        topic = await self._topics.find(name, HttpCall(viewer))
-        return [TopicPartition(topic, number) for number in range(len(topic.partitions))]
+            places = [await self._topics.find_partition(name, partition, HttpCall(viewer))]
+        else:
+            topic = await self._topics.find(name, HttpCall(viewer))
+            places = [TopicPartition(topic, number) for number in range(len(topic.partitions))]
+        require_all_records(viewer, self._raft_group.machine, places[0].topic)
+        return places
 
     async def _positions(
         self, request: Request, viewer: Caller, places: Sequence[TopicPartition], backwards: bool

@@ -5,13 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from quorumlog.node.base.decoding import total_us
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import LINEARIZABLE_READ, WAIT_S
 from quorumlog.node.reading.selection import DEFAULT_BYTES, Isolation, Selection, TopicPartition
-from quorumlog.node.service.authorization import is_restricted_in, require_job_topics, require_topic
+from quorumlog.node.service.authorization import is_restricted_in, require_topic
 from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.node.service.fetch import MAX_WAIT_S, STALE_STREAM_S, FetchService
 from quorumlog.node.service.records.unpacking import Page, Unpacker
@@ -179,8 +178,7 @@ class RecordConsumeService:
         batches = await self._encoder.batches(selected, merges=True)
         if is_restricted_in(call.caller, cursor.place.topic):
             jobs = [service_pb2.FetchedBatch(header=row.header(), body=body) for row, body in batches]
-            async with self._raft_group.conversions.reads.permit(total_us(batches)) as permit:
-                await require_job_topics(call.caller, jobs, permit)
+            await self._fetches.require_jobs(call, jobs)
         offsets = range(selected.offset, max(selected.offset, selected.next_offset))
         page = Page(cursor.place.number, offsets, cursor.max_records, max_bytes, response)
         response.next_offset = await self._unpacker.fill(page, batches)

@@ -1,0 +1,116 @@
+"""Every way of reading records applies the same grants, also to the topic of a queue's delayed jobs."""
+
+from types import SimpleNamespace
+
+import grpc
+import pytest
+
+from quorumlog.client import AsyncClient
+from quorumlog.proto import identity, records_pb2, service_pb2
+from quorumlog.proto.methods import Method, Scope
+from tests.support.local_node import TIMEOUT_S
+from tests.support.node.access import METHODS, authority, tls_settings  # noqa: F401 - a fixture
+from tests.support.node.http_api import ENABLED, EVENTS, Raw
+from tests.support.web import context_of
+
+pytestmark = pytest.mark.slow
+
+# A new method that reads a partition is tested here as soon as it is in the method table.
+READS = [
+    method
+    for method in Method
+    if method.is_read_only
+    and method.permission.scope is Scope.TOPIC
+    and identity.CONSUME in method.permission.roles
+    and "topic" in METHODS[method].input_type.fields_by_name
+]
+RETURN_NO_RECORDS = {Method.LIST_OFFSETS}
+GRANTS = {
+    "owner": {"topics": ["pay"], "groups": ["payer"]},
+    "everything": {"topics": ["*"], "groups": ["*"]},
+    "all-topics": {"topics": ["*"], "groups": ["own"]},
+    "all-groups": {"topics": ["own", "_*"], "groups": ["*"]},
+    "stranger": {"topics": ["own"], "groups": ["own"]},
+}
+
+
+@pytest.fixture
+async def shop(start_node, authority):  # noqa: F811
+    """A node with a record in `pay`, and a delayed job for it in a queue that no worker has joined."""
+    tls = authority.client("ops")
+    node = await start_node(tls=tls, **tls_settings(authority, "n1"), **ENABLED)
+    async with AsyncClient(node.address, tls=tls) as ops:
+        await ops.grant("ops", ["admin", "produce", "consume"])
+        for name, grant in GRANTS.items():
+            await ops.grant(name, ["consume"], **grant)
+        await ops.create_topic("pay")
+        queue = ops.queue("pay", group="payer")
+        record = await queue.send(b"record")
+        job = await queue.send(b"job", delay="1h")
+        yield SimpleNamespace(node=node, authority=authority, queue=queue, record=record, job=job)
+
+
+def call(shop, who, method, written, offset=0):
+    name = METHODS[method].input_type.name
+    kind = getattr(service_pb2, name, None) or getattr(records_pb2, name)
+    request = kind(topic=written.topic)
+    if method not in RETURN_NO_RECORDS:
+        request.partition, request.offset = written.partition, offset
+    channel = shop.node.channel_as(shop.authority.client(who))
+    stub = channel.unary_stream(method) if method.is_stream else channel.unary_unary(method)
+    return stub(request.SerializeToString(), timeout=TIMEOUT_S)
+
+
+async def is_served(shop, who, method, written):
+    started = call(shop, who, method, written)
+    try:
+        await (started.read() if method.is_stream else started)
+    except grpc.aio.AioRpcError as error:
+        if error.code() is not grpc.StatusCode.PERMISSION_DENIED:
+            raise
+        return False
+    finally:
+        started.cancel()
+    return True
+
+
+async def test_every_method_serves_the_same_callers(shop):
+    assert {Method.FETCH, Method.CONSUME, Method.RECORDS_CONSUME, Method.LIST_OFFSETS} < set(READS)
+    for method in READS:
+        of_topic = {who for who in GRANTS if await is_served(shop, who, method, shop.record)}
+        assert of_topic == {"owner", "everything", "all-topics"}, method
+        of_jobs = {who for who in GRANTS if await is_served(shop, who, method, shop.job)}
+        # The queue has no topics yet, so only a job itself names the topic that it needs a grant for.
+        sees_offsets = {"all-groups"} if method in RETURN_NO_RECORDS else set()
+        assert of_jobs == {"owner", "everything"} | sees_offsets, method
+
+
+async def test_a_waiting_stream_checks_each_new_job(shop):
+    end = shop.job.offset + 1
+    streams = {each: call(shop, "all-groups", each, shop.job, end) for each in READS if each.is_stream}
+    await streams[Method.RECORDS_CONSUME_STREAM].read()  # its first response has no records
+    await streams[Method.CONSUME].initial_metadata()
+    assert (await shop.queue.send(b"later", delay="1h")).partition == shop.job.partition
+    for stream in streams.values():
+        with pytest.raises(grpc.aio.AioRpcError) as raised:
+            await stream.read()
+        assert raised.value.code() is grpc.StatusCode.PERMISSION_DENIED
+
+
+async def test_no_http_route_serves_delayed_jobs_without_their_grants(shop):
+    async def status(who, path, headers):
+        context = context_of(shop.authority.node("n1").authority, shop.authority.client(who))
+        async with Raw(shop.node, f"GET {path} HTTP/1.0", headers, context) as request:
+            return await request.status()
+
+    records = f"/topics/{shop.job.topic}/records"
+    for route in (
+        (f"/v1{records}?partition={shop.job.partition}", {}),
+        (records, {}),
+        (f"{records}/{shop.job.partition}/{shop.job.offset}", {}),
+        (f"/topics/{shop.job.topic}/tail?partition={shop.job.partition}", {}),
+    ):
+        assert await status("everything", *route) == 200, route
+        for who in ("all-topics", "all-groups", "stranger"):
+            assert await status(who, *route) == 403, (who, route)
+    assert await status("all-topics", f"/v1{records}", EVENTS) == 403
