@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import partial
 from itertools import pairwise
 
 from quorumlog.storage.archive.archive import Archive
@@ -233,27 +234,33 @@ class LogReader:
     def read_body(self, base: int, position: int, size: int) -> bytes:
         """Read a batch's body from a segment; the caller checks its crc. Raises Corrupt or OutOfLog."""
         try:
-            if base >= self._active.base or self._sealed.if_open(base) is not None:
+            if base >= self._active.base:
                 return self._segment(base).read_body(position, size)
-            # Opening the segment would load its index, which may be megabytes for one record.
             self._number_of(self._bases, base)
             self._quarantine.check(base, "log")
-            with self._reading_log(base):
-                file = self._directory.files.open(self._directory.file(base, "log"), writable=False)
+            file = self._sealed.log_if_open(base) or self._sealed.open_log(
+                base, partial(self._open_log, base)
+            )
             return read_exactly(file, file_name(base, "log"), position, size)
         except Corrupt as corruption:
             self.report(corruption)
             raise
 
+    def _open_log(self, base: int) -> File:
+        self._number_of(self._bases, base)  # again, so that a segment that was just dropped is not kept open
+        with self._reading_log(base):
+            return self._directory.files.open(self._directory.file(base, "log"), writable=False)
+
     def read_cached(self, base: int, position: int, size: int) -> bytes | None:
         """Like `read_body`, but return None if the read would need the disk. Raises Corrupt."""
-        if base == self._active.base:
-            return self._active.store.file.pread_cached(size, position)
-        segment = self._sealed.if_open(base) if base >= self._bases[0] else None
-        if segment is None:
+        active = self._active
+        if base == active.base:
+            return active.store.file.pread_cached(size, position)
+        file = self._sealed.log_if_open(base) if base >= self._bases[0] else None
+        if file is None:
             return None
         self._quarantine.check(base, "log")
-        return segment.store.file.pread_cached(size, position)
+        return file.pread_cached(size, position)
 
     def open_offset_index(self, base: int) -> MappedIndex:
         """Map a sealed segment's offset index. Raises Corrupt, or OutOfLog if it was dropped."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import mmap
 from array import array
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple, TypeVar
@@ -286,14 +287,9 @@ class MappedIndex:
         return OFFSET_INDEX_DIRECTORY.unpack_from(self._directory, slot * OFFSET_INDEX_DIRECTORY.size)
 
     def _find(self, topic_id: int, partition: int) -> int | None:
-        low, high = 0, self.partition_count
-        while low < high:
-            middle = (low + high) // 2
-            if self._entry(middle)[:2] < (topic_id, partition):
-                low = middle + 1
-            else:
-                high = middle
-        return low if low < self.partition_count and self._entry(low)[:2] == (topic_id, partition) else None
+        key: tuple[int, ...] = topic_id, partition
+        slot = bisect_left(range(self.partition_count), key, key=self._entry)  # an entry begins with its key
+        return slot if slot < self.partition_count and self._entry(slot)[:2] == key else None
 
     def _ask(self, slot: int, question: Callable[..., _Answer], *arguments: int) -> _Answer:
         """Call `question` on one partition's index. May raise CacheMiss if that needs a disk read."""

@@ -201,7 +201,7 @@ class PartitionIndex:
         end = min(len(self.rows), (number + max_rows) * OFFSET_INDEX_ROW.size)
         begin = number * OFFSET_INDEX_ROW.size
         selected: Sequence[BatchRow]
-        if end - begin == OFFSET_INDEX_ROW.size:  # a reader at the end of the partition
+        if end - begin == OFFSET_INDEX_ROW.size:  # a read of one record, or at the end of the partition
             selected = [BatchRow._make(OFFSET_INDEX_ROW.unpack_from(self.rows, begin))]
         else:
             rows = PackedRows(bytes(self.rows[begin:end]))

@@ -41,6 +41,7 @@ class SealedSegments:
         self._index_bytes_max = options.index_bytes
         self._quarantine = quarantine
         self._open: OrderedDict[int, Segment] = OrderedDict()
+        self._logs: OrderedDict[int, File] = OrderedDict()  # of other segments, for reading batches
         self._opening: dict[int, Lock] = {}  # by base: held while a thread opens it
         self._changes = 0  # counts `put` and `drop`: a segment that was opened before one of them is not kept
         self._lock = Lock()
@@ -79,10 +80,24 @@ class SealedSegments:
                     self._insert(segment)
         return segment
 
-    def if_open(self, base: int) -> Segment | None:
-        """Return the segment if it is already open, else None."""
+    def log_if_open(self, base: int) -> File | None:
+        """Return a segment's log file if it is already open, else None.
+
+        It takes no lock, because an embedded log calls it in threads that a signal can interrupt.
+        """
+        segment = self._open.get(base)
+        return self._logs.get(base) if segment is None else segment.store.file
+
+    def open_log(self, base: int, open_file: Callable[[], File]) -> File:
+        """Open a segment's log file with `open_file`, and keep it. Its large index stays unread."""
+        changes = self._changes
+        file = open_file()
         with self._lock:
-            return self._find(base)
+            if changes == self._changes:
+                self._logs[base] = file
+            while len(self._logs) > self._directory.files.cache_limit(self._limit):
+                self._logs.popitem(last=False)
+        return file
 
     def put(self, segment: Segment) -> None:
         """Cache the segment that was active until now."""
@@ -95,6 +110,7 @@ class SealedSegments:
         with self._lock:
             self._changes += 1
             self._open.pop(base, None)
+            self._logs.pop(base, None)
 
     def header_of(self, bases: tuple[int, ...], number: int, active: ActiveSegment) -> SegmentHeader:
         """Return the header of the segment `bases[number]`. Raises Corrupt or FileNotFoundError."""
