@@ -11,6 +11,7 @@ What it returns:
     reader.py          selects the batches, through storage/offset_index_set.py; it has the rules for gaps
     selection.py       the batches that answer one read
     encoder.py         turns a selection into a response, on the event loop or in a thread
+    excerpts.py        narrows a read of a few records down to parts of their batches
     batch_loader.py    reads, checks, decrypts and redacts the batches
     coalescing.py      reads a run of small batches as one
     conversion.py      converts batches for readers that need another form

@@ -17,7 +17,7 @@ from quorumlog.node.reading.coalescing import read_merged, small_runs
 from quorumlog.proto.batch import ENCODING_MERGED, BatchError, decode_checked_batch
 from quorumlog.storage.archive.filtering import filter_batch, within, without
 from quorumlog.storage.catalogue.batch_file import BatchFile, check_body, runs
-from quorumlog.storage.catalogue.located import Located, LocatedRows
+from quorumlog.storage.catalogue.located import Excerpt, Located, LocatedRows
 from quorumlog.storage.errors import Corrupt, KeyMissing
 from quorumlog.storage.format import ROW_ENCRYPTED
 from quorumlog.storage.format.keyring import stored_key_id
@@ -54,9 +54,12 @@ class BatchLoader:
         """
         batches: Batches = []
         for holder, run in runs(selected):
+            if isinstance(holder, Excerpt):
+                batches += self._excerpt(holder, run[0], hidden, read)
+                continue
             start = run[0].position
             data = read(holder, start, run[-1].position + run[-1].body_size - start)
-            name = file_name(holder, "log") if isinstance(holder, int) else holder.name
+            name = _name_of(holder)
             for row in run:
                 body = data[row.position - start : row.position - start + row.body_size]
                 self._check(name, row, body)
@@ -89,10 +92,21 @@ class BatchLoader:
                 is_trimmed = first < (stored_from or 0)
                 is_redacted = bisect_left(hidden, first) < bisect_left(hidden, end)
                 merged = []
-                if is_small and not (is_trimmed or is_redacted):
+                if is_small and not (is_trimmed or is_redacted or isinstance(holder, Excerpt)):
                     merged = read_merged(run, partial(read, holder), keyring, max_records)
                 batches += merged or self.batches([(holder, row) for row in run], hidden, stored_from, read)
         return batches
+
+    def _excerpt(self, excerpt: Excerpt, row: BatchRow, hidden: Sequence[int], read: Read) -> Batches:
+        file, index, parts = excerpt
+        try:
+            row, body = index.read(_name_of(file), row, parts, partial(read, file))
+        except Corrupt as corruption:
+            self._log.report(corruption)
+            raise
+        if hidden and within(row, hidden):
+            row, body = self._redact(row, body, hidden)
+        return [(row, body)] if row.count else []
 
     def _redact(self, row: BatchRow, body: bytes, hidden: Sequence[int]) -> tuple[BatchRow, bytes]:
         """Return a batch without its redacted records; an encrypted one stays encrypted."""
@@ -117,7 +131,10 @@ class BatchLoader:
 
     def read_cached(self, place: int | BatchFile, position: int, size: int) -> bytes:
         """Read file bytes from the page cache only. Raises NotCached if they are not there, or Corrupt."""
-        data = self._log.read_cached(place, position, size) if isinstance(place, int) else None
+        if isinstance(place, int):
+            data = self._log.read_cached(place, position, size)
+        else:
+            data = place.read_cached(position, size)
         if data is None:
             raise NotCached
         return data
@@ -128,3 +145,7 @@ class BatchLoader:
         except Corrupt as corruption:
             self._log.report(corruption)
             raise
+
+
+def _name_of(place: int | BatchFile) -> str:
+    return file_name(place, "log") if isinstance(place, int) else place.name

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Executor
-from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
@@ -39,7 +38,7 @@ from quorumlog.storage.log import Log
 # Reading this much from the page cache is faster than a thread switch.
 _INLINE_BYTES = 128 * 1024
 _RECENT_BYTES = 64 * 1024  # this much of the active segment is assumed to be cached, without checking
-_INLINE_BATCHES = 16
+INLINE_BATCHES = 16
 
 _BATCHES_TAG = b"\x0a"  # FetchResponse.batches, length-delimited
 _BODY_TAG = b"\x22"  # FetchedBatch.body, length-delimited; its last field
@@ -103,7 +102,7 @@ class Encoder:
         """Return the serialized FetchResponse, or None unless the batches are small and in the page cache."""
         if selected.message and selected.applied_index == self._machine.applied_index and not as_stored:
             return selected.message
-        if (read := self._inline_read(selected)) is None:
+        if selected.has_merged_batches or (read := self._inline_read(selected)) is None:
             return None
         try:
             message = self._assembly(selected, as_stored, columnar, read, is_inline=True)()
@@ -115,15 +114,23 @@ class Encoder:
 
     async def batches(self, selected: Selection, *, merges: bool = False) -> Batches:
         """Read and return the selected batches, for a caller that encodes its own response."""
-        if (read := self._inline_read(selected)) is not None:
-            with suppress(NotCached):
-                return self.loader.batches(selected.located, selected.hidden, None, read)
+        if (batches := self.batches_now(selected)) is not None:
+            return batches
 
         def prepare() -> Callable[[], Batches]:
             read_batches = self._batch_reader(selected, MERGED_RECORDS if merges else 0)
             return partial(read_batches, selected.located, selected.hidden, None, self.loader.read)
 
         return await self._in_thread(selected, prepare)
+
+    def batches_now(self, selected: Selection) -> Batches | None:
+        """Return the selected batches, or None unless they are small and in the page cache."""
+        if (read := self._inline_read(selected)) is None:
+            return None
+        try:
+            return self.loader.batches(selected.located, selected.hidden, None, read)
+        except NotCached:
+            return None
 
     def _batch_reader(self, selected: Selection, merged_records: int) -> ReadBatches:
         is_many = merged_records and len(selected.located) > FEW_ROWS
@@ -134,11 +141,9 @@ class Encoder:
     def _inline_read(self, selected: Selection) -> Read | None:
         """Return a function that reads these batches on the event loop, or None if they need a thread."""
         located = selected.located
-        if (
-            selected.body_bytes > _INLINE_BYTES
-            or len(located) > _INLINE_BATCHES
-            or selected.has_merged_batches
-        ):
+        if selected.body_bytes > _INLINE_BYTES or len(located) > INLINE_BATCHES:
+            return None
+        if selected.has_merged_batches and selected.hidden:  # redacting many of them takes milliseconds
             return None
         is_recent = not located or located[0][0] == self._machine.active_base
         return (

@@ -88,6 +88,13 @@ class Freshness:
                 Reason.NOT_CAUGHT_UP, problem, applied_index=self._consensus.applied_index, **metadata
             )
 
+    def is_met(self, after: Collection[bytes]) -> bool:
+        """Return whether a current read with these tokens may start at once. Raises Refusal."""
+        consensus = self._consensus
+        if self._readiness.is_stale or why_no_reads(consensus):
+            return False
+        return not after or consensus.applied_index >= raft_index_after(consensus, after)
+
     async def admit(
         self, request: Read, deadline: Deadline, *, catches_up: bool = True, needs_state: bool = True
     ) -> None:

@@ -21,6 +21,7 @@ from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import ENCODING_MERGED
 from quorumlog.storage.archive.merging import first_append_time_ms
 from quorumlog.storage.catalogue.archived_topic import ArchivedTopic
+from quorumlog.storage.catalogue.batch_file import BatchFile
 from quorumlog.storage.catalogue.located import Located
 from quorumlog.storage.errors import StorageError
 from quorumlog.storage.format.offset_index import PartitionKey
@@ -131,7 +132,9 @@ class Lookups:
             return AppendTimes(*self._encoder.loader.read_batch(located))
 
         holder, row = located
-        assert not isinstance(holder, int), "only archive files may hold batches merged from several appends"
+        assert isinstance(holder, BatchFile), (
+            "only archive files may hold batches merged from several appends"
+        )
         key, kept = (holder.name, row), self._append_times
         times = kept.pop(key, None)
         if times is None:

@@ -191,10 +191,16 @@ class Reader:
         return await self.look_up(lookup, waits=False)
 
     def select_now(
-        self, place: TopicPartition, offset: int, max_bytes: int, isolation: Isolation
+        self,
+        place: TopicPartition,
+        offset: int,
+        max_bytes: int,
+        isolation: Isolation,
+        max_batches: int = MAX_BATCHES,
     ) -> Selection | None:
         """Return the batches for a fetch at `offset`, or None if finding them needs a disk read."""
-        return self.look_up_now(partial(self._select, place, offset, max_bytes, isolation))
+        lookup = partial(self._select, place, offset, max_bytes, isolation, min(max_batches, MAX_BATCHES))
+        return self.look_up_now(lookup)
 
     async def select_again(self, selected: Selection) -> None:
         """Update a selection whose file was deleted before it was read. Raises as `select` does."""

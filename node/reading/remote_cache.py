@@ -77,6 +77,9 @@ class RemoteBatchFile(BatchFile):
             parts.append(self._blocks[block].pread(min(position + size, end) - begin, begin - first))
         return b"".join(parts)
 
+    def read_cached(self, position: int, size: int) -> None:
+        """Return None: a thread reads the downloaded blocks."""
+
 
 class _Piece(NamedTuple):
     download: Download

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, fields
 from enum import Enum
 from typing import TypeAlias
 
@@ -101,6 +101,11 @@ class Selection:
         """The offset to continue from."""
         return self.cut_at or self.gap_end or (self.located[-1][1].next_offset if self.located else 0)
 
+    @property
+    def begins_at_offset(self) -> bool:
+        """Whether the first batch spans `offset`. If not, that offset has no visible record."""
+        return bool(self.located) and self.located[0][1].base_offset <= self.offset
+
     def limit_for_split(self, max_bytes: int) -> None:
         """Limit a fetch's selected batches, and re-estimate their size, for a client of an older format.
 
@@ -124,16 +129,35 @@ class Selection:
         """Return a selection without the batches that a reader of only `count` records does not need."""
         if self.records <= count:
             return self
-        records = body_bytes = 0
+        records = 0
         for number, (_, row) in enumerate(self.located):
             if records >= count:
-                located = self.located[:number]
-                return replace(
-                    self, located=located, body_bytes=body_bytes, records=records, gap_end=0, message=None
-                )
+                return self.with_batches(self.located[:number], gap_end=0)
             records += max(0, row.count - max(0, self.offset - row.base_offset))
-            body_bytes += row.body_size
         return self
+
+    def with_batches(self, located: Sequence[Located], gap_end: int) -> Selection:
+        """Return a selection for the same read that has only some of these batches, or parts of them."""
+        body_bytes = records = 0
+        for _, row in located:
+            body_bytes += row.body_size
+            records += row.count
+        return Selection(  # dataclasses.replace() would add a tenth to a read from the caches
+            self.place,
+            self.offset,
+            self.isolation,
+            self.on_lost,
+            located,
+            self.applied_index,
+            body_bytes,
+            records,
+            self.traffic,
+            self.hidden,
+            gap_end,
+            last_index=self.last_index,
+            has_kafka_batches=self.has_kafka_batches,
+            has_merged_batches=self.has_merged_batches,
+        )
 
     def become(self, other: Selection) -> None:
         """Take over a later selection for the same read, because the batches of this one have moved."""

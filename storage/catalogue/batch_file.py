@@ -76,6 +76,10 @@ class BatchFile:
         """Read bytes without verifying their checksums. Raises Corrupt if the file is too short."""
         return read_exactly(self._file, self.name, position, size)
 
+    def read_cached(self, position: int, size: int) -> bytes | None:
+        """Like `read`, but return None if the read would need the disk."""
+        return self._file.pread_cached(size, position)
+
 
 def check_body(name: str, row: BatchRow, body: bytes) -> None:
     """Raise Corrupt, naming the file `name`, if the body does not match the batch's checksum."""

@@ -5,12 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import chain, groupby, repeat
 from operator import itemgetter
-from typing import TypeAlias, overload
+from typing import NamedTuple, TypeAlias, overload
 
 from quorumlog.storage.catalogue.batch_file import BatchFile
 from quorumlog.storage.format.offset_index import BatchRow, PackedRows
+from quorumlog.storage.record_index import RecordIndex
 
-Holder: TypeAlias = int | BatchFile  # a segment, by its base, or an archive file
+
+class Excerpt(NamedTuple):
+    """Some parts of a stored batch, which are read as a batch of their own."""
+
+    file: int | BatchFile
+    record_index: RecordIndex
+    parts: range
+
+
+Holder: TypeAlias = int | BatchFile | Excerpt  # a segment, by its base; an archive file; or parts of a batch
 Located: TypeAlias = tuple[Holder, BatchRow]
 
 
