@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dquorumlog/proto/records.proto\x12\x0cquorumlog.v1\"\xbc\x01\n\x06Record\x12\x12\n\x05value\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x10\n\x03key\x18\x02 \x01(\x0cH\x01\x88\x01\x01\x12+\n\x07headers\x18\x03 \x03(\x0b\x32\x1a.quorumlog.v1.RecordHeader\x12\x19\n\x0ctimestamp_ms\x18\x04 \x01(\x03H\x02\x88\x01\x01\x12\x11\n\tpartition\x18\x05 \x01(\r\x12\x0e\n\x06offset\x18\x06 \x01(\x04\x42\x08\n\x06_valueB\x06\n\x04_keyB\x0f\n\r_timestamp_ms\"+\n\x0cRecordHeader\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\"\xeb\x01\n\x15ProduceRecordsRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12%\n\x07records\x18\x02 \x03(\x0b\x32\x14.quorumlog.v1.Record\x12\x16\n\tpartition\x18\x03 \x01(\rH\x00\x88\x01\x01\x12 \n\x13\x65xpected_end_offset\x18\x04 \x01(\x04H\x01\x88\x01\x01\x12\x13\n\x0bproducer_id\x18\x05 \x01(\x0c\x12\x10\n\x08sequence\x18\x06 \x01(\r\x12\x15\n\ropen_producer\x18\x07 \x01(\x08\x42\x0c\n\n_partitionB\x16\n\x14_expected_end_offset\"\x80\x01\n\x16ProduceRecordsResponse\x12/\n\tpositions\x18\x01 \x03(\x0b\x32\x1c.quorumlog.v1.RecordPosition\x12\r\n\x05token\x18\x02 \x01(\x0c\x12\x11\n\tduplicate\x18\x03 \x01(\x08\x12\x13\n\x0bproducer_id\x18\x04 \x01(\x0c\"3\n\x0eRecordPosition\x12\x11\n\tpartition\x18\x01 \x01(\r\x12\x0e\n\x06offset\x18\x02 \x01(\x04\"\xf6\x01\n\x15\x43onsumeRecordsRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x10\n\x06offset\x18\x03 \x01(\x04H\x00\x12\x14\n\nfrom_start\x18\x04 \x01(\x08H\x00\x12\x12\n\x08\x66rom_end\x18\x05 \x01(\x08H\x00\x12\x16\n\x0c\x66rom_time_ms\x18\x06 \x01(\x03H\x00\x12\x13\n\x0bmax_records\x18\x07 \x01(\r\x12\x13\n\x0bmax_wait_ms\x18\x08 \x01(\r\x12\r\n\x05\x61\x66ter\x18\t \x03(\x0c\x12\x13\n\x0b\x61llow_stale\x18\n \x01(\x08\x12\x10\n\x08topic_id\x18\x0b \x01(\x04\x42\x07\n\x05start\"\xb8\x01\n\x16\x43onsumeRecordsResponse\x12%\n\x07records\x18\x01 \x03(\x0b\x32\x14.quorumlog.v1.Record\x12\x13\n\x0bnext_offset\x18\x02 \x01(\x04\x12\x14\n\x0cstart_offset\x18\x03 \x01(\x04\x12\x12\n\nend_offset\x18\x04 \x01(\x04\x12\r\n\x05token\x18\x05 \x01(\x0c\x12\x10\n\x08topic_id\x18\x06 \x01(\x04\x12\x17\n\x0fpartition_count\x18\x07 \x01(\r2\xf3\x02\n\x07Records\x12T\n\x07Produce\x12#.quorumlog.v1.ProduceRecordsRequest\x1a$.quorumlog.v1.ProduceRecordsResponse\x12^\n\rProduceStream\x12#.quorumlog.v1.ProduceRecordsRequest\x1a$.quorumlog.v1.ProduceRecordsResponse(\x01\x30\x01\x12T\n\x07\x43onsume\x12#.quorumlog.v1.ConsumeRecordsRequest\x1a$.quorumlog.v1.ConsumeRecordsResponse\x12\\\n\rConsumeStream\x12#.quorumlog.v1.ConsumeRecordsRequest\x1a$.quorumlog.v1.ConsumeRecordsResponse0\x01\x42%B\x0cRecordsProtoP\x01Z\x13quorumlog/recordspbb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dquorumlog/proto/records.proto\x12\x0cquorumlog.v1\"\xd4\x01\n\x06Record\x12\x12\n\x05value\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x10\n\x03key\x18\x02 \x01(\x0cH\x01\x88\x01\x01\x12+\n\x07headers\x18\x03 \x03(\x0b\x32\x1a.quorumlog.v1.RecordHeader\x12\x19\n\x0ctimestamp_ms\x18\x04 \x01(\x03H\x02\x88\x01\x01\x12\x11\n\tpartition\x18\x05 \x01(\r\x12\x0e\n\x06offset\x18\x06 \x01(\x04\x12\x16\n\x0e\x61ppend_time_ms\x18\x07 \x01(\x03\x42\x08\n\x06_valueB\x06\n\x04_keyB\x0f\n\r_timestamp_ms\"+\n\x0cRecordHeader\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\"\xeb\x01\n\x15ProduceRecordsRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12%\n\x07records\x18\x02 \x03(\x0b\x32\x14.quorumlog.v1.Record\x12\x16\n\tpartition\x18\x03 \x01(\rH\x00\x88\x01\x01\x12 \n\x13\x65xpected_end_offset\x18\x04 \x01(\x04H\x01\x88\x01\x01\x12\x13\n\x0bproducer_id\x18\x05 \x01(\x0c\x12\x10\n\x08sequence\x18\x06 \x01(\r\x12\x15\n\ropen_producer\x18\x07 \x01(\x08\x42\x0c\n\n_partitionB\x16\n\x14_expected_end_offset\"\x80\x01\n\x16ProduceRecordsResponse\x12/\n\tpositions\x18\x01 \x03(\x0b\x32\x1c.quorumlog.v1.RecordPosition\x12\r\n\x05token\x18\x02 \x01(\x0c\x12\x11\n\tduplicate\x18\x03 \x01(\x08\x12\x13\n\x0bproducer_id\x18\x04 \x01(\x0c\"3\n\x0eRecordPosition\x12\x11\n\tpartition\x18\x01 \x01(\r\x12\x0e\n\x06offset\x18\x02 \x01(\x04\"\x82\x03\n\x15\x43onsumeRecordsRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\x10\n\x06offset\x18\x03 \x01(\x04H\x00\x12\x14\n\nfrom_start\x18\x04 \x01(\x08H\x00\x12\x12\n\x08\x66rom_end\x18\x05 \x01(\x08H\x00\x12\x16\n\x0c\x66rom_time_ms\x18\x06 \x01(\x03H\x00\x12\x13\n\x0bmax_records\x18\x07 \x01(\r\x12\x13\n\x0bmax_wait_ms\x18\x08 \x01(\r\x12\r\n\x05\x61\x66ter\x18\t \x03(\x0c\x12\x13\n\x0b\x61llow_stale\x18\n \x01(\x08\x12\x10\n\x08topic_id\x18\x0b \x01(\x04\x12\r\n\x05\x65xact\x18\x0c \x01(\x08\x12\x18\n\x10single_partition\x18\r \x01(\x08\x12\x19\n\x11with_append_times\x18\x0e \x01(\x08\x12\x14\n\x0clinearizable\x18\x0f \x01(\x08\x12\x1c\n\x0frequire_current\x18\x10 \x01(\x08H\x01\x88\x01\x01\x42\x07\n\x05startB\x12\n\x10_require_current\"\xd2\x01\n\x16\x43onsumeRecordsResponse\x12%\n\x07records\x18\x01 \x03(\x0b\x32\x14.quorumlog.v1.Record\x12\x13\n\x0bnext_offset\x18\x02 \x01(\x04\x12\x14\n\x0cstart_offset\x18\x03 \x01(\x04\x12\x12\n\nend_offset\x18\x04 \x01(\x04\x12\r\n\x05token\x18\x05 \x01(\x0c\x12\x10\n\x08topic_id\x18\x06 \x01(\x04\x12\x17\n\x0fpartition_count\x18\x07 \x01(\r\x12\x18\n\x10has_append_times\x18\x08 \x01(\x08\x32\xf3\x02\n\x07Records\x12T\n\x07Produce\x12#.quorumlog.v1.ProduceRecordsRequest\x1a$.quorumlog.v1.ProduceRecordsResponse\x12^\n\rProduceStream\x12#.quorumlog.v1.ProduceRecordsRequest\x1a$.quorumlog.v1.ProduceRecordsResponse(\x01\x30\x01\x12T\n\x07\x43onsume\x12#.quorumlog.v1.ConsumeRecordsRequest\x1a$.quorumlog.v1.ConsumeRecordsResponse\x12\\\n\rConsumeStream\x12#.quorumlog.v1.ConsumeRecordsRequest\x1a$.quorumlog.v1.ConsumeRecordsResponse0\x01\x42%B\x0cRecordsProtoP\x01Z\x13quorumlog/recordspbb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,19 +33,19 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'B\014RecordsProtoP\001Z\023quorumlog/recordspb'
   _globals['_RECORD']._serialized_start=48
-  _globals['_RECORD']._serialized_end=236
-  _globals['_RECORDHEADER']._serialized_start=238
-  _globals['_RECORDHEADER']._serialized_end=281
-  _globals['_PRODUCERECORDSREQUEST']._serialized_start=284
-  _globals['_PRODUCERECORDSREQUEST']._serialized_end=519
-  _globals['_PRODUCERECORDSRESPONSE']._serialized_start=522
-  _globals['_PRODUCERECORDSRESPONSE']._serialized_end=650
-  _globals['_RECORDPOSITION']._serialized_start=652
-  _globals['_RECORDPOSITION']._serialized_end=703
-  _globals['_CONSUMERECORDSREQUEST']._serialized_start=706
-  _globals['_CONSUMERECORDSREQUEST']._serialized_end=952
-  _globals['_CONSUMERECORDSRESPONSE']._serialized_start=955
-  _globals['_CONSUMERECORDSRESPONSE']._serialized_end=1139
-  _globals['_RECORDS']._serialized_start=1142
-  _globals['_RECORDS']._serialized_end=1513
+  _globals['_RECORD']._serialized_end=260
+  _globals['_RECORDHEADER']._serialized_start=262
+  _globals['_RECORDHEADER']._serialized_end=305
+  _globals['_PRODUCERECORDSREQUEST']._serialized_start=308
+  _globals['_PRODUCERECORDSREQUEST']._serialized_end=543
+  _globals['_PRODUCERECORDSRESPONSE']._serialized_start=546
+  _globals['_PRODUCERECORDSRESPONSE']._serialized_end=674
+  _globals['_RECORDPOSITION']._serialized_start=676
+  _globals['_RECORDPOSITION']._serialized_end=727
+  _globals['_CONSUMERECORDSREQUEST']._serialized_start=730
+  _globals['_CONSUMERECORDSREQUEST']._serialized_end=1116
+  _globals['_CONSUMERECORDSRESPONSE']._serialized_start=1119
+  _globals['_CONSUMERECORDSRESPONSE']._serialized_end=1329
+  _globals['_RECORDS']._serialized_start=1332
+  _globals['_RECORDS']._serialized_end=1703
 # @@protoc_insertion_point(module_scope)

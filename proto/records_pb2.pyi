@@ -7,20 +7,22 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Record(_message.Message):
-    __slots__ = ("value", "key", "headers", "timestamp_ms", "partition", "offset")
+    __slots__ = ("value", "key", "headers", "timestamp_ms", "partition", "offset", "append_time_ms")
     VALUE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     HEADERS_FIELD_NUMBER: _ClassVar[int]
     TIMESTAMP_MS_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
+    APPEND_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     value: bytes
     key: bytes
     headers: _containers.RepeatedCompositeFieldContainer[RecordHeader]
     timestamp_ms: int
     partition: int
     offset: int
-    def __init__(self, value: _Optional[bytes] = ..., key: _Optional[bytes] = ..., headers: _Optional[_Iterable[_Union[RecordHeader, _Mapping]]] = ..., timestamp_ms: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
+    append_time_ms: int
+    def __init__(self, value: _Optional[bytes] = ..., key: _Optional[bytes] = ..., headers: _Optional[_Iterable[_Union[RecordHeader, _Mapping]]] = ..., timestamp_ms: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., append_time_ms: _Optional[int] = ...) -> None: ...
 
 class RecordHeader(_message.Message):
     __slots__ = ("name", "value")
@@ -69,7 +71,7 @@ class RecordPosition(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ConsumeRecordsRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "from_start", "from_end", "from_time_ms", "max_records", "max_wait_ms", "after", "allow_stale", "topic_id")
+    __slots__ = ("topic", "partition", "offset", "from_start", "from_end", "from_time_ms", "max_records", "max_wait_ms", "after", "allow_stale", "topic_id", "exact", "single_partition", "with_append_times", "linearizable", "require_current")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -81,6 +83,11 @@ class ConsumeRecordsRequest(_message.Message):
     AFTER_FIELD_NUMBER: _ClassVar[int]
     ALLOW_STALE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    EXACT_FIELD_NUMBER: _ClassVar[int]
+    SINGLE_PARTITION_FIELD_NUMBER: _ClassVar[int]
+    WITH_APPEND_TIMES_FIELD_NUMBER: _ClassVar[int]
+    LINEARIZABLE_FIELD_NUMBER: _ClassVar[int]
+    REQUIRE_CURRENT_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     offset: int
@@ -92,10 +99,15 @@ class ConsumeRecordsRequest(_message.Message):
     after: _containers.RepeatedScalarFieldContainer[bytes]
     allow_stale: bool
     topic_id: int
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., from_start: bool = ..., from_end: bool = ..., from_time_ms: _Optional[int] = ..., max_records: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., allow_stale: bool = ..., topic_id: _Optional[int] = ...) -> None: ...
+    exact: bool
+    single_partition: bool
+    with_append_times: bool
+    linearizable: bool
+    require_current: bool
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., from_start: bool = ..., from_end: bool = ..., from_time_ms: _Optional[int] = ..., max_records: _Optional[int] = ..., max_wait_ms: _Optional[int] = ..., after: _Optional[_Iterable[bytes]] = ..., allow_stale: bool = ..., topic_id: _Optional[int] = ..., exact: bool = ..., single_partition: bool = ..., with_append_times: bool = ..., linearizable: bool = ..., require_current: bool = ...) -> None: ...
 
 class ConsumeRecordsResponse(_message.Message):
-    __slots__ = ("records", "next_offset", "start_offset", "end_offset", "token", "topic_id", "partition_count")
+    __slots__ = ("records", "next_offset", "start_offset", "end_offset", "token", "topic_id", "partition_count", "has_append_times")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     START_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -103,6 +115,7 @@ class ConsumeRecordsResponse(_message.Message):
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITION_COUNT_FIELD_NUMBER: _ClassVar[int]
+    HAS_APPEND_TIMES_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[Record]
     next_offset: int
     start_offset: int
@@ -110,4 +123,5 @@ class ConsumeRecordsResponse(_message.Message):
     token: bytes
     topic_id: int
     partition_count: int
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., token: _Optional[bytes] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ...) -> None: ...
+    has_append_times: bool
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., next_offset: _Optional[int] = ..., start_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., token: _Optional[bytes] = ..., topic_id: _Optional[int] = ..., partition_count: _Optional[int] = ..., has_append_times: bool = ...) -> None: ...

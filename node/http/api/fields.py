@@ -72,4 +72,5 @@ CONSUME_QUERY: Final[Fields] = {
     "after": Kind.TOKENS,
     "allow_stale": Kind.SWITCH,
     "topic_id": UINT64,
+    "exact": Kind.SWITCH,
 }

@@ -5,8 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.base.yield_budget import yield_now
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import LINEARIZABLE_READ, WAIT_S
 from quorumlog.node.reading.selection import DEFAULT_BYTES, Isolation, Selection, TopicPartition
@@ -18,6 +20,7 @@ from quorumlog.node.service.throttle import READING, Throttle
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
+from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, ConsumeRecordsResponse
 
 RECORDS_MAX: Final = 10_000  # in a response: about 30 ms of conversion
@@ -35,6 +38,7 @@ class _Cursor:
     place: TopicPartition
     fetch: service_pb2.FetchRequest
     max_records: int
+    request: ConsumeRecordsRequest
 
 
 class RecordConsumeService:
@@ -45,6 +49,7 @@ class RecordConsumeService:
         self._machine = raft_group.machine
         self._reader = raft_group.reader
         self._encoder = raft_group.encoder
+        self._excerpts = raft_group.excerpts
         self._fetches = fetches
         self._throttle = throttle
         self._unpacker = Unpacker(raft_group.conversions.reads)
@@ -58,14 +63,14 @@ class RecordConsumeService:
         cursor = await self._open(await parse(ConsumeRecordsRequest, raw), call)
         if self._throttle.is_active:
             await self._throttle.allow(call.owner, READING, 0)
-        wait_s = self._fetches.wait_s(cursor.fetch, cursor.place)
+        wait_s = min(cursor.fetch.max_wait_ms / 1000, MAX_WAIT_S)
         return await self._charged(cursor, await self._next(cursor, call.time_left_s(wait_s)))
 
     @handles(Method.RECORDS_CONSUME_STREAM)
     async def consume_stream(self, raw: bytes, call: StreamCall) -> None:
         """Stream records until the caller ends the call. The consistency applies to the first response."""
         request = await parse(ConsumeRecordsRequest, raw)
-        cursor = await self._open(request, call)
+        cursor = await self._open_stream(request, call)
         wait_s = 0.0  # the first response tells the caller where to resume
         while True:
             if self._throttle.is_active:
@@ -76,7 +81,7 @@ class RecordConsumeService:
 
     async def locate(self, request: ConsumeRecordsRequest, call: Call) -> tuple[TopicPartition, int]:
         """Return where a read would start. Raises as the read would, also for a trimmed or lost offset."""
-        cursor = await self._open(request, call)
+        cursor = await self._open_stream(request, call)
         self._reader.select_now(cursor.place, cursor.fetch.offset, 1, Isolation.COMMITTED)
         return cursor.place, cursor.fetch.offset
 
@@ -98,32 +103,44 @@ class RecordConsumeService:
         del response  # a slow reader holds only the bytes, which the response budget counts
         await call.write(message)
 
+    async def _open_stream(self, request: ConsumeRecordsRequest, call: Call) -> _Cursor:
+        if request.exact:
+            raise Refusal(Reason.BAD_REQUEST, "exact: a stream cannot read a single record; use Consume")
+        return await self._open(request, call)
+
     async def _open(self, request: ConsumeRecordsRequest, call: Call) -> _Cursor:
         """Wait until this node meets the request's consistency, and find its first offset."""
         require_topic(call.caller, self._machine, request.topic)
+        if request.exact and not request.HasField("offset"):
+            raise Refusal(Reason.BAD_REQUEST, "exact: set `offset` too")
         fetch = service_pb2.FetchRequest(
             topic=request.topic,
             topic_id=request.topic_id,
             partition=request.partition,
             max_wait_ms=request.max_wait_ms,
             after=request.after,
+            require_current=request.require_current,
         )
-        if not (request.allow_stale or any(request.after)):
+        if request.linearizable or not (request.allow_stale or any(request.after)):
             fetch.consistency = service_pb2.CONSISTENCY_LINEARIZABLE
-        # If a slow cluster has made even its leader stale, there is no better node to send the caller to.
-        fetch.require_current = not (request.allow_stale or self._raft_group.consensus.is_leader)
+        is_default = not request.HasField("require_current")
+        if is_default:
+            # If a slow cluster has made even its leader stale, there is no better node for the caller.
+            fetch.require_current = not (request.allow_stale or self._raft_group.consensus.is_leader)
         deadline = deadline_of(call, WAIT_S)
         place = await self._fetches.admit(fetch, deadline)
-        fetch.offset = await self._first_offset(request, place, deadline)
-        fetch.require_current = not request.allow_stale  # for the waits at the end of the partition
-        return _Cursor(call, place, fetch, min(request.max_records, RECORDS_MAX) or RECORDS_MAX)
+        if request.single_partition:
+            _require_single_partition(place.topic)
+        fetch.offset = await self._first_offset(request, place)
+        if _may_lag_behind(request, place):
+            await self._raft_group.freshness.admit(LINEARIZABLE_READ if is_default else fetch, deadline)
+        if is_default:
+            fetch.require_current = not request.allow_stale  # for the waits at the end of the partition
+        max_records = 1 if request.exact else min(request.max_records, RECORDS_MAX) or RECORDS_MAX
+        return _Cursor(call, place, fetch, max_records, request)
 
-    async def _first_offset(
-        self, request: ConsumeRecordsRequest, place: TopicPartition, deadline: Deadline
-    ) -> int:
+    async def _first_offset(self, request: ConsumeRecordsRequest, place: TopicPartition) -> int:
         if request.HasField("offset"):
-            if request.offset > place.partition.next_offset:  # it may be from a node that is ahead
-                await self._raft_group.freshness.admit(LINEARIZABLE_READ, deadline)
             return request.offset
         if request.HasField("from_time_ms"):
             offset, _ = await self._raft_group.lookups.position_at_time(place, request.from_time_ms)
@@ -141,11 +158,16 @@ class RecordConsumeService:
         while selected := await self._fetches.poll(
             cursor.fetch, cursor.place, call, waiting.left_s, cursor.max_records
         ):
-            await self._read(cursor, selected.first_records(cursor.max_records), response)
+            if not cursor.request.exact or selected.begins_at_offset:
+                await self._read(cursor, selected.first_records(cursor.max_records), response)
+            if cursor.request.exact and not response.records:
+                raise _no_record(cursor.place, selected.offset)
             if response.records or (skipping.is_over and waiting.is_over):
                 break
             await call.reserve(0)  # frees the space of these batches, because the next poll may wait
             await yield_now()
+        if cursor.request.exact and not response.records:
+            raise self._not_readable_yet(cursor.place, cursor.fetch.offset)
         topic = cursor.place.topic
         partition = cursor.place.partition
         response.next_offset = cursor.fetch.offset
@@ -154,13 +176,27 @@ class RecordConsumeService:
         response.token = token_at(self._machine, self._machine.applied_index)
         response.topic_id = topic.topic_id
         response.partition_count = len(topic.partitions)
+        response.has_append_times = cursor.request.with_append_times
         return response
+
+    def _not_readable_yet(self, place: TopicPartition, offset: int) -> Refusal:
+        partition = place.partition
+        is_held_back = offset < partition.next_offset
+        cause = "a transaction is still open before or at it" if is_held_back else "the partition ends there"
+        return Refusal(
+            Reason.OFFSET_OUT_OF_RANGE,
+            f"{place.topic.name}/{place.number}: offset {offset} is not readable yet: {cause}",
+            earliest=partition.start_offset,
+            latest=partition.stable_offset,
+            token=token_at(self._machine, self._machine.applied_index),
+        )
 
     async def _read(self, cursor: _Cursor, selected: Selection, response: ConsumeRecordsResponse) -> None:
         """Add the records of the selected batches to the response, and advance the cursor."""
         call = cursor.call
         require_topic(call.caller, self._machine, cursor.fetch.topic)  # the permission may have been revoked
-        key = *cursor.place.key, selected.offset, cursor.max_records, selected.applied_index
+        form = cursor.max_records, cursor.request.exact, cursor.request.with_append_times
+        key = *cursor.place.key, selected.offset, selected.applied_index, *form
         if key == self._shared_key and not is_restricted_in(call.caller, cursor.place.topic):
             response.CopyFrom(self._shared)
         else:
@@ -174,13 +210,18 @@ class RecordConsumeService:
     async def _unpack(self, cursor: _Cursor, selected: Selection, response: ConsumeRecordsResponse) -> None:
         call = cursor.call
         max_bytes = min(_GROWTH * DEFAULT_BYTES, call.share())
+        if (narrowed := self._excerpts.narrow_now(selected, cursor.max_records)) is None:
+            await call.reserve(selected.size)  # indexing loads whole batches
+            narrowed = await self._excerpts.narrow(selected, cursor.max_records)
+        selected = narrowed
         await call.reserve(selected.size)
         batches = await self._encoder.batches(selected, merges=True)
         if is_restricted_in(call.caller, cursor.place.topic):
             jobs = [service_pb2.FetchedBatch(header=row.header(), body=body) for row, body in batches]
             await self._fetches.require_jobs(call, jobs)
-        offsets = range(selected.offset, max(selected.offset, selected.next_offset))
-        page = Page(cursor.place.number, offsets, cursor.max_records, max_bytes, response)
+        end = selected.offset + 1 if cursor.request.exact else max(selected.offset, selected.next_offset)
+        offsets, with_times = range(selected.offset, end), cursor.request.with_append_times
+        page = Page(cursor.place.number, offsets, cursor.max_records, max_bytes, response, with_times)
         response.next_offset = await self._unpacker.fill(page, batches)
 
     async def _charged(self, cursor: _Cursor, response: ConsumeRecordsResponse) -> bytes:
@@ -194,3 +235,24 @@ class RecordConsumeService:
             traffic.bytes_out += len(message)
             traffic.records_out += count
         return message
+
+
+def _may_lag_behind(request: ConsumeRecordsRequest, place: TopicPartition) -> bool:
+    """Return whether this node would refuse the offset, which may come from a node that is ahead of it."""
+    if request.exact and not request.max_wait_ms:
+        return request.offset >= place.partition.stable_offset
+    return request.offset > place.partition.next_offset
+
+
+def _require_single_partition(topic: Topic) -> None:
+    if (count := len(topic.partitions)) > 1:
+        problem = f"partition: topic {topic.name} has {count} partitions; choose one from 0 to {count - 1}"
+        raise Refusal(Reason.BAD_REQUEST, problem, partitions=count)
+
+
+def _no_record(place: TopicPartition, offset: int) -> Refusal:
+    problem = (
+        f"{place.topic.name}/{place.number} has no record at offset {offset}: it was redacted, compacted "
+        "or aborted, or the offset marks the end of a Kafka transaction"
+    )
+    return Refusal(Reason.NO_RECORD, problem)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
@@ -35,6 +36,7 @@ class Page:
     records_left: int
     bytes_left: int
     response: ConsumeRecordsResponse
+    with_append_times: bool = False
 
 
 class Unpacker:
@@ -81,6 +83,8 @@ class Unpacker:
         while position < end and page.records_left > 0 and page.bytes_left > 0:
             count = min(end - position, page.records_left, _STEP_RECORDS)
             added = await self._add_records(page, row, batch, position, position + count, permit)
+            if page.with_append_times:
+                _set_append_times(page.response.records[-added:] if added else (), row, batch)
             position += added
             page.records_left -= added
             await permit.spend(count * _UNPACK_US)
@@ -126,6 +130,15 @@ class Unpacker:
         return size
 
 
+def _set_append_times(records: Sequence[Record], row: BatchRow, batch: ParsedBatch) -> None:
+    times_ms: Sequence[int] = [row.append_time_ms] * len(records)
+    if batch.parts is not None:
+        deltas = [each.offset - row.base_offset for each in records]
+        times_ms = batch.parts.times_at(deltas, row.append_time_ms)
+    for record, time_ms in zip(records, times_ms, strict=True):
+        record.append_time_ms = time_ms
+
+
 def _headers_between(batch: ParsedBatch, first: int, last: int) -> dict[int, batch_pb2.RecordHeaders]:
     """Return the headers of the records at the positions [first, last), by their distance from `first`."""
     headers = batch.body.headers
@@ -139,4 +152,6 @@ def _headers_between(batch: ParsedBatch, first: int, last: int) -> dict[int, bat
 def _undecodable(row: BatchRow, error: ValueError) -> Refusal:
     problem = f"the batch at offsets {row.base_offset} to {row.next_offset - 1} cannot be decoded ({error})"
     advice = f"to skip it, continue at offset {row.next_offset}"
-    return Refusal(Reason.DATA_DAMAGED, f"{problem}; {advice}", next_offset=row.next_offset)
+    return Refusal(
+        Reason.DATA_DAMAGED, f"{problem}; {advice}", base_offset=row.base_offset, next_offset=row.next_offset
+    )
