@@ -1,0 +1,3 @@
+from quorumlog.proto.records_pb2 import DESCRIPTOR as DESCRIPTOR
+from quorumlog.proto.records_pb2 import ConsumeRecordsRequest as ConsumeRecordsRequest
+from quorumlog.proto.records_pb2 import ConsumeRecordsResponse as ConsumeRecordsResponse
