@@ -15,6 +15,7 @@ The subpackages and modules, lowest layer first:
     queue/          AsyncQueue and its jobs
     transaction/    AsyncTransaction, AsyncProcessor, AsyncOutbox
     table/          AsyncTable
+    reads/          read() and read_many(): records by offset
     arrow/          scans: ranges of a topic as Arrow streams
     admin/          the methods that administer topics, groups and the cluster
     serializers.py  serializers for JSON and strings; models.py has those for typed models
@@ -87,6 +88,7 @@ if TYPE_CHECKING:
         MembershipRefused,
         MissingExtra,
         NoLeader,
+        NoRecord,
         NoSpace,
         NotCaughtUp,
         NotConfirmed,
@@ -98,7 +100,10 @@ if TYPE_CHECKING:
         ProducerError,
         ProducerFenced,
         QuorumlogError,
+        RecordLost,
+        RecordNotYetReadable,
         RecordTooLarge,
+        RecordTrimmed,
         ShuttingDown,
         SlowReader,
         Timeout,
@@ -136,6 +141,7 @@ if TYPE_CHECKING:
     from quorumlog.client.queue.job import AsyncJob
     from quorumlog.client.queue.queue import AsyncQueue
     from quorumlog.client.queue.view import QueuedRecord
+    from quorumlog.client.reads.paging import RecordPage
     from quorumlog.client.serializers import (
         JsonDeserializer,
         JsonSerializer,
@@ -202,6 +208,7 @@ _HOMES = {
     "models": ("ModelDeserializer", "ModelSerializer"),
     "producer.outgoing": ("ProducerRecord",),
     "base.topic_partition": ("TopicPartition",),
+    "reads.paging": ("RecordPage",),
     "base.records": ("Record", "RecordBatch"),
     "consumer.starts": ("Start",),
     "serializers": ("JsonDeserializer", "JsonSerializer", "StringDeserializer", "StringSerializer"),
@@ -283,6 +290,7 @@ __all__ = [
     "ModelSerializer",
     "NamedProducer",
     "NoLeader",
+    "NoRecord",
     "NoSpace",
     "NodeStatus",
     "NotCaughtUp",
@@ -311,8 +319,12 @@ __all__ = [
     "Quota",
     "Record",
     "RecordBatch",
+    "RecordLost",
     "RecordMetadata",
+    "RecordNotYetReadable",
+    "RecordPage",
     "RecordTooLarge",
+    "RecordTrimmed",
     "Results",
     "Rights",
     "Scan",

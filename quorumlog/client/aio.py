@@ -27,9 +27,11 @@ from quorumlog.client.arrow.options import OnError, ScanOptions, Values, time_ms
 from quorumlog.client.arrow.ranges import Bound, resolve
 from quorumlog.client.arrow.scan import AsyncScan, open_scan
 from quorumlog.client.base import arguments, forking
+from quorumlog.client.base.arguments import HeadersArgument, Timestamp
 from quorumlog.client.base.callback_lock import exclusive
+from quorumlog.client.base.metadata import RecordMetadata
 from quorumlog.client.base.options import CLIENT_NAMES, CONSUMER_NAMES, PRODUCER_NAMES, with_overrides
-from quorumlog.client.base.records import K, V
+from quorumlog.client.base.records import K, Record, V
 from quorumlog.client.connection.connection import Connection, ConnectionOptions
 from quorumlog.client.connection.endpoints import Route
 from quorumlog.client.connection.tls import Tls
@@ -48,6 +50,8 @@ from quorumlog.client.producer.producer import AsyncProducer
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.options import QueueOptions
 from quorumlog.client.queue.queue import AsyncQueue
+from quorumlog.client.reads.paging import OffsetRead, RecordPage
+from quorumlog.client.reads.reader import OffsetReader
 from quorumlog.client.table.file_store import FileStore
 from quorumlog.client.table.store import MemoryStore
 from quorumlog.client.table.table import AsyncTable, Serdes, TableParts
@@ -131,11 +135,17 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         if (connection := self._connection.in_child()) is not None:
             self._connection = connection
             forking.leak(vars(self).pop("_transactors", None))
+            forking.leak(vars(self).pop("_reader", None))
 
     @cached_property  # an embedded log makes its connection itself
     def _transactors(self) -> TransactorPool:
         return TransactorPool(self._connection)
 
+    @cached_property
+    def _reader(self) -> OffsetReader:
+        return OffsetReader(self._connection)
+
+    _appender: AsyncProducer | None = None  # the producer of append()
     _shared_producer = cached_property(lambda self: self.producer())  # of all queues and tables
     _serializer_scope: object = None  # set by a blocking client, whose callbacks run in several threads
     _process = 0  # pid that connected; the copy in a forked child is not connected
@@ -207,6 +217,78 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         for failure in ended:
             if failure is not None:
                 raise failure
+
+    # Appending and reading by offset.
+
+    async def append(
+        self,
+        topic: str,
+        value: bytes | None = None,
+        key: bytes | None = None,
+        headers: HeadersArgument = None,
+        partition: int | None = None,
+        timestamp_ms: Timestamp | None = None,
+        expected_end: int | None = None,
+    ) -> RecordMetadata:
+        """Append a record, wait for its acknowledgement, and return its position.
+
+        This is send() of an idempotent producer that the client owns, with the same arguments and errors.
+        Concurrent calls are batched. For serializers, compression or bulk writes, create a producer().
+        """
+        producer = self._appender
+        if producer is None or producer._has_failed:
+            failed, producer = producer, self.producer()
+            self._appender = producer
+            if failed is not None:
+                await failed._stop()
+        return await producer.send(topic, value, key, headers, partition, timestamp_ms, expected_end)
+
+    async def read(
+        self,
+        topic: str,
+        offset: int,
+        *,
+        partition: int | None = None,
+        from_node: str | None = None,
+        consistency: Consistency = "session",
+        after: After = None,
+    ) -> Record:
+        """Return the record at an offset, and never another one.
+
+        `partition`: required if the topic has several.
+        `from_node`, `consistency`, `after`: as for consumer(). By default, any replica that has this client's
+        own writes serves the read.
+        Raises RecordTrimmed, RecordLost or RecordNotYetReadable if the offset is outside the readable
+        records, and NoRecord if its record was redacted, compacted or aborted. Raises Unsupported if the
+        nodes are older than 0.6.0.
+        """
+        read = OffsetRead(topic, offset, 1, partition, from_node, consistency, after, is_exact=True)
+        await self._finish_read(read)
+        return read.records[0]
+
+    async def read_many(
+        self,
+        topic: str,
+        offset: int,
+        count: int,
+        *,
+        partition: int | None = None,
+        from_node: str | None = None,
+        consistency: Consistency = "session",
+        after: After = None,
+    ) -> RecordPage:
+        """Return up to `count` records from an offset on, and the offset at which to continue.
+
+        Offsets without a record are skipped. The page has fewer records at the partition's end, where it does
+        not wait for more; once it holds about 16 MiB; and before an offset that would raise an error.
+        The other arguments and errors are those of read(), except NoRecord.
+        """
+        read = OffsetRead(topic, offset, count, partition, from_node, consistency, after)
+        await self._finish_read(read)
+        return read.page()
+
+    async def _finish_read(self, read: OffsetRead) -> None:
+        await self._reader.finish(read)
 
     # Producing and consuming.
 

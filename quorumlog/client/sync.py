@@ -95,6 +95,7 @@ from quorumlog.client.producer.producer import ABORT_FLUSH_S, AsyncProducer, che
 from quorumlog.client.queue.job import AsyncJob
 from quorumlog.client.queue.queue import AsyncQueue
 from quorumlog.client.queue.view import QueuedRecord, QueuePart
+from quorumlog.client.reads.paging import OffsetRead, RecordPage
 from quorumlog.client.table.store import TableEntry
 from quorumlog.client.table.table import AsyncTable
 from quorumlog.client.transaction.commit import (
@@ -109,6 +110,7 @@ from quorumlog.proto.protocol import (
     MIB,
     RECORD_BYTES_MAX,
 )
+from quorumlog.proto.tasks import spawn
 from quorumlog.proto.token import Token
 
 # Iteration takes this many records at once, because a call into the event loop's thread costs about 50 us.
@@ -1175,6 +1177,15 @@ def _stepped(thread: LoopThread, records: AsyncIterator[Record[K, V]]) -> Iterat
         yield thread.run(step())
 
 
+def _stop_dropped(producer: AsyncProducer) -> None:
+    """Close the producer of append() that a client has dropped. It would keep an embedded log open."""
+    if producer._process == os.getpid() and not producer._closed and producer._loop is not None:
+        with suppress(RuntimeError):  # the loop is closed
+            producer._loop.call_soon_threadsafe(
+                lambda: spawn(producer._abort(ClientClosed("it was dropped")))
+            )
+
+
 def _connect(thread: LoopThread, client: AsyncClient, limit: WaitLimit | None) -> None:
     try:
         thread.run(client.connect(), limit)
@@ -1217,6 +1228,9 @@ class Client(Surface):
 
     def _connect_limit(self) -> WaitLimit | None:
         return _read(self._client, connection_of(self._client).options.connect_timeout_ms)
+
+    def _finish_read(self, read: OffsetRead) -> None:
+        self._thread.call(self._client._finish_read, read, limit=_read(self._client))
 
     def __init__(
         self,
@@ -1266,6 +1280,7 @@ class Client(Surface):
             concurrent_serializers=concurrent_serializers,
             config=config,
         )
+        self._appender: Producer | None = None  # the producer of append()
         self._thread = LoopThread.shared()
         is_concurrent = connection_of(self._client).options.concurrent_serializers
         self._client._serializer_scope = serializer_scope(is_concurrent=is_concurrent)
@@ -1286,6 +1301,72 @@ class Client(Surface):
         self._client._conclude_consumers()
         with _then_callbacks(_callbacks_of(self._client)):
             self._thread.end(self._client.close(), _must_run(self._client))
+
+    def append(
+        self,
+        topic: str,
+        value: bytes | None = None,
+        key: bytes | None = None,
+        headers: HeadersArgument = None,
+        partition: int | None = None,
+        timestamp_ms: Timestamp | None = None,
+        expected_end: int | None = None,
+    ) -> RecordMetadata:
+        """Append a record, wait for its acknowledgement, and return its position.
+
+        This is send() of an idempotent producer that the client owns, with the same arguments and errors.
+        Concurrent calls are batched. For serializers, compression or bulk writes, create a producer().
+        """
+        producer = self._appender
+        if producer is None or producer._producer._has_failed:
+            # Threads that get here together each make one. All but the last are closed after their call.
+            producer = self._appender = self.producer()
+            weakref.finalize(producer, _stop_dropped, producer._producer).atexit = False
+        return producer.send(topic, value, key, headers, partition, timestamp_ms, expected_end)
+
+    def read(
+        self,
+        topic: str,
+        offset: int,
+        *,
+        partition: int | None = None,
+        from_node: str | None = None,
+        consistency: Consistency = "session",
+        after: After = None,
+    ) -> Record:
+        """Return the record at an offset, and never another one.
+
+        `partition`: required if the topic has several.
+        `from_node`, `consistency`, `after`: as for consumer(). By default, any replica that has this client's
+        own writes serves the read.
+        Raises RecordTrimmed, RecordLost or RecordNotYetReadable if the offset is outside the readable
+        records, and NoRecord if its record was redacted, compacted or aborted. Raises Unsupported if the
+        nodes are older than 0.6.0.
+        """
+        read = OffsetRead(topic, offset, 1, partition, from_node, consistency, after, is_exact=True)
+        self._finish_read(read)
+        return read.records[0]
+
+    def read_many(
+        self,
+        topic: str,
+        offset: int,
+        count: int,
+        *,
+        partition: int | None = None,
+        from_node: str | None = None,
+        consistency: Consistency = "session",
+        after: After = None,
+    ) -> RecordPage:
+        """Return up to `count` records from an offset on, and the offset at which to continue.
+
+        Offsets without a record are skipped. The page has fewer records at the partition's end, where it does
+        not wait for more; once it holds about 16 MiB; and before an offset that would raise an error.
+        The other arguments and errors are those of read(), except NoRecord.
+        """
+        read = OffsetRead(topic, offset, count, partition, from_node, consistency, after)
+        self._finish_read(read)
+        return read.page()
 
     def producer(
         self,

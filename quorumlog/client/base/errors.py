@@ -14,13 +14,15 @@
         ProducerFenced, UnknownProducer, OutOfSequence
       ClientClosed         the object can no longer be used
         ForkedClient, WrongEventLoop
+      OffsetOutOfRange     an offset is outside the readable records; a read by offset says why
+        RecordTrimmed, RecordLost, RecordNotYetReadable
       DirectoryRefused     a directory cannot be opened as an embedded log
         DirectoryLocked
 
 The other errors derive directly from QuorumlogError:
 
     writing          GuardFailed, AlreadyDone, DeliveryFailed, EncodingFailed, BufferTimeout
-    reading          OffsetOutOfRange, DeletesMissed, DataDamaged, DeserializationFailed
+    reading          NoRecord, DeletesMissed, DataDamaged, DeserializationFailed
     groups           GroupFenced, GroupNotEmpty, UnknownMember
     access           PermissionDenied, Unauthenticated
     administration   MembershipRefused, TransferFailed
@@ -323,7 +325,7 @@ class UnreadableBatch(InvalidBatch):
 
     The batch spans the offsets from `offset` up to, but excluding, `next_offset`. `raw` is its stored body,
     and `header` describes the encoding. The consumer's position is still at the batch; the next read skips
-    it.
+    it. After read() and read_many(), which receive no batches, `raw` is empty and `header` is None.
     """
 
     code = "UNREADABLE_BATCH"
@@ -491,6 +493,36 @@ class OffsetOutOfRange(QuorumlogError):
         from quorumlog.proto.token import Token
 
         return Token.parse(self.metadata.get("token", ""))
+
+
+class RecordTrimmed(OffsetOutOfRange):
+    """Retention or a trim has deleted the record. `earliest` is the first offset that is retained."""
+
+    code = "RECORD_TRIMMED"
+    default_hint = "the record was deleted by retention or a trim; the error's `earliest` is the first offset"
+
+
+class RecordLost(OffsetOutOfRange):
+    """The record was in an object of tiered storage that was declared lost. The gap ends at `earliest`."""
+
+    code = "RECORD_LOST"
+
+
+class RecordNotYetReadable(OffsetOutOfRange):
+    """The offset is not written yet, not replicated to this node, or held back by an open transaction.
+
+    The same read may succeed later. The client does not wait for that.
+    """
+
+    code = "RECORD_NOT_YET_READABLE"
+    default_hint = "to see a write of another client, pass its token as `after`; to wait, use a consumer"
+
+
+class NoRecord(QuorumlogError):
+    """The offset has no record: it was redacted, compacted or aborted, or it ends a Kafka transaction."""
+
+    code = "NO_RECORD"
+    default_hint = "read_many() skips such offsets"
 
 
 class DeletesMissed(QuorumlogError):

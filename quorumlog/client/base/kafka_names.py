@@ -9,7 +9,7 @@ from typing import Final, Never
 
 _TRANSACTIONS: Final = "use `with client.transaction() as tx: tx.send(topic, value)`"
 _TLS: Final = "pass tls=Tls(ca, cert, key) to the client"
-_PRODUCER: Final = "create a producer: client.producer().send(topic, value)"
+_PRODUCER: Final = "call append(topic, value), or create a producer: client.producer().send(topic, value)"
 _CONSUMER: Final = "create a consumer: client.consumer('orders')"
 _ITERATE: Final = "iterate over the consumer, or call getmany(timeout_ms, max_records)"
 _FSYNC: Final = "the cluster setting log.sync decides when nodes fsync"

@@ -111,6 +111,8 @@ def _unknown(name: str, plain: str, valid: list[str]) -> UnknownOption:
         return UnknownOption(f"{name}: unknown option: {INSTEAD[plain]}")
     if plain == "client_id":
         return UnknownOption(f"{name}: set it on the client: Client(servers, client_id='billing')")
+    if plain == "offset" and "start" in valid:
+        return UnknownOption(f"{name}: unknown option; did you mean start? For one record, call read()")
     if plain.startswith("compression_") and "cleanup" in valid:
         return UnknownOption(f"{name}: unknown option for a topic: the producer chooses the codec")
     if plain.startswith(KAFKA_TOPIC_PREFIXES):

@@ -18,6 +18,7 @@ from quorumlog.client.connection.address_book import AddressBook
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.proto import service_pb2
 from quorumlog.proto.protocol import MIB
+from quorumlog.proto.records_private_pb2 import ConsumeRecordsRequest
 
 _SLOWEST_BYTES_PER_S: Final = 64_000  # half of 1 Mbit/s: the link may be shared
 SMALL_BYTES: Final = 16_000  # smaller payloads get no extra time
@@ -166,6 +167,8 @@ def record_bytes(request: Message) -> int:
     """Return about how many bytes of records a call may carry, in either direction."""
     if isinstance(request, service_pb2.FetchRequest):
         return max(request.max_bytes, MIB)  # a batch is never split
+    if isinstance(request, ConsumeRecordsRequest):
+        return 2 * MIB  # the node's limit for a page
     return (
         request.ByteSize()
         if isinstance(request, service_pb2.ProduceRequest | service_pb2.TransactRequest)

@@ -20,6 +20,7 @@ from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ResponseStream
 from quorumlog.proto import service_pb2
 from quorumlog.proto.protocol import STALENESS_MS
+from quorumlog.proto.records_private_pb2 import ConsumeRecordsRequest
 from quorumlog.proto.tasks import Background
 
 log = logging.getLogger("quorumlog.client")
@@ -28,7 +29,7 @@ READS: Final = frozenset(
     getattr(service_pb2, name)
     for name, message in service_pb2.DESCRIPTOR.message_types_by_name.items()
     if "require_current" in message.fields_by_name
-)
+) | {ConsumeRecordsRequest}
 _POLL_S: Final = 0.5  # also before the first poll: nodes recover from a common pause sooner
 _POLL_TIMEOUT_S: Final = 2.0
 _IDLE_S: Final = 15.0  # the watch ends this long after the last read, or it would keep a dropped client alive
@@ -64,7 +65,8 @@ class StaleReads:
         request.require_current = not (self._reason or target.accepts_stale)
         if request.require_current or self._read_s < self._warned_s + _WARN_S:
             return
-        if getattr(request, "consistency", None) == service_pb2.CONSISTENCY_LINEARIZABLE:
+        is_linearizable = getattr(request, "consistency", None) == service_pb2.CONSISTENCY_LINEARIZABLE
+        if is_linearizable or getattr(request, "linearizable", False):
             return  # it fails instead
         self._warned_s = self._read_s
         cause = self._reason or f"the selected node at {target.address} is lagging or has no leader"

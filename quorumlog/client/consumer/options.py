@@ -84,12 +84,11 @@ class ConsumerOptions:
             raise errors.UnknownOption("group: cannot be combined with end, reverse or partitions")
         if self.offsets is not None and self.group is None:
             raise errors.UnknownOption("offsets: an offset store requires a group; also pass group=")
-        if self.from_node is not None and not isinstance(self.from_node, str):
-            raise WrongType(f"from_node: expected a str or None, got {shown(self.from_node)}")
+        check_from_node(self.from_node)
         callback("key_deserializer", self.key_deserializer)
         callback("value_deserializer", self.value_deserializer)
         # Store copies, converted to the types that requests need.
-        object.__setattr__(self, "after", _token(self.after))
+        object.__setattr__(self, "after", token_of(self.after))
         object.__setattr__(self, "partitions", partition_numbers(self.partitions))
         if isinstance(self.end, Mapping):
             parse = partition_number if self.ends_by_number else parse_partition
@@ -134,18 +133,31 @@ def end_offset(ends: Mapping[int, int], partition: int) -> int:
 
 def consistency_of(name: Consistency) -> service_pb2.Consistency:
     """Convert a consistency name to its protobuf value. Raises UnknownOption."""
-    if name not in CONSISTENCIES:
+    if not isinstance(name, str) or name not in CONSISTENCIES:
         raise errors.UnknownOption(f"consistency: expected one of {', '.join(CONSISTENCIES)}, got {name!r}")
     return CONSISTENCIES[name]
 
 
-def _token(after: object) -> Token:
+def check_from_node(from_node: object) -> None:
+    """Raise WrongType unless the value can name a replica."""
+    if from_node is not None and not isinstance(from_node, str):
+        raise WrongType(f"from_node: expected a str or None, got {shown(from_node)}")
+
+
+def tokens_for(consistency: Consistency, session: bytes, *required: bytes) -> list[bytes]:
+    """Return the tokens that a replica must have reached to serve a read. `session` is the client's."""
+    tokens = (*required, session) if consistency == "session" else required
+    return list(filter(None, dict.fromkeys(tokens)))
+
+
+def token_of(after: object) -> Token:
+    """Convert the `after` argument to a token. Raises WrongType, InvalidRequest."""
+    if after is None:
+        return NO_TOKEN
     if isinstance(after, RecordMetadata | BatchMetadata):
         after = after.token
     if isinstance(after, int) and not isinstance(after, bool):
         return Token.of_index(whole_number("after", after, 0, RAFT_INDEX_MAX))
-    if after is None:
-        return NO_TOKEN
     if not isinstance(after, bytes | str):
         raise WrongType(f"after: expected the metadata or the token of a write, got {shown(after)}")
     try:

@@ -9,12 +9,12 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 from grpc_health.v1 import health_pb2
 
-from quorumlog.proto import service_pb2
+from quorumlog.proto import records_private_pb2, service_pb2
 from quorumlog.proto.methods import Method
 
 
 def _methods(*, streams: bool) -> Iterator[tuple[str, tuple[str, Any]]]:
-    for file in (service_pb2.DESCRIPTOR, health_pb2.DESCRIPTOR):
+    for file in (service_pb2.DESCRIPTOR, records_private_pb2.DESCRIPTOR, health_pb2.DESCRIPTOR):
         for service in file.services_by_name.values():
             for method in service.methods:
                 if not method.client_streaming and method.server_streaming == streams:

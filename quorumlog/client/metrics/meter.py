@@ -22,7 +22,7 @@ class Registration(ABC):
 
     @abstractmethod
     def record(self, metric: Metric, amount: float, labels: tuple[str, ...]) -> None:
-        """Add to a counter or a histogram. Called on the event loops of the clients."""
+        """Add to a counter or a histogram. Any thread may call it."""
 
     def close(self) -> None:
         """Stop exporting client metrics through this registration."""
@@ -55,6 +55,11 @@ class Meter:
         """Count the records in a fetch response."""
         if registrations:
             self._record(catalogue.FETCHED, sum(batch.header.count for batch in response.batches), topic)
+
+    def fetched_records(self, topic: str, count: int) -> None:
+        """Count the records of a read by offset."""
+        if registrations:
+            self._record(catalogue.FETCHED, count, topic)
 
     def called(self, request: object, began_s: float) -> None:
         """Record the duration of a call, whether or not it succeeded."""

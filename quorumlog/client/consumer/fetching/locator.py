@@ -12,7 +12,7 @@ from quorumlog.client.consumer.buffer import AnyCursor
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from quorumlog.client.consumer.offsets import look_up
-from quorumlog.client.consumer.options import CONSISTENCIES, ConsumerOptions, end_offset
+from quorumlog.client.consumer.options import CONSISTENCIES, ConsumerOptions, end_offset, tokens_for
 from quorumlog.client.consumer.reverse_cursor import ReverseCursor
 from quorumlog.client.consumer.starts import LATEST, StartAt, parse_start
 from quorumlog.proto.deadline import Deadline
@@ -71,10 +71,8 @@ class Locator:
 
     def freshness(self, token: Token) -> dict[str, Any]:
         """Return a read request's consistency level, and the session tokens that the replica must reach."""
-        tokens = [cast(Token, self._options.after), token]  # the options made a token of it
-        if self._options.consistency == "session":
-            tokens.append(self._connection.session)
-        after = list(filter(None, dict.fromkeys(tokens)))
+        given = cast(Token, self._options.after)  # the options made a token of it
+        after = tokens_for(self._options.consistency, self._connection.session, given, token)
         if self._options.consistency == "linearizable":
             return {"consistency": CONSISTENCIES["linearizable"], "after": after}
         return {"consistency": CONSISTENCIES["session" if after else "committed"], "after": after}

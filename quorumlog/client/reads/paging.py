@@ -1,0 +1,98 @@
+"""A read by offset in progress, and RecordPage, its result. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from quorumlog.client.base import arguments
+from quorumlog.client.base.records import Record
+from quorumlog.client.consumer.options import After, Consistency, check_from_node, consistency_of, token_of
+from quorumlog.proto.protocol import MIB
+
+# A page takes no further response once it holds this much, so that any count is safe to ask for.
+PAGE_BYTES: Final = 16 * MIB
+_RECORD_BYTES: Final = 256  # Python's overhead for a record
+
+
+@dataclass(frozen=True, slots=True)
+class RecordPage:
+    """Consecutive records of one partition, from read_many(). Iterating over it yields the records."""
+
+    records: list[Record]  #: In the order of their offsets.
+    next_offset: int  #: The offset at which to continue. It can skip offsets that have no record.
+    end_offset: int  #: The end of the readable records. The reader has caught up when it gets there.
+
+    def __iter__(self) -> Iterator[Record]:
+        return iter(self.records)
+
+    def __len__(self) -> int:
+        return len(self.records)
+
+
+class OffsetRead:
+    """One call of read() or read_many(). It collects responses until it is done."""
+
+    __slots__ = (
+        "_end_offset",
+        "_size",
+        "after",
+        "consistency",
+        "from_node",
+        "is_done",
+        "is_exact",
+        "left",
+        "offset",
+        "partition",
+        "records",
+        "seen",
+        "topic",
+        "topic_id",
+    )
+
+    def __init__(
+        self,
+        topic: str,
+        offset: int,
+        count: int,
+        partition: int | None,
+        from_node: str | None,
+        consistency: Consistency,
+        after: After,
+        *,
+        is_exact: bool = False,
+    ) -> None:
+        """Check the caller's arguments. Raises InvalidRequest."""
+        self.topic = arguments.topic_name(topic)
+        self.offset = arguments.whole_number("offset", offset, 0, arguments.OFFSET_MAX)  # the next to read
+        self.left = arguments.whole_number("count", count, 1, arguments.INT64_MAX)
+        self.partition = None if partition is None else arguments.partition_number(partition)
+        check_from_node(from_node)
+        self.from_node = from_node or "any"
+        consistency_of(consistency)
+        self.consistency = consistency
+        self.after = token_of(after)
+        self.is_exact = is_exact
+        self.is_done = False
+        self.records: list[Record] = []
+        self.topic_id = 0  # of the first response, so that a page never mixes two topics of the same name
+        self.seen = b""  # the last response's token: another replica must not be behind it
+        self._end_offset = 0
+        self._size = 0
+
+    def add(
+        self, records: Sequence[Record], size: int, topic_id: int, next_offset: int, end_offset: int
+    ) -> None:
+        """Take a response of `size` bytes, whose records are those from `offset` up to `next_offset`."""
+        self.records += records
+        self.left -= len(records)
+        self.offset = next_offset
+        self.topic_id = topic_id
+        self._end_offset = end_offset
+        self._size += size + _RECORD_BYTES * len(records)
+        self.is_done = not self.left or next_offset >= end_offset or self._size >= PAGE_BYTES
+
+    def page(self) -> RecordPage:
+        """Return what has been collected."""
+        return RecordPage(self.records, self.offset, self._end_offset)
