@@ -119,7 +119,7 @@ class OffsetIndexSet:
 
     def forget_before(self, base: int) -> None:
         """Unmap the offset indexes of deleted segments before `base`, so that their disk space is freed."""
-        for each in [each for each in self._open if each < base]:
+        for each in [each for each in list(self._open) if each < base]:
             del self._open[each]
         self.catalogue.forget_before(base)
 

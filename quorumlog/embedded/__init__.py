@@ -2,8 +2,8 @@
 
     with quorumlog.open("orders.log") as log:                 # quorumlog.client.Client, opened at once
         log.ensure_topic("orders")
-        with log.producer() as producer:
-            producer.send("orders", b"one espresso")
+        written = log.append("orders", b"one espresso")
+        record = log.read("orders", written.offset)
 
     async with quorumlog.open_async("orders.log") as log:     # quorumlog.client.AsyncClient
         ...
@@ -12,10 +12,12 @@ It runs a complete node, which the client reaches by function calls instead of g
 behaves like a server, and `quorumlog serve --data orders.log --node-id n1` can serve the same directory
 later.
 
-    link.py      LocalLink: the client's side of calls and streams
-    listener.py  LocalListener: the node's side
-    node.py      starts a node on a directory
-    log.py       EmbeddedLog and AsyncEmbeddedLog
+    link.py          LocalLink: the client's side of calls and streams
+    listener.py      LocalListener: the node's side
+    direct_reads.py  reads cached records by offset, without a call
+    idle_lock.py     lets the caller's own thread do that
+    node.py          starts a node on a directory
+    log.py           EmbeddedLog and AsyncEmbeddedLog
 
 A server exits when its disk fails. An embedded log must not end the host process, so it stops immediately
 instead, and every call raises LogFailed until the log is closed and reopened.

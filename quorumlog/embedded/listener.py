@@ -172,6 +172,11 @@ class LocalListener:
                 raise self._refusal from None
             raise
 
+    @property
+    def serving(self) -> RaftGroup | None:
+        """The node's state, for reads that make no call. None unless the log is open."""
+        return self._raft_group if self._refusal is None else None
+
     def runner(self) -> CallRunner:
         """Return the node's request dispatcher. Raises Refusal unless the log is open."""
         if self._refusal is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import operator
 import os
 import tempfile
 import weakref
@@ -19,15 +20,20 @@ from quorumlog.client.base.log_relay import log_relay
 from quorumlog.client.base.loop_thread import LoopThread, refuse_gevent
 from quorumlog.client.base.surface import shorten
 from quorumlog.client.connection.connection import Connection, ConnectionOptions
+from quorumlog.client.reads.paging import OffsetRead
 from quorumlog.client.sync import Client
 from quorumlog.embedded import node
+from quorumlog.embedded.direct_reads import DirectReads
+from quorumlog.embedded.idle_lock import IdleLock
 from quorumlog.embedded.link import LocalLink
+from quorumlog.node.base.yield_budget import SLICE_US, TurnAllowance, yield_now
 from quorumlog.node.node import Node
 from quorumlog.proto.tasks import spawn
 from quorumlog.storage.disk.files import leave_locks_to_parent
 
 # There is no other node to fail over to, so a slow call waits for the disk.
 _ATTEMPT_TIMEOUT_MS = 30_000
+_READ_US: Final = 100  # about the time of a read from the caches
 
 BACKUP: Final = "backup:"  # prefix of a path that names a backup target
 
@@ -65,6 +71,8 @@ class AsyncEmbeddedLog(AsyncClient):
             str(node.ADDRESS), client_id="embedded", attempt_timeout_ms=_ATTEMPT_TIMEOUT_MS
         )
         self._connection = Connection(options, self._link)
+        self._direct_reads = DirectReads(self._connection, self._link)
+        self._read_allowance = TurnAllowance(SLICE_US)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.path}: {'closed' if self._node is None else 'open'}>"
@@ -89,6 +97,14 @@ class AsyncEmbeddedLog(AsyncClient):
             except BaseException:
                 await self._stop()
                 raise
+
+    async def _finish_read(self, read: OffsetRead) -> None:
+        self._connection.check_usable()
+        while not self._read_allowance.take(_READ_US):  # the node runs on this loop, and must get its turns
+            await yield_now()
+        self._direct_reads.advance(read, operator.call)
+        if not read.is_done:
+            await super()._finish_read(read)
 
     async def _restore(self) -> None:
         """Restore the backup to a copy that is deleted when this log closes. Raises DirectoryRefused."""
@@ -172,9 +188,17 @@ class EmbeddedLog(Client):
     ) -> None:
         refuse_gevent("an embedded log")
         self._thread = LoopThread.shared()
-        self._client = self._thread.run(_made(path, node_id, cluster, settings))
+        self._client, self._idle_lock = self._thread.run(_made(path, node_id, cluster, settings))
+        self._direct_reads = self._client._direct_reads
+        self._appender = None
         self._client._serializer_scope = serializer_scope(is_concurrent=False)
         log_relay.install()
+
+    def _finish_read(self, read: OffsetRead) -> None:
+        if self._thread.is_ready:
+            self._direct_reads.advance(read, self._idle_lock.run)
+        if not read.is_done:
+            super()._finish_read(read)
 
     def _connect_limit(self) -> None:
         """Recovery has no deadline."""
@@ -247,9 +271,10 @@ async def _made(
     node_id: str | None,
     cluster: str | None,
     settings: Mapping[str, object] | None,
-) -> AsyncEmbeddedLog:
-    """Create an AsyncEmbeddedLog on the event loop that will use it."""
-    return AsyncEmbeddedLog(path, node_id=node_id, cluster=cluster, settings=settings)
+) -> tuple[AsyncEmbeddedLog, IdleLock]:
+    """Create an AsyncEmbeddedLog on the event loop that will use it. Also return that loop's lock."""
+    log = AsyncEmbeddedLog(path, node_id=node_id, cluster=cluster, settings=settings)
+    return log, IdleLock.of_running_loop()
 
 
 forking.reset_in_children(leave_locks_to_parent)  # a fork in C skips the storage layer's own hook

@@ -7,6 +7,7 @@ immutable. A lookup outside `Loader.attempt` simply blocks on the disk.
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Hashable, Mapping
 from typing import TypeVar, cast
 
@@ -33,8 +34,11 @@ class CacheMiss(Exception):
             return error
 
 
-class Loader:
-    """Lets an offset lookup on the event loop hand its disk reads to a thread, and retry afterwards."""
+class Loader(threading.local):
+    """Lets an offset lookup on the event loop hand its disk reads to a thread, and retry afterwards.
+
+    Each thread has its own attempt, so one that is interrupted does not affect the lookups of another.
+    """
 
     def __init__(self) -> None:
         self._results: Mapping[Hashable, object] | None = None
