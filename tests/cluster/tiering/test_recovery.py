@@ -12,7 +12,7 @@ from quorumlog.backup.catalogue import backup_ids
 from quorumlog.backup.object_repairer import repair_from
 from quorumlog.backup.pruner import prune
 from quorumlog.backup.target import open_target
-from quorumlog.client import DataDamaged, InvalidRequest, OffsetOutOfRange, OffsetRange
+from quorumlog.client import DataDamaged, InvalidRequest, OffsetOutOfRange, OffsetRange, RecordLost
 from quorumlog.client.aio import connection_of
 from quorumlog.node.tiering import sweeper
 from tests.support.backups import back_up
@@ -91,6 +91,11 @@ async def check_gap(tiered, offsets):
         True,
         offsets.stop,
     )
+    page = await tiered.log.read_many("events", 0, offsets.stop + 1)
+    assert ([each.offset for each in page], page.next_offset) == (seen, offsets.start)
+    with pytest.raises(RecordLost) as lost:
+        await tiered.log.read("events", offsets.stop - 1)
+    assert (await tiered.log.read("events", lost.value.earliest)).offset == offsets.stop
     scan = await tiered.log.scan("events")
     with pytest.raises(OffsetOutOfRange):
         await scan.to_table()

@@ -62,7 +62,7 @@ from tests.explore.model.oracle import (
     Record,
     check_stable,
 )
-from tests.explore.model.readers import READERS, WAITING
+from tests.explore.model.readers import READERS, WAITING, check_each_offset, read_each_offset
 from tests.explore.model.restores import Restores, check_current, redacted_in
 from tests.explore.model.store import EVERYTHING, EXPIRED, OUTAGES, URL, Store
 from tests.explore.model.world import BATCH_S, World
@@ -929,11 +929,12 @@ class LogModel(RuleBasedStateMachine):
         for shown in described:
             topic = oracle.topics[shown.name]
             for each in shown.partitions:
-                (stored, end), (committed, stable_end), native = read[shown.name][each.partition]
+                (stored, end), (committed, stable_end), native, by_offset = read[shown.name][each.partition]
                 extent = each.partition, each.start_offset, each.high_watermark
                 oracle.observe(topic, *extent, stored, node, now_ms, is_undone=topic is undone)
                 partition, place = topic.partitions[each.partition], f"{topic.name}/{each.partition}"
                 check_stable(partition, native, f"{place}: a native consumer")
+                check_each_offset(partition, *by_offset, native, place)
                 check_stable(partition, committed, f"{place}: a read_committed consumer")
                 assert (stable_end, end) == (partition.stable_end, each.high_watermark), f"{place}: ends"
             if not (shown.archived and shown.archived.may_be_undone):
@@ -1025,7 +1026,7 @@ class LogModel(RuleBasedStateMachine):
 
 
 async def _read_all(log, topic, shown):
-    """Return, by partition, what read_uncommitted, read_committed and native consumers get."""
+    """Return, by partition, what read_uncommitted, read_committed and native consumers get, and read()."""
     native, found = [] if topic.has_open_records else await _consume(log, topic.name), []
     for each in shown.partitions:
         number = each.partition
@@ -1036,7 +1037,8 @@ async def _read_all(log, topic, shown):
             committed = await fetch_as_kafka(log, topic.name, number, Isolation.COMMITTED, 200)
         if topic.has_open_records:
             own = await _consume(log, topic.name, end=committed[1], partitions=[number])
-        found.append((stored, committed, own))
+        by_offset = await read_each_offset(log, topic.name, number, each.high_watermark)
+        found.append((stored, committed, own, by_offset))
     return found
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from quorumlog.client import NoRecord, RecordNotYetReadable, RecordTrimmed
 from tests.explore.model.oracle import COMMITTED, check_content
 
 IDLE_MS = 300
@@ -85,6 +86,34 @@ async def read_stored_table(log, topic, directory):
                 assert items.get(key) in allowed, f"a stored table has {items.get(key)!r:.20} for {key}"
 
     return check
+
+
+async def read_each_offset(log, name, partition, end):
+    """Return what read() gives for each offset up to `end`, a record or an error's class; and all pages."""
+    found, paged = [], []
+    for offset in range(end + 1):
+        try:
+            found.append(await log.read(name, offset, partition=partition))
+        except (NoRecord, RecordNotYetReadable, RecordTrimmed) as error:
+            found.append(type(error))
+    offset = found.count(RecordTrimmed)
+    while page := await log.read_many(name, offset, 2, partition=partition):
+        paged += page
+        offset = page.next_offset
+    return found, paged
+
+
+def check_each_offset(partition, found, paged, consumed, place):
+    """Reads by offset give the consumer's records, and for every other offset the right reason."""
+    records = {each.offset: each for each in consumed}
+    for offset, outcome in enumerate(found):
+        expected = records.get(offset, NoRecord)
+        if offset < partition.start:
+            expected = RecordTrimmed
+        elif offset >= partition.stable_end:
+            expected = RecordNotYetReadable
+        assert outcome == expected, f"{place}: read({offset}) gave {outcome!r:.99}, not {expected!r:.99}"
+    assert paged == consumed, f"{place}: read_many() gave {[each.offset for each in paged]}"
 
 
 READERS = (read_backwards, read_in_group, read_as_queue, read_new_table, read_stored_table)

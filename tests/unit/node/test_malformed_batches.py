@@ -109,6 +109,11 @@ async def test_redacting_one_offset_hides_the_whole_batch(log, kind, caplog):
     await fill(log, group_of(log), KINDS[kind]())
     with pytest.raises(UnreadableBatch, match=r"orders/0: records 1 to 2 .*quorumlog redact orders 0 1"):
         await values(log)
+    page = await log.read_many("orders", 0, 9)
+    assert ([each.value for each in page], page.next_offset) == ([b"first"], 1)
+    with pytest.raises(UnreadableBatch) as raised:
+        await log.read("orders", 2)
+    assert (raised.value.offset, raised.value.next_offset) == (1, 3)
     await log.redact("orders", 0, 2)
     assert "orders/0: redacted the whole malformed batch at offsets 1 to 2" in caplog.text
     assert await contents(log) == {0: b"first", 3: b"last"}
