@@ -459,9 +459,22 @@ class LimitSurvey:
             offset, time_ms = unexpired.get(number, (start, 0))
             if start < end and time_ms < since_ms:
                 await yield_now()
-                unexpired[number] = await self._lookups.offset_at_time(
-                    TopicPartition(topic, number), since_ms, or_earlier=True
+                unexpired[number] = await self._first_unexpired(
+                    TopicPartition(topic, number), start, since_ms
                 )
                 offset, _ = unexpired[number]
             offsets.append(min(max(start, offset), end))
         return offsets
+
+    async def _first_unexpired(self, place: TopicPartition, start: int, since_ms: int) -> tuple[int, int]:
+        """Return the offset at which a partition should start, and the append time of its first record.
+
+        The start stays if only offsets without records precede that record. Otherwise their readers would be
+        told that retention has deleted something.
+        """
+        offset, time_ms = await self._lookups.offset_at_time(place, since_ms, or_earlier=True)
+        if offset > start:
+            first_stored, _ = await self._lookups.offset_at_time(place, 0, or_earlier=True)
+            if first_stored >= offset:
+                return start, time_ms
+        return offset, time_ms

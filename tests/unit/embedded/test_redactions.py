@@ -40,6 +40,18 @@ async def test_a_partition_whose_records_are_all_redacted_can_be_read(log):
     assert await values(log) == [b"tea"]
 
 
+@pytest.mark.parametrize("later", [[], [b"tea"]], ids=["alone", "before a record"])
+async def test_retention_leaves_the_start_while_no_record_has_expired(log, later):
+    await log.create_topic("orders", retention="1d")
+    await send(log, b"secret", *later)
+    await redact(log, "orders", 0, 0)
+    await log.alter_topic("orders", retention="2d")  # the cleaner looks again, as it does after a restart
+    await passes(log)
+    assert await log.beginning_offsets("orders") == {0: 0}
+    with pytest.raises(quorumlog.NoRecord):
+        await log.read("orders", 0)
+
+
 @pytest.mark.sample(2)
 async def test_a_gap_whose_file_an_earlier_release_dropped_is_restored(log):
     topic = await log.create_topic("orders")
