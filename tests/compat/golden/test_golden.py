@@ -168,8 +168,9 @@ def unpack_with_bucket(version: int, directory: Path) -> Store:
     return store
 
 
-def test_a_bucket_manifest_of_format_version_5_lists_its_objects(tmp_path: Path) -> None:
-    store = unpack_with_bucket(5, tmp_path)
+@pytest.mark.parametrize("version", [5, 6])
+def test_a_bucket_manifest_lists_its_objects(version: int, tmp_path: Path) -> None:
+    store = unpack_with_bucket(version, tmp_path)
     (name,) = filter(index_of, store.current)
     manifest = read_manifest(StoreClient(store, "read", URL), name)
     assert manifest.ownership.is_owner
@@ -179,8 +180,9 @@ def test_a_bucket_manifest_of_format_version_5_lists_its_objects(tmp_path: Path)
 
 
 @pytest.mark.slow
-async def test_a_bucket_of_format_version_5_restores_whole_and_by_topic(tmp_path: Path) -> None:
-    restores = Restores(unpack_with_bucket(5, tmp_path), tmp_path / "restores")
+@pytest.mark.parametrize("version", [5, 6])
+async def test_a_bucket_restores_whole_and_by_topic(version: int, tmp_path: Path) -> None:
+    restores = Restores(unpack_with_bucket(version, tmp_path), tmp_path / "restores")
     report, topics = await restores.whole()
     _, copied = await restores.topic("history")
     assert report["missing"] == []
@@ -189,7 +191,7 @@ async def test_a_bucket_of_format_version_5_restores_whole_and_by_topic(tmp_path
         assert all(each.value == make_tiered.VALUES[2 * each.offset + each.partition] for each in read)
 
 
-@pytest.mark.parametrize("version", [4, 5])
+@pytest.mark.parametrize("version", [4, 5, 6])
 def test_a_directory_with_tiered_storage_opens(
     version: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
