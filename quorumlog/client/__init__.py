@@ -21,6 +21,7 @@ The subpackages and modules, lowest layer first:
     serializers.py  serializers for JSON and strings; models.py has those for typed models
     aio.py          AsyncClient
     sync.py         Client and the other blocking classes, generated from the asynchronous ones
+    deprecated/     aliases for the module paths of earlier releases
 
 The library logs to `quorumlog.client` and does not configure logging. Names are imported on first use, so
 that `quorumlog health`, which container engines run every few seconds, starts fast.
@@ -34,6 +35,8 @@ from typing import TYPE_CHECKING
 
 # This must be set before gRPC is loaded; see base/forking.py.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+
+__path__.append(os.path.join(__path__[0], "deprecated"))  # modules keep the paths of earlier releases
 
 if TYPE_CHECKING:
     from quorumlog.client.admin.comparing import Comparison, SegmentComparison, SegmentSum

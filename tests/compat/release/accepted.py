@@ -19,6 +19,16 @@ ACCEPTED = {
     },
 }
 
+# Types in released signatures that have no successor for an alias to name. They are parts of the connection
+# inside a client, to which only the constructors of producers and consumers lead.
+REMOVED_TYPES = (
+    "quorumlog.client.channels:OpenChannel",
+    "quorumlog.client.channels:Stubs",
+    "quorumlog.client.connection:Rpc",
+    "quorumlog.client.connection.link:Abandon",
+    "quorumlog.client.connection.topics:Connection",
+)
+
 # Release -> the tables in which a later release inserted a column. The later order applies.
 _STATE_AND_KIND = {"group ls -o text: GROUP", "group ls -o wide: GROUP", "producer ls -o wide: NAME"}
 REORDERED = {

@@ -1,0 +1,7 @@
+"""Deprecated: use `quorumlog.client.base.loop_thread`."""
+
+from quorumlog.client.base.loop_thread import Waker
+
+Doorbell = Waker
+
+__all__ = ["Doorbell"]

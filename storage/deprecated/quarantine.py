@@ -1,0 +1,3 @@
+"""Deprecated: use `quorumlog.storage.lifecycle.quarantine`."""
+
+from quorumlog.storage.lifecycle.quarantine import *  # noqa: F403 - an alias of the whole module
