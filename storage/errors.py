@@ -17,6 +17,7 @@
         Locked           another process has it open
         WrongIdentity    it belongs to another cluster or group
         UnknownVersion   a newer quorumlog wrote it
+        IsNodeDirectory  it is the data directory of a node or an embedded log: use quorumlog.open
 
 A condition that only a bug can cause is an AssertionError.
 """
@@ -92,7 +93,7 @@ class DirectoryGone(SyncFailed):
 
 
 class CannotOpen(StorageError):
-    """The log directory is locked, belongs to another cluster, or has an unknown format."""
+    """The log directory is locked, belongs to a node or another cluster, or has an unknown format."""
 
 
 class Locked(CannotOpen):
@@ -105,6 +106,10 @@ class WrongIdentity(CannotOpen):
 
 class UnknownVersion(CannotOpen):
     """A file is of a version that this build does not know."""
+
+
+class IsNodeDirectory(CannotOpen):
+    """The path is the data directory of a node or an embedded log, which keeps its log in a subdirectory."""
 
 
 class KeyMissing(StorageError):

@@ -109,8 +109,12 @@ class Log(LogWriter):
     ) -> Log:
         """Open the log in `directory`. If there is none and `create` is set, create one.
 
-        Raises CannotOpen (Locked, WrongIdentity, UnknownVersion), NoSpace, SyncFailed, or Corrupt if the end
-        of the log cannot be found. Other corruption is listed in `recovery.quarantined`.
+        This is a log of Raft entries. For topics and records in a local directory, use `quorumlog.open`.
+
+        Raises TypeError or ValueError for a wrong argument, and IsNodeDirectory for the data directory of a
+        node or an embedded log, before it creates anything. Also raises the other kinds of CannotOpen
+        (Locked, WrongIdentity, UnknownVersion), NoSpace, SyncFailed, or Corrupt if the end of the log cannot
+        be found. Other corruption is listed in `recovery.quarantined`.
         """
         files = files or OsFiles()
         options = options or LogOptions()

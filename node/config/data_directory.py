@@ -36,6 +36,7 @@ from quorumlog.raft.maintenance import confirmation_file as recorder
 from quorumlog.storage.disk.descriptor_reserve import ReservedFiles
 from quorumlog.storage.disk.files import FileSystem, read_file, replace_file
 from quorumlog.storage.disk.stamp import file_system_of
+from quorumlog.storage.format import NODE_ID_NAME
 from quorumlog.storage.format.manifest import NAME as MANIFEST_NAME
 from quorumlog.storage.format.manifest import NO_DIRECTORY, LogIdentity
 from quorumlog.storage.log import Log
@@ -48,7 +49,7 @@ NEW: Final = "new"
 COMPLETE: Final = "complete"
 ADOPTED: Final = "adopted"  # a copy whose files may still have the original directory's id
 UNSAID: Final = "unsaid"  # format 1 has no such field
-_NAME: Final = "node-id"
+_NAME: Final = NODE_ID_NAME
 _FORMAT: Final = re.compile(r"quorumlog node directory (\d+)\n")
 _TEXTS: Final = {
     1: re.compile(r"quorumlog node directory 1\nnode (\S+)\ncluster (\S+)\ndirectory ([0-9a-f]{32})\n"),

@@ -248,6 +248,12 @@ MANIFEST_VERSION = 2
 INSTALLING = 1  # flag: a snapshot installation is in progress
 MANIFEST_BYTES = MANIFEST.size + 4
 DIRECTORY_ID_BYTES = 16
+CLUSTER_ID_BYTES = 16
+MAX_GROUP = 2**32 - 1  # a u32 in the manifest and in segment headers
+
+# The file that marks the data directory of a node (node/config/data_directory.py), and how it begins.
+NODE_ID_NAME = "node-id"
+NODE_ID_MAGIC = b"quorumlog node directory "
 
 ARCHIVE_HEADER = struct.Struct("<8sHHIQQ")
 ARCHIVE_MAGIC = b"QLOGARC\0"

@@ -20,6 +20,7 @@ from quorumlog.storage.format.segment_header import SegmentHeader
 from quorumlog.storage.lifecycle.active_segment import ActiveSegment
 from quorumlog.storage.lifecycle.installation import finish_install
 from quorumlog.storage.lifecycle.log_options import LogOptions
+from quorumlog.storage.lifecycle.open_checks import check_arguments, check_directory
 from quorumlog.storage.lifecycle.recovery import LastSegment, Recovery, announce_last
 from quorumlog.storage.lifecycle.segment_directory import Listing, SegmentDirectory
 from quorumlog.storage.lifecycle.spare import LOG_NAME, write_first_page
@@ -45,6 +46,8 @@ def open_directory(
     files: FileSystem, group: Path, identity: LogIdentity, options: LogOptions, *, create: bool
 ) -> tuple[Lock, LogParts]:
     """Lock and open a log directory, or create a new one. Raises the errors of Log.open."""
+    check_arguments(identity, files, options)
+    check_directory(files, group, create=create)
     files.make_directory(group / "log")
     lock = files.lock(group / LOCK_NAME)
     if lock is None:
