@@ -1,4 +1,4 @@
-"""The compose guide's procedures, typed in a user's repository that starts on the last release."""
+"""The compose guide's procedures, typed in a user's repository."""
 
 import os
 import re
@@ -6,6 +6,7 @@ import shlex
 import shutil
 import subprocess
 import uuid
+from contextlib import contextmanager
 
 import pytest
 
@@ -17,7 +18,13 @@ from tests.support.docs.pages import DOCS, TOP, blocks
 from tests.support.nodes import free_ports
 from tests.support.waiting import UNIT_S
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = pytest.mark.timeout(1200)
+
+RESTORE = "restore /backups"
+UNDO = "mv old/"
+DELETE_OLD = "rm -rf old"
+BACKED_UP = [b"before the backup"]
+WRITTEN = [*BACKED_UP, b"after the backup"]
 
 
 class Repository:
@@ -48,6 +55,35 @@ class Repository:
             check=True,
         )
 
+    def paste(self, part):
+        """Return a block's exit code in an interactive shell, which has no `set -e` and must stay open."""
+        status = self.directory / "status"
+        status.unlink(missing_ok=True)
+        subprocess.run(
+            ["bash", "--norc", "-ic", f"{self._docker}\n{self.block(part)}echo $? > {status.name}"],
+            cwd=self.directory,
+            env=os.environ | self._ports,
+            stdin=subprocess.DEVNULL,
+            timeout=240 * UNIT_S,
+            start_new_session=True,  # or the shell would take over pytest's terminal
+            check=True,
+        )
+        return int(status.read_text())
+
+    def in_volume(self, node, command):
+        self.run(f"docker compose run --rm -w /var/lib/quorumlog --entrypoint sh {node} -ec '{command}'")
+
+    def write(self, value):
+        with Client(self.servers, connect_timeout_ms=60_000) as client, client.producer() as producer:
+            producer.send("orders", value)
+
+    def orders(self):
+        """Return the records of the topic, which must be the same on all nodes."""
+        with Client(self.servers, connect_timeout_ms=60_000) as client:
+            first, *others = (orders_on(client, node) for node in NODES)
+        assert others == [first, first]
+        return first
+
 
 @pytest.fixture
 def old_image(image, docker_engine, tmp_path):
@@ -61,8 +97,8 @@ def old_image(image, docker_engine, tmp_path):
     docker_engine.images.remove(tag)
 
 
-@pytest.fixture
-def shop(compose, image, old_image, tmp_path):
+@contextmanager
+def repository(compose, image, first_image, tmp_path):
     if os.geteuid() != 0:
         pytest.skip("needs root")
     (tmp_path / "quorumlog").symlink_to(TOP)
@@ -70,12 +106,34 @@ def shop(compose, image, old_image, tmp_path):
     directory.mkdir()
     idle = ["entrypoint: [sleep, infinity]", "stop_signal: SIGKILL", "healthcheck: {test: 'true'}"]
     app = "\n    ".join([image, *idle])
-    images = {"quorumlog:latest": old_image, "quorumlog:next": image, "my-app:latest": app}
+    images = {"quorumlog:latest": first_image, "quorumlog:next": image, "my-app:latest": app}
     shop = Repository(directory, compose, images)
     shop.run(shop.block("cp ../quorumlog"))
     (directory / "compose.yaml").write_text(shop.block("include:"))
-    yield shop
-    shop.run("docker compose down --volumes")
+    try:
+        yield shop
+    finally:
+        shop.run("docker compose down --volumes --timeout 0")
+
+
+@pytest.fixture
+def shop(compose, image, old_image, tmp_path):
+    """A repository that starts on the last release."""
+    with repository(compose, image, old_image, tmp_path) as shop:
+        yield shop
+
+
+@pytest.fixture
+def backed_up(compose, image, tmp_path):
+    """A running cluster with one record that its backup lacks, which tells old data from restored data."""
+    with repository(compose, image, image, tmp_path) as shop:
+        shop.run("docker compose up --detach n1 n2 n3")
+        with Client(shop.servers, connect_timeout_ms=60_000) as client:
+            client.create_topic("orders")
+        shop.write(WRITTEN[0])
+        shop.run(shop.block("backup create"))
+        shop.write(WRITTEN[1])
+        yield shop
 
 
 def orders_on(client, node):
@@ -83,6 +141,7 @@ def orders_on(client, node):
         return [record.value for record in consumer]
 
 
+@pytest.mark.long
 def test_a_cluster_is_upgraded_repaired_and_restored(shop):
     shop.run("docker compose up --wait")
     shop.run("docker compose exec app quorumlog topic create orders")
@@ -104,6 +163,76 @@ def test_a_cluster_is_upgraded_repaired_and_restored(shop):
         shop.run(shop.block("backup create"))
         producer.send("orders", b"after the backup")
 
-    shop.run(shop.block("restore /backups"))
-    with Client(shop.servers, connect_timeout_ms=60_000) as client:
-        assert [orders_on(client, node) for node in NODES] == [[b"old", b"new"]] * 3
+    assert shop.paste(RESTORE) == 0
+    assert shop.orders() == [b"old", b"new"]
+
+
+def test_the_old_data_survives_an_unusable_backup_and_an_unwritable_volume(backed_up):
+    backups = backed_up.directory / "backups"
+    moved = backups.rename(backed_up.directory / "moved")
+    assert backed_up.paste(RESTORE) != 0
+    assert backed_up.orders() == WRITTEN
+
+    backups.mkdir(exist_ok=True)
+    assert backed_up.paste(RESTORE) != 0
+    assert backed_up.orders() == WRITTEN
+
+    moved.replace(backups)
+    (records,) = backups.rglob("*.data")
+    intact = records.read_bytes()
+    records.write_bytes(bytes(len(intact)))
+    assert backed_up.paste(RESTORE) != 0
+    assert backed_up.orders() == WRITTEN
+
+    records.write_bytes(intact)
+    backed_up.in_volume("n3", "chmod u-w .")
+    assert backed_up.paste(RESTORE) != 0
+    backed_up.in_volume("n2", "test -e new/node-id")  # the restore came as far as n3
+    backed_up.in_volume("n3", "chmod u+w .")
+    backed_up.run("docker compose up --detach n1 n2 n3")
+    assert backed_up.orders() == WRITTEN
+
+
+@pytest.mark.long
+def test_the_old_data_survives_further_pastes_after_a_failure(backed_up):
+    backed_up.in_volume("n2", "chmod u-w .")
+    assert backed_up.paste(RESTORE) != 0
+
+    backed_up.in_volume("n2", "chmod u+w .")
+    assert backed_up.paste(RESTORE) == 0
+    assert backed_up.paste(RESTORE) != 0
+    assert backed_up.orders() == BACKED_UP
+
+    assert backed_up.paste(UNDO) == 0
+    assert backed_up.orders() == WRITTEN
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("node", ["n2", "n3"])
+def test_a_restore_that_has_reached_only_some_nodes_is_undone(backed_up, node):
+    backed_up.run("docker compose kill")
+    backed_up.in_volume(node, "chmod u-w group-0")  # a read-only directory cannot move to another parent
+    assert backed_up.paste(RESTORE) != 0
+
+    backed_up.in_volume(node, "chmod u+w group-0")
+    assert backed_up.paste(RESTORE) != 0
+    assert backed_up.paste(UNDO) == 0
+    assert backed_up.orders() == WRITTEN
+
+
+@pytest.mark.long
+def test_lost_volumes_are_restored(backed_up):
+    backed_up.run("docker compose down --volumes")
+    assert backed_up.paste(RESTORE) == 0
+    assert backed_up.orders() == BACKED_UP
+
+
+@pytest.mark.long
+def test_deleting_the_old_data_keeps_the_restored_data_and_allows_the_next_restore(backed_up):
+    assert backed_up.paste(RESTORE) == 0
+    backed_up.write(b"after the restore")
+    assert backed_up.paste(DELETE_OLD) == 0
+    assert backed_up.paste(RESTORE) == 0
+    assert backed_up.orders() == BACKED_UP
+    assert backed_up.paste(UNDO) == 0
+    assert backed_up.orders() == [*BACKED_UP, b"after the restore"]

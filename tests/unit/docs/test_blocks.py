@@ -24,7 +24,7 @@ NOT_RUN: Mapping[str, int] = {
     "README.md": 4,
     "docs/cli.md": 2,
     "docs/how-to/backup.md": 3,
-    "docs/how-to/compose.md": 10,  # tests/cluster/compose runs them on Docker
+    "docs/how-to/compose.md": 12,  # tests/cluster/compose runs them on Docker
     "docs/how-to/hosts.md": 7,  # tests/system/systemd/test_hosts.py runs all of them
     "docs/how-to/kubernetes.md": 7,  # tests/system/kubernetes/test_pods.py runs most of them
     "docs/how-to/languages.md": 4,  # tests/system/languages/test_languages.py runs all of them
