@@ -230,7 +230,7 @@ class Pods:
                 self.wait_until_ready()
             case ["scale", each, "--replicas", count] if each == target:
                 self.scale(int(count))
-            case ["delete", "pvc", claim, "--wait=false"]:  # with its pod
+            case ["delete", "pvc", claim, "--wait=false", "--ignore-not-found"]:  # with its pod
                 self._doomed.add(claim.removeprefix("data-"))
             case ["delete", "pvc", *claims]:
                 for claim in claims:

@@ -236,3 +236,11 @@ def test_deleting_the_old_data_keeps_the_restored_data_and_allows_the_next_resto
     assert backed_up.orders() == BACKED_UP
     assert backed_up.paste(UNDO) == 0
     assert backed_up.orders() == [*BACKED_UP, b"after the restore"]
+
+
+@pytest.mark.long
+def test_a_node_that_cannot_be_removed_keeps_its_volume(backed_up):
+    backed_up.run("docker compose kill n1 n2")
+    assert backed_up.paste("cluster remove") != 0
+    backed_up.run("docker compose up --detach n1 n2 n3")
+    assert backed_up.orders() == WRITTEN
