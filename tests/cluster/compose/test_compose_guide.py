@@ -127,7 +127,7 @@ def shop(compose, image, old_image, tmp_path):
 def backed_up(compose, image, tmp_path):
     """A running cluster with one record that its backup lacks, which tells old data from restored data."""
     with repository(compose, image, image, tmp_path) as shop:
-        shop.run("docker compose up --detach n1 n2 n3")
+        shop.run("docker compose up --wait n1 n2 n3")
         with Client(shop.servers, connect_timeout_ms=60_000) as client:
             client.create_topic("orders")
         shop.write(WRITTEN[0])
@@ -189,7 +189,7 @@ def test_the_old_data_survives_an_unusable_backup_and_an_unwritable_volume(backe
     assert backed_up.paste(RESTORE) != 0
     backed_up.in_volume("n2", "test -e new/node-id")  # the restore came as far as n3
     backed_up.in_volume("n3", "chmod u+w .")
-    backed_up.run("docker compose up --detach n1 n2 n3")
+    backed_up.run("docker compose up --wait n1 n2 n3")
     assert backed_up.orders() == WRITTEN
 
 
@@ -242,5 +242,5 @@ def test_deleting_the_old_data_keeps_the_restored_data_and_allows_the_next_resto
 def test_a_node_that_cannot_be_removed_keeps_its_volume(backed_up):
     backed_up.run("docker compose kill n1 n2")
     assert backed_up.paste("cluster remove") != 0
-    backed_up.run("docker compose up --detach n1 n2 n3")
+    backed_up.run("docker compose up --wait n1 n2 n3")
     assert backed_up.orders() == WRITTEN
