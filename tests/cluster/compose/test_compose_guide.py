@@ -105,7 +105,8 @@ def repository(compose, image, first_image, tmp_path):
     directory = tmp_path / f"quorumlog-test-{uuid.uuid4().hex[:8]}"
     directory.mkdir()
     idle = ["entrypoint: [sleep, infinity]", "stop_signal: SIGKILL", "healthcheck: {test: 'true'}"]
-    app = "\n    ".join([image, *idle])
+    # Without the tmpfs, each `down` would leave the image's anonymous volume behind.
+    app = "\n    ".join([image, *idle, "tmpfs: [/var/lib/quorumlog]"])
     images = {"quorumlog:latest": first_image, "quorumlog:next": image, "my-app:latest": app}
     shop = Repository(directory, compose, images)
     shop.run(shop.block("cp ../quorumlog"))
