@@ -6,7 +6,7 @@ etcd's Python clients are no longer maintained; its API is stable, and these mes
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Any
@@ -64,6 +64,19 @@ class EtcdClient:
     async def move_leader(self, target: int, timeout_s: float = 10.0) -> None:
         """Move leadership; only the leader accepts this. Raises grpc.aio.AioRpcError."""
         await self._move_leader(varint(1 << 3) + varint(target), timeout=timeout_s)
+
+
+def blocking_get(channel: grpc.Channel) -> Callable[[bytes], bytes]:
+    """Return a function that reads a key's value from the member's own state, without asking the leader."""
+    call: Any = channel.unary_unary("/etcdserverpb.KV/Range")
+    serializable = varint(7 << 3) + varint(1)
+
+    def get(key: bytes) -> bytes:
+        pair = dict(fields(call(bytes_field(1, key) + serializable)))[2]
+        value: bytes = dict(fields(pair))[5]
+        return value
+
+    return get
 
 
 def bytes_field(number: int, value: bytes) -> bytes:
