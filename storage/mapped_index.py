@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import mmap
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple, TypeVar
@@ -32,10 +32,18 @@ from quorumlog.storage.format import (
     SUM,
     VERSION,
 )
-from quorumlog.storage.format.offset_index import ANY_TIMESTAMP, BatchRow, PartitionIndex, PartitionKey, Span
+from quorumlog.storage.format.offset_index import (
+    ANY_TIMESTAMP,
+    BatchRow,
+    PackedRows,
+    PartitionIndex,
+    PartitionKey,
+    Span,
+)
 
 _BLOCK_ROWS = 128  # of a mapped file, that share a checksum in memory
 _BLOCK_BYTES = _BLOCK_ROWS * OFFSET_INDEX_ROW.size
+_LARGE_BATCH_BYTES = 64 << 10  # a segment of such batches has at most 90 KB of rows
 _INLINE_BYTES = 128 << 10  # a larger read is worth a thread switch, even from the page cache
 
 _Answer = TypeVar("_Answer")
@@ -91,6 +99,19 @@ class _MappedPartitionIndex(PartitionIndex):
                 *self._place,
                 "the offset index has changed on disk since it was verified",
             )
+
+
+class _CopiedPartitionIndex(PartitionIndex):
+    """A verified copy of the few rows of a partition that has only large batches. It needs no system call."""
+
+    __slots__ = ("_ends",)
+
+    def __init__(self, first_offset: int, rows: bytes) -> None:
+        super().__init__(first_offset, memoryview(rows), None)
+        self._ends = array("Q", [row.next_offset for row in PackedRows(rows)])
+
+    def _number_at(self, offset: int) -> int:
+        return bisect_right(self._ends, offset)
 
 
 class OffsetIndexHeader(NamedTuple):
@@ -156,7 +177,8 @@ class MappedIndex:
     """The memory-mapped offset index of a sealed segment. Checksums are verified before content is used.
 
     The header and partition list are verified once and copied to memory, so later disk corruption cannot make
-    retention delete the wrong records. Batch metadata stays in the file, and is verified at each use.
+    retention delete the wrong records. Batch metadata stays in the file, and is verified at each use. Only
+    the rows of large batches are few enough to be copied, too.
     """
 
     def __init__(
@@ -179,6 +201,7 @@ class MappedIndex:
         self._tables: dict[
             int, tuple[PartitionIndex, array[int]]
         ] = {}  # verified, by position in the directory
+        self._copies: dict[int, _CopiedPartitionIndex] = {}  # likewise
         if mapped_from is not None and isinstance(data.obj, mmap.mmap):
             data.obj.madvise(mmap.MADV_RANDOM)  # even a cached page may start a readahead otherwise
         self._read_header()
@@ -293,6 +316,8 @@ class MappedIndex:
 
     def _ask(self, slot: int, question: Callable[..., _Answer], *arguments: int) -> _Answer:
         """Call `question` on one partition's index. May raise CacheMiss if that needs a disk read."""
+        if (copy := self._copies.get(slot)) is not None:
+            return question(copy, *arguments)
         answer = partial(self._answer, slot, question, arguments)
         if self.loader is None:
             return answer(self._read)
@@ -337,7 +362,7 @@ class MappedIndex:
     def _verified_tables(
         self, slot: int, read: Callable[[int, int], bytes]
     ) -> tuple[PartitionIndex, array[int]]:
-        _, _, count, first_offset, next_offset, position, crc, _ = self._entry(slot)
+        _, _, count, first_offset, next_offset, position, crc, body_bytes = self._entry(slot)
         rows_end = position + count * OFFSET_INDEX_ROW.size
         end = rows_end
         if not self._has_holes:
@@ -359,4 +384,6 @@ class MappedIndex:
         _require(crc == actual, self._name, position, f"index crc: expected {crc:#010x}, got {actual:#010x}")
         tables = PartitionIndex(first_offset, rows, None if self._has_holes else numbers.cast("I"))
         copied, starts = copied[: len(rows)], range(0, len(rows), _BLOCK_BYTES)
+        if count and body_bytes >= count * _LARGE_BATCH_BYTES:
+            self._copies[slot] = _CopiedPartitionIndex(first_offset, bytes(copied))
         return tables, array("I", [crc32c(copied[start : start + _BLOCK_BYTES]) for start in starts])

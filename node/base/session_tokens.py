@@ -36,17 +36,23 @@ def raft_index_after(consensus: Consensus, tokens: Collection[bytes]) -> int:
         raise Refusal(
             Reason.BAD_REQUEST, f"after: expected at most {TOKENS_MAX} session tokens, got {len(tokens)}"
         )
-    return max((_raft_index(consensus, Token(raw)) for raw in tokens), default=0)
+    return max((_raft_index(consensus, raw) for raw in tokens), default=0)
 
 
-def _raft_index(consensus: Consensus, token: Token) -> int:
+def _raft_index(consensus: Consensus, raw: bytes) -> int:
     try:
-        indexes = token.indexes()
+        birth_id, index = _parsed(raw)
     except BadToken as error:
         raise Refusal(Reason.BAD_REQUEST, f"after: {error}") from error
-    if token.birth_id and token.birth_id != consensus.machine.birth_id:
-        check_cluster_id(consensus, token.birth_id, "after: the session token belongs to another cluster")
-    return indexes.get(RAFT_GROUP, 0)
+    if birth_id and birth_id != consensus.machine.birth_id:
+        check_cluster_id(consensus, birth_id, "after: the session token belongs to another cluster")
+    return index
+
+
+@lru_cache(maxsize=256)  # readers repeat their token until the next write; a valid one is short
+def _parsed(raw: bytes) -> tuple[bytes, int]:
+    token = Token(raw)
+    return token.birth_id, token.indexes().get(RAFT_GROUP, 0)
 
 
 def check_cluster_id(

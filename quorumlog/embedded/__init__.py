@@ -14,7 +14,7 @@ later.
 
     link.py          LocalLink: the client's side of calls and streams
     listener.py      LocalListener: the node's side
-    direct_reads.py  reads cached records by offset, without a call
+    direct_reads.py  reads records by offset, without a call
     idle_lock.py     lets the caller's own thread do that
     node.py          starts a node on a directory
     log.py           EmbeddedLog and AsyncEmbeddedLog

@@ -1,63 +1,97 @@
-"""Serves an embedded log's reads by offset from the node's caches, without a request."""
+"""Serves an embedded log's reads by offset in the caller's own thread or task, without a request."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable
 from functools import partial
+from typing import NamedTuple
 
 from quorumlog.client.base.records import Record, RecordBatch
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.reads.paging import OffsetRead
+from quorumlog.embedded.idle_lock import IdleLock
 from quorumlog.embedded.link import LocalLink
-from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.records.cached import CachedBatches, read_cached
+from quorumlog.node.reading.batch_loader import Batches
+from quorumlog.node.reading.encoder import Encoder
+from quorumlog.node.reading.selection import Selection
+from quorumlog.node.service.records.immediate import select_immediately
 from quorumlog.proto.batch import decode_checked_batch
 
-_Select = Callable[[], CachedBatches | None]
+
+class _Selected(NamedTuple):
+    """All that a read takes from the node's state. Loading and decoding need nothing more."""
+
+    selection: Selection
+    end_offset: int
+    encoder: Encoder
+
+
+_Load = Callable[[OffsetRead], tuple[_Selected, Batches] | None]
 
 
 class DirectReads:
-    """Adds cached records to reads. Whatever it leaves, Records/Consume serves or refuses."""
+    """Adds records to a read for as long as that succeeds. Records/Consume serves or refuses the rest."""
 
     def __init__(self, connection: Connection, link: LocalLink) -> None:
         self._connection = connection
         self._link = link
 
-    def advance(self, read: OffsetRead, exclusively: Callable[[_Select], CachedBatches | None]) -> None:
-        """Add the records that need no waiting. `exclusively` calls a function while the node is at rest."""
+    def advance_on_loop(self, read: OffsetRead) -> None:
+        """Add the records that are in the page cache."""
+        self._advance(read, self._load_cached)
+
+    def advance_in_thread(self, read: OffsetRead, lock: IdleLock) -> None:
+        """Add records, unless the node's loop is busy. The calling thread may wait for the disk."""
+        self._advance(read, partial(self._load_blocking, lock))
+
+    def _advance(self, read: OffsetRead, load: _Load) -> None:
         if read.from_node != "any" or read.consistency == "linearizable":
             return
-        select = partial(self._select, read)
         while not read.is_done:
             try:
-                cached = exclusively(select)
-                records = [] if cached is None else _records_of(cached, read)
+                if (loaded := load(read)) is None:
+                    return
+                (selection, end_offset, _), batches = loaded
+                records = _records_of(batches, read)
             except Exception:  # noqa: BLE001 - the request meets it again, and reports it
                 return
-            if cached is None or not records or (read.is_exact and records[0].offset != read.offset):
+            if not records or (read.is_exact and records[0].offset != read.offset):
                 return
-            next_offset = records[-1].offset + 1 if len(records) == read.left else cached.next_offset
-            size = sum([len(body) for _, body in cached.batches])
-            read.add(records, size, cached.topic_id, next_offset, cached.end_offset)
+            next_offset = records[-1].offset + 1 if len(records) == read.left else selection.next_offset
+            read.add(records, selection.body_bytes, selection.place.topic.topic_id, next_offset, end_offset)
             self._connection.meter.fetched_records(read.topic, len(records))
 
-    def _select(self, read: OffsetRead) -> CachedBatches | None:
-        listener = self._link.listener
-        raft_group: RaftGroup | None = None if listener is None else listener.serving
-        if raft_group is None or not self._connection.is_usable:
+    def _load_cached(self, read: OffsetRead) -> tuple[_Selected, Batches] | None:
+        if (selected := self._select(read)) is None:
             return None
-        place = raft_group.reader.place(read.topic, read.partition or 0, read.topic_id)
-        if read.partition is None and len(place.topic.partitions) > 1:
+        batches = selected.encoder.batches_now(selected.selection)
+        return None if batches is None else (selected, batches)
+
+    def _load_blocking(self, lock: IdleLock, read: OffsetRead) -> tuple[_Selected, Batches] | None:
+        if (selected := lock.run(partial(self._select, read))) is None:
+            return None
+        selection, loader = selected.selection, selected.encoder.loader
+        return selected, loader.batches(selection.located, selection.hidden, None, loader.read)
+
+    def _select(self, read: OffsetRead) -> _Selected | None:
+        listener = self._link.listener
+        if listener is None or (raft_group := listener.serving) is None or not self._connection.is_usable:
             return None
         # The client's own writes need no token: its only node has applied them before it acknowledged them.
-        return read_cached(raft_group, place, read.offset, read.left, [read.after] if read.after else ())
+        after = [read.after] if read.after else ()
+        selection = select_immediately(
+            raft_group, read.topic, read.partition, read.topic_id, read.offset, read.left, after
+        )
+        if selection is None:
+            return None
+        return _Selected(selection, selection.place.partition.stable_offset, raft_group.encoder)
 
 
-def _records_of(cached: CachedBatches, read: OffsetRead) -> list[Record]:
+def _records_of(batches: Batches, read: OffsetRead) -> list[Record]:
     """Decode the records that the read still needs, as a consumer does."""
     records: list[Record] = []
-    for row, body in cached.batches:
+    for row, body in batches:
         columns = decode_checked_batch(row.header(), body)
         first = bisect_left(columns.offset_deltas, read.offset - row.base_offset)
         last = min(row.count, first + read.left - len(records))

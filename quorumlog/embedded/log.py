@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import operator
 import os
 import tempfile
 import weakref
@@ -102,7 +101,7 @@ class AsyncEmbeddedLog(AsyncClient):
         self._connection.check_usable()
         while not self._read_allowance.take(_READ_US):  # the node runs on this loop, and must get its turns
             await yield_now()
-        self._direct_reads.advance(read, operator.call)
+        self._direct_reads.advance_on_loop(read)
         if not read.is_done:
             await super()._finish_read(read)
 
@@ -196,7 +195,7 @@ class EmbeddedLog(Client):
 
     def _finish_read(self, read: OffsetRead) -> None:
         if self._thread.is_ready:
-            self._direct_reads.advance(read, self._idle_lock.run)
+            self._direct_reads.advance_in_thread(read, self._idle_lock)
         if not read.is_done:
             super()._finish_read(read)
 

@@ -6,6 +6,6 @@ It only converts. Grants, quotas, limits, routing, deduplication and consistency
     packing.py      records to batches
     sequencing.py   safe retries, as transactions of an idempotent producer
     consume.py      Consume and ConsumeStream
-    cached.py       the same selection without waiting, for an embedded log
+    immediate.py    the selection for a read that has nothing to wait for
     unpacking.py    batches to records
 """

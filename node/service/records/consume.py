@@ -15,6 +15,7 @@ from quorumlog.node.reading.selection import DEFAULT_BYTES, Isolation, Selection
 from quorumlog.node.service.authorization import is_restricted_in, require_topic
 from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.node.service.fetch import MAX_WAIT_S, STALE_STREAM_S, FetchService
+from quorumlog.node.service.records.immediate import select_immediately
 from quorumlog.node.service.records.unpacking import Page, Unpacker
 from quorumlog.node.service.throttle import READING, Throttle
 from quorumlog.proto import service_pb2
@@ -60,11 +61,14 @@ class RecordConsumeService:
     @handles(Method.RECORDS_CONSUME)
     async def consume(self, raw: bytes, call: Call) -> bytes:
         """Return the next records. At the partition's end, wait up to max_wait_ms for new ones."""
-        cursor = await self._open(await parse(ConsumeRecordsRequest, raw), call)
+        request = await parse(ConsumeRecordsRequest, raw)
+        if (message := await self._one_record(request, call)) is not None:
+            return message
+        cursor = await self._open(request, call)
         if self._throttle.is_active:
             await self._throttle.allow(call.owner, READING, 0)
         wait_s = min(cursor.fetch.max_wait_ms / 1000, MAX_WAIT_S)
-        return await self._charged(cursor, await self._next(cursor, call.time_left_s(wait_s)))
+        return await self._charged(call, await self._next(cursor, call.time_left_s(wait_s)))
 
     @handles(Method.RECORDS_CONSUME_STREAM)
     async def consume_stream(self, raw: bytes, call: StreamCall) -> None:
@@ -90,7 +94,27 @@ class RecordConsumeService:
         if self._throttle.is_active:
             await self._throttle.wait(call.owner, READING, 0)
         cursor = await self._open(request, call)
-        return await self._charged(cursor, await self._next(cursor, 0.0))
+        return await self._charged(call, await self._next(cursor, 0.0))
+
+    async def _one_record(self, request: ConsumeRecordsRequest, call: Call) -> bytes | None:
+        """Return the response to a read of one record by its offset, if it has nothing to wait for."""
+        if _max_records(request) > 1 or not request.HasField("offset") or _is_linearizable(request):
+            return None
+        if request.single_partition and request.partition:
+            return None
+        require_topic(call.caller, self._machine, request.topic)
+        partition = None if request.single_partition else request.partition
+        selected = select_immediately(
+            self._raft_group, request.topic, partition, request.topic_id, request.offset, 1, request.after
+        )
+        if selected is None:
+            return None
+        response = ConsumeRecordsResponse()
+        await self._unpack(request, call, selected, response)
+        if not response.records:
+            return None
+        self._describe(request, selected.place, response)
+        return await self._charged(call, response)
 
     async def _send_next(self, cursor: _Cursor, call: StreamCall, wait_s: float) -> None:
         offset = cursor.fetch.offset
@@ -99,7 +123,7 @@ class RecordConsumeService:
             self._fetches.check_idle_stream()
             if not cursor.fetch.max_wait_ms:
                 return
-        message = await self._charged(cursor, response)
+        message = await self._charged(call, response)
         del response  # a slow reader holds only the bytes, which the response budget counts
         await call.write(message)
 
@@ -121,7 +145,7 @@ class RecordConsumeService:
             after=request.after,
             require_current=request.require_current,
         )
-        if request.linearizable or not (request.allow_stale or any(request.after)):
+        if _is_linearizable(request):
             fetch.consistency = service_pb2.CONSISTENCY_LINEARIZABLE
         is_default = not request.HasField("require_current")
         if is_default:
@@ -136,8 +160,7 @@ class RecordConsumeService:
             await self._raft_group.freshness.admit(LINEARIZABLE_READ if is_default else fetch, deadline)
         if is_default:
             fetch.require_current = not request.allow_stale  # for the waits at the end of the partition
-        max_records = 1 if request.exact else min(request.max_records, RECORDS_MAX) or RECORDS_MAX
-        return _Cursor(call, place, fetch, max_records, request)
+        return _Cursor(call, place, fetch, _max_records(request), request)
 
     async def _first_offset(self, request: ConsumeRecordsRequest, place: TopicPartition) -> int:
         if request.HasField("offset"):
@@ -168,16 +191,21 @@ class RecordConsumeService:
             await yield_now()
         if cursor.request.exact and not response.records:
             raise self._not_readable_yet(cursor.place, cursor.fetch.offset)
-        topic = cursor.place.topic
-        partition = cursor.place.partition
         response.next_offset = cursor.fetch.offset
+        self._describe(cursor.request, cursor.place, response)
+        return response
+
+    def _describe(
+        self, request: ConsumeRecordsRequest, place: TopicPartition, response: ConsumeRecordsResponse
+    ) -> None:
+        """Set the fields of a response that describe the partition and this node."""
+        topic, partition = place.topic, place.partition
         response.start_offset = partition.start_offset
         response.end_offset = partition.stable_offset
         response.token = token_at(self._machine, self._machine.applied_index)
         response.topic_id = topic.topic_id
         response.partition_count = len(topic.partitions)
-        response.has_append_times = cursor.request.with_append_times
-        return response
+        response.has_append_times = request.with_append_times
 
     def _not_readable_yet(self, place: TopicPartition, offset: int) -> Refusal:
         partition = place.partition
@@ -200,41 +228,56 @@ class RecordConsumeService:
         if key == self._shared_key and not is_restricted_in(call.caller, cursor.place.topic):
             response.CopyFrom(self._shared)
         else:
-            await self._unpack(cursor, selected, response)
+            await self._unpack(cursor.request, call, await self._narrowed(cursor, selected), response)
             if selected.size <= _SHARED_BYTES_MAX and response.ByteSize() <= _SHARED_BYTES_MAX:
                 self._shared_key = key
                 self._shared = ConsumeRecordsResponse()  # a reused message would never free its memory
                 self._shared.CopyFrom(response)
         cursor.fetch.offset = response.next_offset
 
-    async def _unpack(self, cursor: _Cursor, selected: Selection, response: ConsumeRecordsResponse) -> None:
-        call = cursor.call
+    async def _narrowed(self, cursor: _Cursor, selected: Selection) -> Selection:
+        if (narrowed := self._excerpts.narrow_now(selected, cursor.max_records)) is not None:
+            return narrowed
+        await cursor.call.reserve(selected.size)  # indexing loads whole batches
+        return await self._excerpts.narrow(selected, cursor.max_records)
+
+    async def _unpack(
+        self,
+        request: ConsumeRecordsRequest,
+        call: Call,
+        selected: Selection,
+        response: ConsumeRecordsResponse,
+    ) -> None:
         max_bytes = min(_GROWTH * DEFAULT_BYTES, call.share())
-        if (narrowed := self._excerpts.narrow_now(selected, cursor.max_records)) is None:
-            await call.reserve(selected.size)  # indexing loads whole batches
-            narrowed = await self._excerpts.narrow(selected, cursor.max_records)
-        selected = narrowed
         await call.reserve(selected.size)
         batches = await self._encoder.batches(selected, merges=True)
-        if is_restricted_in(call.caller, cursor.place.topic):
+        if is_restricted_in(call.caller, selected.place.topic):
             jobs = [service_pb2.FetchedBatch(header=row.header(), body=body) for row, body in batches]
             await self._fetches.require_jobs(call, jobs)
-        end = selected.offset + 1 if cursor.request.exact else max(selected.offset, selected.next_offset)
-        offsets, with_times = range(selected.offset, end), cursor.request.with_append_times
-        page = Page(cursor.place.number, offsets, cursor.max_records, max_bytes, response, with_times)
+        end = selected.offset + 1 if request.exact else max(selected.offset, selected.next_offset)
+        offsets, count = range(selected.offset, end), _max_records(request)
+        page = Page(selected.place.number, offsets, count, max_bytes, response, request.with_append_times)
         response.next_offset = await self._unpacker.fill(page, batches)
 
-    async def _charged(self, cursor: _Cursor, response: ConsumeRecordsResponse) -> bytes:
+    async def _charged(self, call: Call, response: ConsumeRecordsResponse) -> bytes:
         """Serialize a response, and count it against the buffer space, the quota and the topic's traffic."""
         message = response.SerializeToString()
         if count := len(response.records):
-            await cursor.call.reserve(len(message))
+            await call.reserve(len(message))
             if self._throttle.is_active:
-                self._throttle.owe(cursor.call.owner, READING, len(message))
-            traffic = self._reader.traffic.of(cursor.place.topic.topic_id)
+                self._throttle.owe(call.owner, READING, len(message))
+            traffic = self._reader.traffic.of(response.topic_id)
             traffic.bytes_out += len(message)
             traffic.records_out += count
         return message
+
+
+def _max_records(request: ConsumeRecordsRequest) -> int:
+    return 1 if request.exact else min(request.max_records, RECORDS_MAX) or RECORDS_MAX
+
+
+def _is_linearizable(request: ConsumeRecordsRequest) -> bool:
+    return request.linearizable or not (request.allow_stale or any(request.after))
 
 
 def _may_lag_behind(request: ConsumeRecordsRequest, place: TopicPartition) -> bool:

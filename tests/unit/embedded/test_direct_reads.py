@@ -16,7 +16,6 @@ from quorumlog.embedded.idle_lock import IdleLock
 from quorumlog.node.cleaner import cleaner, planner
 from quorumlog.node.reading.batch_loader import BatchLoader
 from quorumlog.raft.maintenance import archive_keeper
-from quorumlog.storage.disk.platform import PLATFORM, Linux
 from quorumlog.storage.record_index import PART_BYTES
 from tests.support.embedded.cleaning import group_of
 from tests.support.seeds import seed_for
@@ -60,14 +59,7 @@ def loads(monkeypatch):
     return seen
 
 
-def can_query_page_cache(path):
-    file = path.with_name("probe")
-    file.write_bytes(b"cached")
-    with file.open("rb") as opened:
-        return isinstance(PLATFORM, Linux) and PLATFORM.pread_cached(opened.fileno(), 6, 0) is not None
-
-
-def test_after_the_first_read_of_a_batch_only_a_part_is_loaded(log, loads, path):
+def test_after_the_first_read_of_a_batch_only_a_part_is_loaded(log, loads):
     for offset in range(0, COUNT, 1_000):
         assert log.read("orders", offset).value == value(offset)
     assert sum(size for _, size in loads) > COUNT * 100
@@ -79,8 +71,7 @@ def test_after_the_first_read_of_a_batch_only_a_part_is_loaded(log, loads, path)
             assert max(size for _, size in loads) <= PART_BYTES
             return [thread for thread, _ in loads] == [threading.current_thread()]
 
-        # The loop may be busy with a timer. Without a query of the page cache, a thread has to read.
-        eventually(lambda: is_direct() or not can_query_page_cache(path), "the caller's thread reads")
+        eventually(is_direct, "the caller's thread reads")  # the loop may be busy with a timer
 
 
 def test_corruption_after_the_first_read_is_noticed(log, path):
