@@ -15,6 +15,7 @@ import time
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from types import TracebackType
 from typing import (
     Any,
@@ -1230,7 +1231,7 @@ class Client(Surface):
         return _read(self._client, connection_of(self._client).options.connect_timeout_ms)
 
     def _finish_read(self, read: OffsetRead) -> None:
-        self._thread.call(self._client._finish_read, read, limit=_read(self._client))
+        self._thread.call_unordered(partial(self._client._finish_read, read), _read(self._client))
 
     def __init__(
         self,
