@@ -10,14 +10,18 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-from collections.abc import Sequence
-from typing import Final, Protocol
+import sys
+from collections.abc import Callable, Sequence
+from typing import Final, Protocol, TypeAlias
 
 from quorumlog.proto.checksum import Buffer
 
 _ZEROS: Final = bytes(1 << 20)
 # The errors of file systems without F_FULLFSYNC, on which fsync is the best available.
 _NOT_KNOWN: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY})
+_RWF_NOWAIT: Final = 8  # of Linux's preadv2: fail instead of waiting for the disk
+
+_Preadv2: TypeAlias = Callable[[int, tuple[bytearray], int, int], int]
 
 
 class Platform(Protocol):
@@ -75,8 +79,8 @@ class Linux:
     def pread_cached(self, descriptor: int, size: int, position: int) -> bytes | None:
         buffer = bytearray(size)
         try:
-            count = os.preadv(descriptor, (buffer,), position, os.RWF_NOWAIT)
-        except (OSError, AttributeError):  # a miss, or no support: the read that follows reports real errors
+            count = _preadv2(descriptor, (buffer,), position, _RWF_NOWAIT)
+        except OSError:  # a miss, or no support: the read that follows reports real errors
             return None
         return bytes(buffer) if count == size else None
 
@@ -127,9 +131,34 @@ class PlainPosix:
         return None
 
 
+def preadv2_of_libc() -> _Preadv2:
+    """Return a substitute for os.preadv with flags, which reads into one buffer and returns -1 on an error.
+
+    A Python that was built for an old C library, such as that of conda-forge, lacks those flags.
+    """
+    import ctypes  # only such a Python pays for the import
+
+    function = getattr(ctypes.CDLL(None), "preadv64v2", None) if sys.platform == "linux" else None
+    if function is None:
+        return lambda *_: -1
+    vector = ctypes.c_size_t * 2  # struct iovec: an address and a size
+    function.argtypes = ctypes.c_int, vector, ctypes.c_int, ctypes.c_int64, ctypes.c_int
+    function.restype = ctypes.c_ssize_t
+
+    def preadv2(descriptor: int, buffers: tuple[bytearray], position: int, flags: int) -> int:
+        if not (buffer := buffers[0]):
+            return 0
+        address = ctypes.addressof(ctypes.c_char.from_buffer(buffer))
+        return int(function(descriptor, vector(address, len(buffer)), 1, position, flags))
+
+    return preadv2
+
+
 def has_linux_calls() -> bool:
     """Return whether this system has all the calls that the Linux class uses."""
     return all(hasattr(os, name) for name in ("fdatasync", "posix_fallocate", "posix_fadvise", "pwritev"))
 
 
+_has_preadv2: Final = hasattr(os, "preadv") and hasattr(os, "RWF_NOWAIT")
+_preadv2: Final[_Preadv2] = os.preadv if _has_preadv2 else preadv2_of_libc()
 PLATFORM: Final[Platform] = Linux() if has_linux_calls() else PlainPosix()

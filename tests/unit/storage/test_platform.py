@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from quorumlog.storage.disk.files import OsFile, OsFiles
-from quorumlog.storage.disk.platform import Linux, PlainPosix, Platform, has_linux_calls
+from quorumlog.storage.disk.platform import Linux, PlainPosix, Platform, has_linux_calls, preadv2_of_libc
 from tests.support.storage.model import Model
 
 PLAIN = Path(__file__).parents[2] / "support" / "plain_posix"
@@ -50,6 +50,15 @@ def test_a_cached_read_is_whole_or_nothing(file):
     file.pwritev([b"cached"], 0)
     assert file.pread_cached(6, 0) in (b"cached", None)
     assert file.pread_cached(7, 0) is None
+
+
+def test_the_c_library_stands_in_for_a_python_without_preadv2(tmp_path):
+    (path := tmp_path / "file").write_bytes(b"0123456789")
+    preadv2, buffer = preadv2_of_libc(), bytearray(4)
+    with path.open("rb") as opened:
+        expected = (3, b"789\0") if sys.platform == "linux" else (-1, bytes(4))
+        assert (preadv2(opened.fileno(), (buffer,), 7, 0), buffer) == expected
+        assert preadv2(opened.fileno(), (buffer,), 0, 1 << 30) == -1  # the flags reach the kernel
 
 
 def test_space_is_allocated_behind_the_existing_bytes(file: OsFile, tmp_path: Path) -> None:
