@@ -201,7 +201,8 @@ class MappedIndex:
         self._tables: dict[
             int, tuple[PartitionIndex, array[int]]
         ] = {}  # verified, by position in the directory
-        self._copies: dict[int, _CopiedPartitionIndex] = {}  # likewise
+        self._last_found: tuple[tuple[int, ...], int] = (), 0  # a partition and its position in the directory
+        self._copies: dict[int, _CopiedPartitionIndex] = {}  # by position in the directory
         if mapped_from is not None and isinstance(data.obj, mmap.mmap):
             data.obj.madvise(mmap.MADV_RANDOM)  # even a cached page may start a readahead otherwise
         self._read_header()
@@ -311,8 +312,15 @@ class MappedIndex:
 
     def _find(self, topic_id: int, partition: int) -> int | None:
         key: tuple[int, ...] = topic_id, partition
-        slot = bisect_left(range(self.partition_count), key, key=self._entry)  # an entry begins with its key
-        return slot if slot < self.partition_count and self._entry(slot)[:2] == key else None
+        last_key, slot = self._last_found
+        if key != last_key:
+            slot = bisect_left(
+                range(self.partition_count), key, key=self._entry
+            )  # an entry begins with its key
+            if slot == self.partition_count or self._entry(slot)[:2] != key:
+                return None
+            self._last_found = key, slot
+        return slot
 
     def _ask(self, slot: int, question: Callable[..., _Answer], *arguments: int) -> _Answer:
         """Call `question` on one partition's index. May raise CacheMiss if that needs a disk read."""

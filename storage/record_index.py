@@ -163,7 +163,7 @@ class RecordIndex:
         has_deltas = self._kafka_head is not None or row.count < row.span
         shift = 0 if has_deltas else self._first_deltas[first]
         span = self._first_deltas[end] - shift
-        return row._replace(base_offset=row.base_offset + shift, count=count, span=span, body_size=size)
+        return row.with_body(row.base_offset + shift, count, span, size, row.body_crc)
 
     def read(
         self, name: str, row: BatchRow, parts: range, read: Callable[[int, int], bytes]
@@ -191,7 +191,7 @@ class RecordIndex:
         body = b"".join(pieces)
         if has_positions and parts.start:
             body = _renumbered(body, parts.start * self._part_records)
-        return row._replace(body_size=len(body), body_crc=crc32c(body)), body
+        return row.with_body(row.base_offset, row.count, row.span, len(body), crc32c(body)), body
 
 
 def _add_part(column: _Column, body: bytes, end: int) -> None:

@@ -96,6 +96,11 @@ class BatchRow(NamedTuple):
         )
         return tuple.__new__(cls, fields)
 
+    def with_body(self, base_offset: int, count: int, span: int, body_size: int, body_crc: int) -> BatchRow:
+        """Return the row of some of this batch's records. It is several times faster than `_replace`."""
+        fields = self[0], base_offset, *self[2:7], body_size, body_crc, count, span, *self[11:]
+        return tuple.__new__(BatchRow, fields)
+
     def header(self) -> batch_pb2.BatchHeader:
         """Build the batch's protobuf header from the fields stored in the offset index."""
         return batch_pb2.BatchHeader(
