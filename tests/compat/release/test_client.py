@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from quorumlog.client import Unsupported
 from quorumlog.testing.cluster import LocalCluster
 from tests.compat.previous import COMMITS, records
 from tests.compat.previous.build import released_build
@@ -81,6 +82,25 @@ def test_a_stale_read_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("PYTHONPATH", release.environment["PYTHONPATH"])
     with ReleasedCluster(tmp_path) as nodes, reading_at_a_lagging_follower("e65d860", nodes) as read:
         assert read("session") == "[]"
+
+
+@pytest.mark.parametrize("commit", ["9b4750ee", "41356244"], ids=["without Records", "without exact"])
+def test_a_read_by_offset_is_unsupported_by_older_nodes(commit, tmp_path, monkeypatch):
+    """A node of 0.5.0 would return the next record, because it ignores the fields that it does not know."""
+    monkeypatch.setenv("PYTHONPATH", released_build(commit).environment["PYTHONPATH"])
+    with ReleasedCluster(tmp_path) as nodes:
+        topic, client = nodes.topic(), nodes.client()
+        assert [client.append(topic, value).offset for value in (b"redacted", b"next")] == [0, 1]
+        client.redact(topic, 0, 0)
+        for read in (lambda: client.read(topic, 0), lambda: client.read_many(topic, 1, 5, from_node="n2")):
+            with pytest.raises(Unsupported):
+                read()
+        nodes.stop("n1")
+        monkeypatch.delenv("PYTHONPATH")
+        nodes.start("n1")
+        nodes.wait_caught_up()
+        for _ in range(5):  # each client begins at another node
+            assert nodes.client().read(topic, 1).value == b"next"
 
 
 @contextmanager

@@ -1,11 +1,14 @@
 """Every way of reading records applies the same grants, also to the topic of a queue's delayed jobs."""
 
+from contextlib import suppress
+from functools import partial
+from itertools import product
 from types import SimpleNamespace
 
 import grpc
 import pytest
 
-from quorumlog.client import AsyncClient
+from quorumlog.client import AsyncClient, PermissionDenied
 from quorumlog.proto import identity, records_pb2, service_pb2
 from quorumlog.proto.methods import Method, Scope
 from tests.support.local_node import TIMEOUT_S
@@ -83,6 +86,22 @@ async def test_every_method_serves_the_same_callers(shop):
         # The queue has no topics yet, so only a job itself names the topic that it needs a grant for.
         sees_offsets = {"all-groups"} if method in RETURN_NO_RECORDS else set()
         assert of_jobs == {"owner", "everything"} | sees_offsets, method
+
+
+async def test_reads_by_offset_serve_the_same_callers(shop):
+    async def readers(written):
+        served = set()
+        for who in GRANTS:
+            async with AsyncClient(shop.node.address, tls=shop.authority.client(who)) as client:
+                place, partition = (written.topic, written.offset), written.partition
+                for read in (client.read, partial(client.read_many, count=9)):
+                    with suppress(PermissionDenied):
+                        await read(*place, partition=partition)
+                        served.add((who, read == client.read))
+        return served
+
+    assert await readers(shop.record) == {*product(("owner", "everything", "all-topics"), (True, False))}
+    assert await readers(shop.job) == {*product(("owner", "everything"), (True, False))}
 
 
 async def test_a_waiting_stream_checks_each_new_job(shop):
