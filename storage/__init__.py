@@ -31,6 +31,7 @@ Structure
     store.py             Store: the bytes of one segment
     index.py             Index: Raft index -> position in the Store
     mapped_index.py      MappedIndex: record offset -> position in the Store, memory-mapped
+    record_index.py      RecordIndex: record offset -> part of a large batch, in memory
     segment.py           Segment: a Store with its Index
     log.py               Log: all segments. It inherits `read` from log_reader.py, `append` from log_writer.py
     offset_index_set.py  chooses the offset index that has an offset
