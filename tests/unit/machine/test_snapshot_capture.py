@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -81,11 +82,13 @@ def calls_of(action: Callable[[], Any]) -> int:
         nonlocal counted
         counted += event in ("call", "c_call")
 
+    gc.disable()  # a collection would run the finalizers of earlier tests' objects
     sys.setprofile(count)
     try:
         action()
     finally:
         sys.setprofile(None)
+        gc.enable()
     return counted
 
 
