@@ -129,7 +129,9 @@ class RecordConsumeService:
 
     async def _open_stream(self, request: ConsumeRecordsRequest, call: Call) -> _Cursor:
         if request.exact:
-            raise Refusal(Reason.BAD_REQUEST, "exact: a stream cannot read a single record; use Consume")
+            raise Refusal(
+                Reason.BAD_REQUEST, "exact: it reads a single record, so it cannot be set for a stream"
+            )
         return await self._open(request, call)
 
     async def _open(self, request: ConsumeRecordsRequest, call: Call) -> _Cursor:

@@ -499,7 +499,7 @@ class RecordTrimmed(OffsetOutOfRange):
     """Retention or a trim has deleted the record. `earliest` is the first offset that is retained."""
 
     code = "RECORD_TRIMMED"
-    default_hint = "the record was deleted by retention or a trim; the error's `earliest` is the first offset"
+    default_hint = "retention or a trim has deleted the record; continue at the error's `earliest`"
 
 
 class RecordLost(OffsetOutOfRange):
@@ -515,7 +515,8 @@ class RecordNotYetReadable(OffsetOutOfRange):
     """
 
     code = "RECORD_NOT_YET_READABLE"
-    default_hint = "to see a write of another client, pass its token as `after`; to wait, use a consumer"
+    retriable = True
+    default_hint = "if the record was written, an open Kafka transaction may hold it back"
 
 
 class NoRecord(QuorumlogError):

@@ -87,9 +87,12 @@ class Target:
     slot: int | None = field(default=None, compare=False)  # None: the endpoint's
     is_write: bool = field(default=False, compare=False)
     is_repeatable: bool = True  # False: leaving the node early would make the outcome unknown for good
+    is_chosen: bool = field(default=False, compare=False)  # for a read, by a rule that may choose another
 
     @property
     def stake(self) -> Stake:
+        if self.is_chosen:
+            return Stake.READ
         if not (self.is_write and self.is_repeatable):
             return Stake.PINNED
         return Stake.DIRECT_WRITE if self.no_forward else Stake.WRITE

@@ -49,7 +49,7 @@ class OffsetReader:
             size = response.ByteSize()
             read.add(records, size, response.topic_id, response.next_offset, response.end_offset)
             connection.meter.fetched_records(read.topic, len(records))
-            if deadline.is_over:
+            if read.records and deadline.is_over:
                 return
 
     async def _request(self, read: OffsetRead, deadline: Deadline) -> ConsumeRecordsResponse:
@@ -72,6 +72,8 @@ class OffsetReader:
         began_s = time.monotonic()
         try:
             return await connection.retrying(partial(choice.read, attempt, deadline), deadline, choice.failed)
+        except errors.OffsetOutOfRange as error:
+            raise _why_out_of_range(error, read) from None
         except errors.UnknownTopic as error:
             await connection.suggest_topic(error, deadline)
             raise
@@ -85,8 +87,6 @@ class OffsetReader:
         try:
             timeout_s = connection.attempt_s(deadline, request)
             response: ConsumeRecordsResponse = await connection.attempt(request, target, timeout_s)
-        except errors.OffsetOutOfRange as error:
-            raise _why_out_of_range(error, read) from None
         except errors.DataDamaged as error:
             raise _unless_undecodable(error, read) from None
         except errors.Unsupported:
@@ -122,14 +122,18 @@ def _records_of(topic: str, response: ConsumeRecordsResponse) -> list[Record]:
 
 def _why_out_of_range(error: errors.OffsetOutOfRange, read: OffsetRead) -> errors.OffsetOutOfRange:
     """Return the subclass that says on which side of the readable records the offset is."""
-    kind: type[errors.OffsetOutOfRange] = errors.RecordNotYetReadable
+    place = f"{read.topic}/{read.partition or 0}: offset {read.offset}"
+    kind: type[errors.OffsetOutOfRange]
     if error.is_lost:
-        kind = errors.RecordLost
+        kind, message = errors.RecordLost, error.message
     elif read.offset < error.earliest:
-        kind = errors.RecordTrimmed
-    elif error.latest < 0:  # the node has not said
+        kind, message = errors.RecordTrimmed, f"{place} was trimmed; the partition starts at {error.earliest}"
+    elif error.latest >= 0:
+        message = f"{place} is not readable yet; the readable records end before offset {error.latest}"
+        kind = errors.RecordNotYetReadable
+    else:  # the node has not said
         return error
-    named = kind(error.message, attempts=error.attempts, metadata=error.metadata)
+    named = kind(message, attempts=error.attempts, metadata=error.metadata)
     named.answered = True
     return named
 

@@ -10,6 +10,7 @@ import pytest
 
 import quorumlog
 from quorumlog import AsyncClient, Client
+from quorumlog.client.connection import silence
 from quorumlog.testing.kafka import KafkaCluster
 from tests.support.docs.pages import TOP
 from tests.support.kafka.transactional import Transactional
@@ -88,6 +89,17 @@ def test_appends_and_reads_fail_over(nodes, fault):
     assert client.read(topic, first.offset).value == b"before"
     assert client.append(topic, b"after").offset == 1
     assert [each.value for each in client.read_many(topic, 0, 9, from_node="leader")] == [b"before", b"after"]
+
+
+def test_a_read_at_the_leader_leaves_a_frozen_one(nodes, monkeypatch):
+    monkeypatch.setattr(silence, "DEAD_S", 3_600.0)  # so that no timeout ends the first attempt
+    topic = nodes.topic()
+    with Client(
+        nodes.servers, attempt_timeout_ms=3_600_000, request_timeout_ms=int(TIMEOUT_S * 1000)
+    ) as client:
+        client.read(topic, client.append(topic, b"first").offset, from_node="leader")
+        nodes.pause(nodes.wait_leader())
+        assert client.read(topic, 0, from_node="leader").value == b"first"
 
 
 def test_kafka_records_and_transactions(nodes):
