@@ -22,6 +22,7 @@ PAGE = ROOT / "docs" / "performance.md"
 README = ROOT / "README.md"
 RESULTS = ROOT / "bench" / "results" / "latest.json"
 GRPC_RESULTS = RESULTS.with_name("grpc.json")
+READ_RESULTS = RESULTS.with_name("random-reads.json")
 
 _ROW = re.compile(r"^\| `(?P<case>[a-z0-9-]+)` \| (?P<work>[^|]+) \|.*$", re.MULTILINE)
 _SECTION = re.compile(r"(<!-- begin (\w+):.*?-->\n).*?(<!-- end \2 -->)", re.DOTALL)
@@ -85,9 +86,12 @@ def headlines(results: dict[str, Any]) -> str:
         shown = [number(each) if each else "" for each in values]
         cells = [f"**{each}**" if each == best else each for each in shown]
         lines.append(f"| {work}, {result['unit']} | {' | '.join(cells)} |")
-    short, long = (number(results[f"random-reads-{size}"]["value"]) for size in ("1e4", "1e7"))
+    short, long, embedded = (
+        number(results[f"random-reads-{size}"]["value"]) for size in ("1e4", "1e7", "embedded-1e7")
+    )
     by_offset = (
-        f"A read by offset takes {short} ms in a log of 10,000 records, and {long} ms in one of 10 million."
+        f"`read()` of one record takes {short} ms at a follower in a log of 10,000 records, and {long} ms in "
+        f"one of 10 million.\nAn embedded log of 10 million records needs {embedded} ms."
     )
     return "\n".join([*lines, "", by_offset, ""])
 
@@ -162,6 +166,7 @@ def files() -> Files:
     results = separate_results() | {each["case"]: each for each in run["cases"]}
     sections = {"provenance": provenance(run), "headlines": headlines(results)}
     sections["grpc"] = grpc_table(json.loads(GRPC_RESULTS.read_text()))
+    sections["random_reads"] = provenance(json.loads(READ_RESULTS.read_text()))
     for path in RESULTS.parent.glob("*.txt"):
         sections[path.stem] = "".join(re.findall(r"(?m)^\|.*\n", path.read_text()))
     sections["sick_nodes"] = longest_pauses(sections["sick_nodes"])
