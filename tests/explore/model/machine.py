@@ -457,9 +457,12 @@ class LogModel(RuleBasedStateMachine):
         self.world.behind_s += back_ms / 1000
         self._snapshot = None  # its time would be ahead
         await self.log.set_setting("log.time", "now")
-        self._errors.buffer = [x for x in self._errors.buffer if "LOG_TIME_AHEAD" not in x.getMessage()]
+        self._excuse_time_alarms()
         for oracle in (self.oracle, *(oracle for _, oracle, _ in self.backups)):
             oracle.rewinds.append((self.world.now_ms, back_ms))
+
+    def _excuse_time_alarms(self):
+        self._errors.buffer = [x for x in self._errors.buffer if "LOG_TIME_AHEAD" not in x.getMessage()]
 
     @step(jump_ms=st.just(0) | JUMPS_MS)
     async def settle(self, jump_ms):
@@ -662,6 +665,8 @@ class LogModel(RuleBasedStateMachine):
         for wanted, manifest in restores.manifests.items():
             (run_id,) = manifest.ownership.runs
             await restores.check(wanted, self._histories[run_id], redacted)
+        if self.world.behind_s:  # a manifest from before the rewind restores a log whose time is ahead
+            self._excuse_time_alarms()
 
     @step(has_tiering)
     async def take_snapshot(self):
