@@ -192,6 +192,10 @@ def topics(client, name):
     assert client.alter_topic(name, retention="1h").retention_ms == 3_600_000
     assert client.offsets_for_time(name, 1) == {0: 0}
     client.redact(name, 0, 2)
+    written = client.append(name, b"by offset", partition=0)
+    record = client.read(name, written.offset, partition=0)
+    assert record.value == b"by offset"
+    assert client.read_many(name, written.offset, 9, partition=0).records == [record]
     client.trim_topic(name, 1)
     assert client.beginning_offsets(name) == {0: 1}
     assert len(client.add_partitions(name, 2).partitions) == len(client.measure_topic(name)) == 2
