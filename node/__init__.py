@@ -18,6 +18,7 @@ Layout:
     node          starts and stops it; process notifies systemd
     grpc/ wire/   the listeners, with kafka/ and http/: they decode requests and encode responses
     service/      request handlers that are independent of the transport, and the leader's tasks
+    requests/     what happens between a listener and a handler: admission, memory, quotas, errors
     machine/      the replicated state machine
     tiering/      tiered storage: the cluster's objects and manifest in a bucket
     cleaner/      retention, compaction and redaction

@@ -16,10 +16,10 @@ from quorumlog.node.node import Listener
 from quorumlog.node.peers.pipeline_server import PipelineServer
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.external import ExternalView, LoginView
+from quorumlog.node.requests.response_budget import ResponseBudget
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.logins import Logins
-from quorumlog.node.service.external import ExternalView, LoginView
-from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.node.wire.listener import WireListener
 
@@ -73,7 +73,7 @@ class Network:
         budget = ResponseBudget(config.limits.write_timeout_s, self._disconnect, raft_group.sizes.responses)
         grpc_listener = GrpcListener(self._port, runner, raft_group, budget)
         listeners: list[Listener] = [grpc_listener]
-        pipelines = PipelineServer(runner, raft_group.requests, config.limits.concurrent_calls)
+        pipelines = PipelineServer(runner, services.admission.memory, config.limits.concurrent_calls)
         new_call = partial(GrpcCall, budget=budget, runner=runner)
         listeners.append(ForwardingListener(self._port.server, pipelines, new_call, self._is_member))
         view = ExternalView(raft_group.consensus)
@@ -81,7 +81,14 @@ class Network:
             grpc_listener.add_external(self._external, view)
         if config.wire is not None:
             self._wire = WireListener(
-                config, runner, raft_group.requests, budget, statuses, self._grants, self.certificates, view
+                config,
+                runner,
+                services.admission.memory,
+                budget,
+                statuses,
+                self._grants,
+                self.certificates,
+                view,
             )
             listeners.append(self._wire)
         if self._login is not None:

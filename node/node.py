@@ -99,7 +99,7 @@ class Node:
         self.supervisor = self._consensus.supervisor
         self._key_monitor = KeyMonitor(parts.raft_group, parts.statuses, config.keys)
         self._tasks: list[Kept] = []
-        parts.statuses.scheduler = parts.services.runner.scheduler
+        parts.statuses.admission = parts.services.admission
 
     @property
     def peer_address(self) -> str:

@@ -1,7 +1,7 @@
 """The table of RPC methods, from which the listeners, access control and docs/grpc.md are derived.
 
 To add a method, declare it in a .proto file, add a row to `Method` with the next wire number, and mark its
-handler with `@handles` (node/service/call.py).
+handler with `@handles` (node/requests/call.py).
 """
 
 from __future__ import annotations

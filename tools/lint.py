@@ -28,7 +28,7 @@ ARGUMENTS: Final = "quorumlog/client/base/arguments.py"
 SUPPORT: Final = "tests/support"
 WAITING: Final = "tests/support/waiting.py"
 # They check the limits of a request before they parse it.
-PARSERS: Final = ("node/service/call.py", "node/service/appending/produce.py")
+PARSERS: Final = ("node/requests/call.py", "node/service/appending/produce.py")
 # A line that may decide by an error's text needs a comment `# by text: WHY`.
 _ERROR_TEXT: Final = re.compile(
     r"\b(str|repr)\(\w*(error|failure|refusal|cause)\)|\.(message|strerror)\b(?!\.bytes)|\.details\(\)"

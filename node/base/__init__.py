@@ -10,7 +10,6 @@
 
 The budgets that all requests share:
 
-    request_budget.py     memory
     yield_budget.py       time on the event loop
     conversion_budget.py  time for decoding and encoding records; decoding.py spends it
 """

@@ -16,10 +16,10 @@ from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request, note_message
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.peers.forwarding import NO_FORWARD, OWNER, Metadata
-from quorumlog.node.service.call import ANYONE, Caller, CallerGone, without_margin
-from quorumlog.node.service.external import ExternalView
-from quorumlog.node.service.response_budget import ResponseBudget, ResponseSlot
-from quorumlog.node.service.runner import CallRunner
+from quorumlog.node.requests.call import ANYONE, Caller, CallerGone, without_margin
+from quorumlog.node.requests.external import ExternalView
+from quorumlog.node.requests.response_budget import ResponseBudget, ResponseSlot
+from quorumlog.node.requests.runner import CallRunner
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import NODE, RETRY_AFTER_MS
 from quorumlog.proto.reason import Reason

@@ -11,8 +11,8 @@ from quorumlog.node.grpc.auth import current_access
 from quorumlog.node.grpc.call import Context, GrpcCall
 from quorumlog.node.peers.forwarding import decode_caller
 from quorumlog.node.peers.pipeline_server import Authorize, PipelineServer
+from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.security.access import Access
-from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto.methods import Method
 from quorumlog.proto.pipeline import PIPELINE
 

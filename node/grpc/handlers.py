@@ -9,9 +9,9 @@ import grpc
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.call import Context, GrpcCall
-from quorumlog.node.service.external import ExternalView
-from quorumlog.node.service.refusal_table import drop_frames
-from quorumlog.node.service.runner import CallRunner
+from quorumlog.node.requests.external import ExternalView
+from quorumlog.node.requests.refusal_table import drop_frames
+from quorumlog.node.requests.runner import CallRunner
 from quorumlog.proto.methods import Method, Streaming
 
 NewCall: TypeAlias = Callable[[Context, Method], GrpcCall]

@@ -21,9 +21,9 @@ from typing import Final
 import grpc
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.request_budget import SMALL_BYTES, Awaiting, Charge, RequestBudget
 from quorumlog.node.config.memory_sizes import MemorySizes
-from quorumlog.node.service.call_charges import CallCharges
+from quorumlog.node.requests.call_charges import CallCharges
+from quorumlog.node.requests.request_budget import SMALL_BYTES, Awaiting, Charge, RequestBudget
 from quorumlog.proto.methods import Method
 
 _CONNECTIONS_MAX: Final = 4096  # twice the default of limits.connections; gRPC does not report closed ones

@@ -25,9 +25,9 @@ from quorumlog.node.grpc.intake import Intake, IntakeLimits
 from quorumlog.node.observe.host import open_descriptors
 from quorumlog.node.peers.channels import MESSAGE_BYTES_MAX
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.external import ExternalView
-from quorumlog.node.service.response_budget import ResponseBudget
-from quorumlog.node.service.runner import CallRunner
+from quorumlog.node.requests.external import ExternalView
+from quorumlog.node.requests.response_budget import ResponseBudget
+from quorumlog.node.requests.runner import CallRunner
 from quorumlog.proto.methods import Method
 from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.supervisor import Kept
@@ -229,7 +229,7 @@ class GrpcListener:
         self._sweeping: Kept | None = None
         self._runner = runner
         self._intake_limits = IntakeLimits(
-            raft_group.requests, raft_group.sizes, budget.disconnect, runner.scheduler.shed
+            runner.admission.memory, raft_group.sizes, budget.disconnect, runner.scheduler.shed
         )
         self._servers = [port.server]
         self.add_to(port)

@@ -7,7 +7,7 @@ from typing import Final, TypeAlias
 import grpc
 
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.service.refusal_table import MESSAGE_LENGTH_MAX
+from quorumlog.node.requests.refusal_table import MESSAGE_LENGTH_MAX
 from quorumlog.proto import error_details
 
 Metadata: TypeAlias = tuple[tuple[str, str | bytes], ...]

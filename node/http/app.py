@@ -28,10 +28,10 @@ from starlette.routing import Route
 from quorumlog.node.http.server import CERTIFICATE
 from quorumlog.node.http.sites import Sites
 from quorumlog.node.http.viewers import Viewers
+from quorumlog.node.requests.call import Caller
+from quorumlog.node.requests.refusal_table import refused_for
+from quorumlog.node.requests.runner import CallRunner
 from quorumlog.node.security.access import PERMISSIONS
-from quorumlog.node.service.call import Caller
-from quorumlog.node.service.refusal_table import refused_for
-from quorumlog.node.service.runner import CallRunner
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 

@@ -18,7 +18,7 @@ from quorumlog.node.http.history.history import History, lags_of
 from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER, HttpCall
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.call import Caller
+from quorumlog.node.requests.call import Caller
 from quorumlog.node.service.services import Services
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import PREFIX

@@ -21,9 +21,9 @@ from quorumlog.node.observe.checks import Checks
 from quorumlog.node.observe.metrics import Metrics
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.response_budget import ResponseBudget
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.tls import Certificates
-from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 
 logger = logging.getLogger("quorumlog.node.http.front")  # stable in log output

@@ -15,7 +15,7 @@ from quorumlog.node.http.app import Handler
 from quorumlog.node.observe.checks import Checks, Report
 from quorumlog.node.observe.metrics import CONTENT_TYPE, Metrics
 from quorumlog.node.peers.status import StatusCollector
-from quorumlog.node.service.call import Caller
+from quorumlog.node.requests.call import Caller
 from quorumlog.proto.tasks import spawn
 
 _STATUS_S: Final = 1.0  # the timeout for other nodes, and how long the status is cached

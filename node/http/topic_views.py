@@ -20,7 +20,7 @@ from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER, HttpCall
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
-from quorumlog.node.service.call import ANYONE, Caller
+from quorumlog.node.requests.call import ANYONE, Caller
 from quorumlog.node.service.topics import TopicService
 from quorumlog.proto.tasks import spawn
 from quorumlog.storage.errors import StorageError

@@ -12,10 +12,10 @@ from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.grants import Grant
+from quorumlog.node.requests.call import ANYONE, Caller
 from quorumlog.node.security.access import PERMISSIONS, Access
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.tls import CertificateParser
-from quorumlog.node.service.call import ANYONE, Caller
 from quorumlog.proto.methods import Scope
 from quorumlog.proto.reason import Reason
 

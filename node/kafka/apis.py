@@ -27,8 +27,8 @@ from quorumlog.node.kafka.handlers import (
     transactions,
 )
 from quorumlog.node.kafka.handlers.membership import CLIENT_ID_LENGTH
+from quorumlog.node.requests.throttle import ASKING, WRITING
 from quorumlog.node.security.access import KAFKA_LEAVE_GROUP, KAFKA_OFFSET_COMMIT
-from quorumlog.node.service.throttle import ASKING, WRITING
 from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB

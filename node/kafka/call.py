@@ -26,8 +26,8 @@ from quorumlog.node.machine.producer.producers import why_bad_name, why_not_owne
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import Isolation, TopicPartition
-from quorumlog.node.service.call import Caller
-from quorumlog.node.service.response_budget import ResponseBudget
+from quorumlog.node.requests.call import Caller
+from quorumlog.node.requests.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.proto.features import Feature
 from quorumlog.proto.methods import Method

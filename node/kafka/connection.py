@@ -23,7 +23,6 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.request_budget import SMALL_BYTES, Awaiting, Charge
 from quorumlog.node.kafka.apis import (
     API_VERSIONS,
     APIS,
@@ -47,9 +46,10 @@ from quorumlog.node.kafka.request_order import RequestOrder
 from quorumlog.node.kafka.sasl import Sasl
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.reading.selection import Isolation
-from quorumlog.node.service.call import ANYONE, Caller
-from quorumlog.node.service.response_budget import ResponseSlot
-from quorumlog.node.service.throttle import ASKING
+from quorumlog.node.requests.call import ANYONE, Caller
+from quorumlog.node.requests.request_budget import SMALL_BYTES, Awaiting, Charge
+from quorumlog.node.requests.response_budget import ResponseSlot
+from quorumlog.node.requests.throttle import ASKING
 from quorumlog.node.sockets import enable_keepalive, peer_name
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.tasks import spawn
@@ -291,7 +291,7 @@ class KafkaConnection(asyncio.Protocol):
         if self._charge is None:
             # Unauthenticated clients have limits of their own. Raft's queue bounds a longer request.
             size = 0 if self.is_unauthenticated else min(size, FRAME_BYTES_MAX)
-            self._charge = self._context.raft_group.requests.charge(size, self)
+            self._charge = self._context.services.admission.memory.charge(size, self)
         return self._charge
 
     def _charge_parsed(self, request: _Request, elements: int) -> None:
@@ -299,7 +299,7 @@ class KafkaConnection(asyncio.Protocol):
         parsed_bytes = elements * _ELEMENT_BYTES
         if parsed_bytes > SMALL_BYTES and self._state is not State.ENDED:
             request.charge.correct(min(request.size, FRAME_BYTES_MAX) + parsed_bytes, request.charge.pool)
-            if request.charge.overdraws(self._context.raft_group.requests.limit_bytes):
+            if request.charge.overdraws(self._context.services.admission.memory.limit_bytes):
                 raise BadRequest(f"the node has no memory for {elements} array elements")
 
     def _begin_all(self) -> bool:

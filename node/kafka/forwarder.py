@@ -12,7 +12,7 @@ from collections.abc import Callable
 from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from quorumlog.node.service.refusal_table import refused_for
+from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB, PRODUCE_BATCHES_MAX

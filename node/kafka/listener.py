@@ -17,10 +17,10 @@ from quorumlog.node.kafka.connection import KafkaConnection
 from quorumlog.node.kafka.patterns import TopicPatterns
 from quorumlog.node.kafka.time_index import TimeIndex
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import ANYONE, Caller
+from quorumlog.node.requests.response_budget import ResponseBudget
 from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
-from quorumlog.node.service.call import ANYONE, Caller
-from quorumlog.node.service.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.node.sockets import TcpListener
 from quorumlog.proto.features import Feature

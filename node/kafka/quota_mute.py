@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from quorumlog.node.service.throttle import Throttle
+from quorumlog.node.requests.throttle import Throttle
 
 _POLL_S: Final = 1.0  # between checks of a muted connection, since the quota may change
 

@@ -25,9 +25,9 @@ from quorumlog.node.observe.families import Labels, counter, gauge, histogram
 from quorumlog.node.observe.work_metrics import WorkMetrics
 from quorumlog.node.peers.status import StatusCollector, lag_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Caller
+from quorumlog.node.requests.runner import CallMetrics
 from quorumlog.node.security.tls import Certificates
-from quorumlog.node.service.call import Caller
-from quorumlog.node.service.runner import CallMetrics
 from quorumlog.node.service.services import Services
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.status import Role
@@ -68,7 +68,7 @@ class Metrics:
         self._machine = raft_group.machine
         self._traffic = raft_group.reader.traffic
         self._calls = calls
-        self._scheduler = services.runner.scheduler
+        self._admission = services.admission
         self._statuses = statuses
         self._certificates = certificates
         self._data = data
@@ -245,8 +245,7 @@ class Metrics:
         )
 
     def _about_load(self) -> Iterator[Metric]:
-        scheduler = self._scheduler
-        requests = self._raft_group.requests
+        scheduler, requests = self._admission.scheduler, self._admission.memory
         yield histogram(
             "request_queue_delay_seconds",
             "Time that queued requests waited to start.",

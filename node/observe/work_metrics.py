@@ -17,8 +17,8 @@ from quorumlog.node.machine.capacity import tables
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.observe.families import Labels, counter, gauge
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Caller
 from quorumlog.node.service.authorization import sees_all_topics
-from quorumlog.node.service.call import Caller
 from quorumlog.node.service.services import Services
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.delays import PREFIX

@@ -9,7 +9,7 @@ import grpc
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.logs.request import current_metadata
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.service.call import Call
+from quorumlog.node.requests.call import Call
 from quorumlog.proto import error_details
 from quorumlog.proto.identity import Identity
 from quorumlog.proto.protocol import UPGRADE_STEP

@@ -16,7 +16,7 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.forwarding import forwarded, leader_refusal
 from quorumlog.node.peers.router import UnaryCallable
-from quorumlog.node.service.call import Call, Handler, StreamCall, parse
+from quorumlog.node.requests.call import Call, Handler, StreamCall, parse
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason

@@ -24,7 +24,7 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.logs.request import current_ids
 from quorumlog.node.peers.forwarding import encode_caller, outcome_unknown
 from quorumlog.node.peers.relay import StreamCallable
-from quorumlog.node.service.call import Call
+from quorumlog.node.requests.call import Call
 from quorumlog.proto.forwarding_pb2 import ForwardedCall, ForwardedCalls, ForwardedOutcome, ForwardedOutcomes
 from quorumlog.proto.methods import Method
 from quorumlog.proto.pipeline import CALLS_MAX, FULL_BYTES, PIPELINE, WINDOW

@@ -16,13 +16,13 @@ from typing import Final, TypeAlias
 from google.protobuf.message import DecodeError
 
 from quorumlog.node.base.refusal import Refusal, shutting_down
-from quorumlog.node.base.request_budget import Charge, RequestBudget
 from quorumlog.node.base.signal import Signal
 from quorumlog.node.logs.request import begin_forwarded_request, note_message
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.service.call import ANYONE, Caller, StreamCall, without_margin
-from quorumlog.node.service.refusal_table import failure_for
-from quorumlog.node.service.runner import CallRunner
+from quorumlog.node.requests.call import ANYONE, Caller, StreamCall, without_margin
+from quorumlog.node.requests.refusal_table import failure_for
+from quorumlog.node.requests.request_budget import Charge, RequestBudget
+from quorumlog.node.requests.runner import CallRunner
 from quorumlog.proto.forwarding_pb2 import ForwardedCall, ForwardedCalls, ForwardedOutcome, ForwardedOutcomes
 from quorumlog.proto.methods import BY_NUMBER, Method
 from quorumlog.proto.pipeline import CALLS_MAX, FULL_BYTES, MESSAGE_BYTES_MAX, WINDOW

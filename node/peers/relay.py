@@ -15,7 +15,7 @@ import grpc
 from quorumlog.node.base.leadership import not_leader
 from quorumlog.node.base.refusal import Refusal, shutting_down
 from quorumlog.node.peers.forwarding import forwarded, leader_refusal, no_response_refusal
-from quorumlog.node.service.call import StreamCall
+from quorumlog.node.requests.call import StreamCall
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.status import Role

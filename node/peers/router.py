@@ -25,7 +25,7 @@ from quorumlog.node.peers.forwarding import forwarded, leader_refusal, no_respon
 from quorumlog.node.peers.pipeline import Pipeline
 from quorumlog.node.peers.relay import Relays
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.call import Apply, Call, StreamCall
+from quorumlog.node.requests.call import Apply, Call, StreamCall
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Dropped, NotLeader

@@ -15,8 +15,8 @@ from quorumlog.node.config.node_config import Config
 from quorumlog.node.peers.channels import Channels
 from quorumlog.node.peers.router import UnaryCallable
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.admission import Admission
 from quorumlog.node.service.cluster import sorted_members
-from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
@@ -41,7 +41,6 @@ class StatusCollector:
         self._machine = raft_group.machine
         self._encryption = raft_group.encryption
         self._readiness = raft_group.readiness
-        self._requests = raft_group.requests
         self._resources = raft_group.resources
         self._external_address = str(config.external or "")
         self._channels = channels
@@ -53,7 +52,7 @@ class StatusCollector:
         self.http_address = ""  # advertised; empty: nothing is served over HTTP
         self.wire_address = ""  # advertised; empty if the fast wire is off
         self.login_address = ""  # advertised; empty if the login port is off
-        self.scheduler: Scheduler | None = None  # set once the services exist, which need this collector
+        self.admission: Admission | None = None  # set once the services exist, which need this collector
 
     @property
     def sync_policy(self) -> str:
@@ -146,14 +145,15 @@ class StatusCollector:
             key_ids=[f"{each:08x}" for each in self._encryption.keyring.ids],
             key_id=f"{self._encryption.key_id:08x}" if self._encryption.key_id else "",
             topics_to_rewrite=self._machine.redactions.rotating_count,
-            request_budget_bytes=self._requests.limit_bytes,
-            request_bytes=self._requests.used_bytes,
-            requests_waiting=self._requests.waiting_count,
             shortages=self._resources.shortages,
         )
-        if self.scheduler is not None:
-            message.queue_delay_us = round(self.scheduler.delay_s * 1e6)
-            message.shed_count = self.scheduler.shed_count
+        if self.admission is not None:
+            memory, scheduler = self.admission.memory, self.admission.scheduler
+            message.request_budget_bytes = memory.limit_bytes
+            message.request_bytes = memory.used_bytes
+            message.requests_waiting = memory.waiting_count
+            message.queue_delay_us = round(scheduler.delay_s * 1e6)
+            message.shed_count = scheduler.shed_count
         if self._describe_host is not None:
             self._describe_host(message)
         return message

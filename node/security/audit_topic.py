@@ -22,10 +22,10 @@ from quorumlog.node.base.reserved_topics import is_user_topic
 from quorumlog.node.logs import audit
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Call
+from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.security.access import Access, Principal
 from quorumlog.node.security.grants import Grants
-from quorumlog.node.service.call import Call
-from quorumlog.node.service.refusal_table import refused_for
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.proto.identity import AUDIT_TOPIC, AUDITOR

@@ -13,7 +13,7 @@ from quorumlog.node.machine.result import AccessChanged
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
-from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
+from quorumlog.node.requests.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.proto import entry_pb2
 from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.identity import ADMIN, ROLES

@@ -17,8 +17,8 @@ from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.machine.topics import Topic
+from quorumlog.node.requests.call import Caller
 from quorumlog.node.service.batch_contents import BatchContents, EncodedBatch
-from quorumlog.node.service.call import Caller
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.delays import PREFIX, TOPIC_HEADER
 from quorumlog.proto.identity import AUDIT_TOPIC, AUDITOR, DESCRIBE

@@ -18,8 +18,8 @@ from quorumlog.node.base.signal import Signal
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.config.parse import BadValue, parse_address, parse_name
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.authorization import audit_request
-from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.group.queue.inspection import QueueInspection
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.deadline import Deadline

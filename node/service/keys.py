@@ -16,8 +16,8 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.authorization import audit_request
-from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.cluster import StatusSource
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method

@@ -16,7 +16,7 @@ from quorumlog.node.logs.output import recent
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import LINEARIZABLE_READ, WAIT_S
 from quorumlog.node.reading.reader import Reader
-from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
+from quorumlog.node.requests.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.proto import service_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.deadline import Deadline

@@ -8,13 +8,15 @@ from typing import Any, Protocol
 from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.admission import Admission
+from quorumlog.node.requests.call import Handler, WriteRouter, handlers_of
+from quorumlog.node.requests.runner import CallRunner
 from quorumlog.node.service.access import AccessService
 from quorumlog.node.service.appending.produce import ProduceService
 from quorumlog.node.service.appending.produce_stream import ProduceStreams
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import TransactService
 from quorumlog.node.service.appending.transaction_timer import TransactionTimer
-from quorumlog.node.service.call import Handler, WriteRouter, handlers_of
 from quorumlog.node.service.capacity_monitor import CapacityMonitor
 from quorumlog.node.service.clock_monitor import ClockMonitor
 from quorumlog.node.service.cluster import ClusterService, FigureService, StatusSource
@@ -29,10 +31,7 @@ from quorumlog.node.service.keys import KeyService
 from quorumlog.node.service.per_node import DiagnosisService, SegmentChecksums, SnapshotExport
 from quorumlog.node.service.records.consume import RecordConsumeService
 from quorumlog.node.service.records.produce import RecordProduceService
-from quorumlog.node.service.runner import CallRunner
-from quorumlog.node.service.scheduler import Scheduler
 from quorumlog.node.service.settings import QuotaService, SettingsService
-from quorumlog.node.service.throttle import Throttle
 from quorumlog.node.service.tiering import TieringService
 from quorumlog.node.service.topics import TopicService
 from quorumlog.node.service.upgrade import UpgradeService
@@ -105,9 +104,9 @@ class Services:
         `probe_address` checks that a new member's address is reachable. `to_member` wraps a handler so that
         requests addressed to another node are forwarded there.
         """
-        self.throttle = throttle = Throttle(raft_group.machine)
-        scheduler = Scheduler()
-        self.produce = ProduceService(raft_group, router, config.limits, throttle, scheduler)
+        self.admission = admission = Admission(raft_group)
+        self.throttle = throttle = admission.throttle
+        self.produce = ProduceService(raft_group, router, config.limits, admission)
         self.group_manager = group_manager = GroupManager(raft_group)
         self.queues = QueueInspection(raft_group, group_manager.queues, router)
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
@@ -158,7 +157,7 @@ class Services:
         assert handlers.keys() == set(Method), f"no handler for {set(Method) - handlers.keys()}"
         if to_member is not None:
             handlers |= {each: to_member(each, handlers[each]) for each in Method if each.is_per_node}
-        self.runner = CallRunner(raft_group, config.cluster, handlers, throttle, scheduler)
+        self.runner = CallRunner(raft_group, config.cluster, handlers, admission)
 
     def stop(self) -> None:
         """Refuse new calls, and end long polls and streams. Requests already received are still answered."""

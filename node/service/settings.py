@@ -18,8 +18,8 @@ from quorumlog.node.machine.settings import LIMIT_FEATURES
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
+from quorumlog.node.requests.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.authorization import audit_request
-from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.clock_monitor import rewind
 from quorumlog.node.service.group.expiry import UNUSED_MS
 from quorumlog.node.tiering.bucket_setting import BucketSetting

@@ -15,8 +15,8 @@ from quorumlog.node.base.refusal import Refusal, require
 from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Call, Caller, WriteRouter, handles, parse
 from quorumlog.node.service.authorization import audit_request
-from quorumlog.node.service.call import Call, Caller, WriteRouter, handles, parse
 from quorumlog.node.tiering.bucket_check import OtherBucket
 from quorumlog.node.tiering.custody import Custody
 from quorumlog.node.tiering.inventory import Located, locate, take_inventory

@@ -17,8 +17,8 @@ from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import COMMITTED_READ, WAIT_S
 from quorumlog.node.reading.selection import TopicPartition
+from quorumlog.node.requests.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.authorization import require_changeable, require_topic
-from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.redaction import offsets_to_redact
 from quorumlog.node.tiering.bucket_setting import former_warnings
 from quorumlog.node.tiering.custody import Custody

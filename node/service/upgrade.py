@@ -10,7 +10,7 @@ from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.result import LevelSet
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.call import Call, WriteRouter, handles, parse
+from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.cluster import StatusSource
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.birth_id import birth_id_of

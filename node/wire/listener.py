@@ -6,15 +6,15 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.request_budget import RequestBudget
 from quorumlog.node.config.node_config import Config, Endpoint
 from quorumlog.node.peers.status import StatusCollector
+from quorumlog.node.requests.call import ANYONE, Caller
+from quorumlog.node.requests.external import ExternalView
+from quorumlog.node.requests.request_budget import RequestBudget
+from quorumlog.node.requests.response_budget import ResponseBudget
+from quorumlog.node.requests.runner import CallRunner
 from quorumlog.node.security.access import Principal
 from quorumlog.node.security.grants import Grants
-from quorumlog.node.service.call import ANYONE, Caller
-from quorumlog.node.service.external import ExternalView
-from quorumlog.node.service.response_budget import ResponseBudget
-from quorumlog.node.service.runner import CallRunner
 from quorumlog.node.sockets import TcpListener
 from quorumlog.node.wire.connection import NodeConnection
 from quorumlog.proto.reason import Reason

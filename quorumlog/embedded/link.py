@@ -16,7 +16,7 @@ from quorumlog.client.grpc.methods import CALLS, STREAMS
 from quorumlog.embedded.listener import Cluster, LocalCall, LocalListener
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.signal import Signal
-from quorumlog.node.service.refusal_table import refused_for
+from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import BY_PATH, Method
 from quorumlog.proto.tasks import spawn

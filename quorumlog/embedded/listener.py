@@ -18,9 +18,9 @@ from quorumlog.node.node import Listener
 from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.call import ANYONE, parse, without_margin
+from quorumlog.node.requests.call import ANYONE, parse, without_margin
+from quorumlog.node.requests.runner import CallRunner
 from quorumlog.node.service.health import ABILITIES, READS
-from quorumlog.node.service.runner import CallRunner
 from quorumlog.node.service.services import Services
 from quorumlog.proto import entry_pb2
 from quorumlog.proto.methods import BY_PATH, Method

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from quorumlog.local.addresses import free_ports
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.request_budget import RequestBudget
-from quorumlog.node.service.call import ANYONE, Call, Caller, CallerGone, Handler, StreamCall
-from quorumlog.node.service.response_budget import ResponseBudget
-from quorumlog.node.service.runner import CallRunner
-from quorumlog.node.service.scheduler import Scheduler
-from quorumlog.node.service.throttle import Throttle
+from quorumlog.node.config.memory_sizes import MemorySizes
+from quorumlog.node.requests.admission import Admission
+from quorumlog.node.requests.call import ANYONE, Call, Caller, CallerGone, Handler, StreamCall
+from quorumlog.node.requests.request_budget import RequestBudget
+from quorumlog.node.requests.response_budget import ResponseBudget
+from quorumlog.node.requests.runner import CallRunner
 from quorumlog.node.wire.connection import NodeConnection
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import BY_PATH, Method
@@ -33,7 +33,8 @@ def runner_of(handlers: dict[Method, Any], leader: tuple[str, str] | None = None
     leader_id, address = leader or (None, None)
     consensus = SimpleNamespace(leader_id=leader_id, leader_client_address=address, catch_up=lambda: None)
     raft_group: Any = SimpleNamespace(consensus=consensus, machine=SimpleNamespace(quotas=()))
-    runner: Any = CallRunner(raft_group, "", handlers, Throttle(raft_group.machine), Scheduler())
+    raft_group.sizes = MemorySizes.of(1 << 30)
+    runner: Any = CallRunner(raft_group, "", handlers, Admission(raft_group))
     runner.admit = lambda cluster, cluster_id, method: None
     return runner
 

@@ -24,6 +24,7 @@ from quorumlog.node.http.listener import HttpListener
 from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.node import Node
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.admission import Admission
 from quorumlog.node.wire.listener import WireListener
 from quorumlog.proto import batch_pb2, service_pb2, service_pb2_grpc
 from quorumlog.proto.batch import encode_values
@@ -86,6 +87,11 @@ class LocalNode:
     def raft_group(self) -> RaftGroup:
         """What the services work on."""
         return self.node._parts.raft_group
+
+    @property
+    def admission(self) -> Admission:
+        """The limits that all requests share."""
+        return self.node.services.admission
 
     @property
     def grpc(self) -> GrpcListener:

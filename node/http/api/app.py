@@ -22,8 +22,8 @@ from quorumlog.node.http.sites import Sites
 from quorumlog.node.http.viewers import Viewers
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.refusal_table import refused_for
-from quorumlog.node.service.response_budget import ResponseBudget
+from quorumlog.node.requests.refusal_table import refused_for
+from quorumlog.node.requests.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -90,7 +90,7 @@ class RecordsApi:
         if not f"{scope['path']}/".startswith("/v1/"):
             await self._others(scope, receive, send)
             return
-        exchange = Exchange(scope, receive, send, self._raft_group.requests, self._budget)
+        exchange = Exchange(scope, receive, send, self._services.admission.memory, self._budget)
         connection = exchange.connection
         task = asyncio.current_task()
         assert task is not None

@@ -10,9 +10,9 @@ from quorumlog.node.http.api.exchange import Exchange
 from quorumlog.node.http.api.fields import Encoding
 from quorumlog.node.http.api.responses import consumed_json, produced_json
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.service.call import Caller
-from quorumlog.node.service.response_budget import SHARE_BYTES_MIN
-from quorumlog.node.service.runner import CallRunner
+from quorumlog.node.requests.call import Caller
+from quorumlog.node.requests.response_budget import SHARE_BYTES_MIN
+from quorumlog.node.requests.runner import CallRunner
 from quorumlog.proto.methods import Method
 
 _GROWTH: Final = 6  # of a response as JSON: a control character becomes \u0000

@@ -9,11 +9,11 @@ from typing import Final
 from starlette.types import Receive, Scope, Send
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.base.request_budget import SMALL_BYTES, Awaiting, Charge, RequestBudget
 from quorumlog.node.http.api.errors import HttpRefusal
 from quorumlog.node.http.server import CONNECTION, REQUEST_S, HttpConnection
-from quorumlog.node.service.call import CallerGone
-from quorumlog.node.service.response_budget import ResponseBudget, ResponseSlot
+from quorumlog.node.requests.call import CallerGone
+from quorumlog.node.requests.request_budget import SMALL_BYTES, Awaiting, Charge, RequestBudget
+from quorumlog.node.requests.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.reason import Reason
 

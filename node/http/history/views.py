@@ -12,8 +12,8 @@ from quorumlog.node.http.app import Handler
 from quorumlog.node.http.history.events import KINDS
 from quorumlog.node.http.history.history import History
 from quorumlog.node.http.viewers import UNAUTHENTICATED_CALLER
+from quorumlog.node.requests.call import Caller
 from quorumlog.node.service.authorization import sees_all_topics
-from quorumlog.node.service.call import Caller
 
 
 class HistoryViews:

@@ -22,7 +22,7 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.http.records.record_json import Json, record_preview
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import Isolation, TopicPartition
-from quorumlog.node.service.refusal_table import refused_for
+from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, decode_batch
 from quorumlog.proto.reason import Reason

@@ -19,10 +19,10 @@ from quorumlog.node.http.records.scan import PartitionCursor, Scan
 from quorumlog.node.http.viewers import HttpCall
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
+from quorumlog.node.requests.call import Caller
+from quorumlog.node.requests.throttle import ASKING, READING
 from quorumlog.node.service.authorization import require_all_records
-from quorumlog.node.service.call import Caller
 from quorumlog.node.service.services import Services
-from quorumlog.node.service.throttle import ASKING, READING
 from quorumlog.proto import service_pb2
 from quorumlog.proto.reason import Reason
 

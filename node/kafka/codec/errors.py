@@ -11,8 +11,8 @@ from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.machine.group.incremental import KAFKA_ERROR
 from quorumlog.node.machine.group.offsets import METADATA_IS_FULL
 from quorumlog.node.machine.producer.kafka_transactions import INVALID_STATE
+from quorumlog.node.requests.refusal_table import MESSAGE_LENGTH_MAX, drop_frames, refused_for
 from quorumlog.node.service.group.classic.rebalance import GroupError
-from quorumlog.node.service.refusal_table import MESSAGE_LENGTH_MAX, drop_frames, refused_for
 from quorumlog.proto.reason import LOST_UNTIL, Reason
 
 Area: TypeAlias = Mapping[Reason, ErrorCode]

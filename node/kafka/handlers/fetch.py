@@ -25,8 +25,8 @@ from quorumlog.node.machine.topics import MAX_PARTITIONS
 from quorumlog.node.reading.freshness import why_no_reads
 from quorumlog.node.reading.remote_cache import Download, StillDownloading
 from quorumlog.node.reading.selection import MAX_BYTES, Isolation, Selection, TopicPartition
+from quorumlog.node.requests.throttle import READING
 from quorumlog.node.service.fetch import MAX_WAIT_S
-from quorumlog.node.service.throttle import READING
 from quorumlog.proto.batch import BatchError
 from quorumlog.raft.base.errors import NotConfirmed
 from quorumlog.raft.base.status import Role

@@ -16,7 +16,7 @@ from quorumlog.node.kafka.codec.errors import PARTITIONS, ErrorCode, KafkaError,
 from quorumlog.node.kafka.codec.schema import Fields, fields_of
 from quorumlog.node.kafka.codec.writer import encode, encode_around
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
-from quorumlog.node.service.call import Caller
+from quorumlog.node.requests.call import Caller
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason

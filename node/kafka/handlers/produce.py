@@ -23,12 +23,12 @@ from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.machine.result import Appended, Refused
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
 from quorumlog.node.raft_group.proposals import results_of
+from quorumlog.node.requests.throttle import WRITING
 from quorumlog.node.service.appending.append_request import (
     AppendRequest,
     MissingKeys,
     writable_topic,
 )
-from quorumlog.node.service.throttle import WRITING
 from quorumlog.proto.features import Feature
 from quorumlog.proto.kafka.records import MAGIC
 from quorumlog.proto.reason import Reason

@@ -28,6 +28,8 @@ from quorumlog.node.machine.producer.ids import RESTORE_IDS
 from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.proposals import proposal_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Caller
+from quorumlog.node.requests.refusal_table import drop_frames
 from quorumlog.node.service.authorization import (
     is_restricted_in,
     require_changeable,
@@ -35,8 +37,6 @@ from quorumlog.node.service.authorization import (
     require_topic,
 )
 from quorumlog.node.service.batch_contents import BatchContents
-from quorumlog.node.service.call import Caller
-from quorumlog.node.service.refusal_table import drop_frames
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.batch import (
     ENCODING_KAFKA,

@@ -10,8 +10,8 @@ from quorumlog.node.machine.result import ProducerOpened
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
+from quorumlog.node.requests.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.authorization import audit_request
-from quorumlog.node.service.call import Call, WriteRouter, deadline_of, handles, parse
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason

@@ -15,13 +15,13 @@ from quorumlog.node.machine.producer.producer import RECENT_BATCHES
 from quorumlog.node.machine.result import NO_OFFSET, Appended, Transacted
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
+from quorumlog.node.requests.throttle import WRITING, Throttle
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
 from quorumlog.node.service.authorization import hiding_names, require_topic
-from quorumlog.node.service.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.group.manager import group_of
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.node.service.group.requests import offsets_of
-from quorumlog.node.service.throttle import WRITING, Throttle
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import TRANSACTION_BATCHES_MAX, TRANSACTION_BYTES_MAX

@@ -13,10 +13,10 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.refusal_table import failure_for, refused_for
 from quorumlog.node.service.group.coordinator import GIVE_BACK_S
 from quorumlog.node.service.group.manager import GroupManager
 from quorumlog.node.service.group.requests import offsets_of
-from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.proto import entry_pb2, service_pb2
 
 pb = service_pb2

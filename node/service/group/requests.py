@@ -9,9 +9,9 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.result import GroupCreated
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Caller
+from quorumlog.node.requests.throttle import lowest_limit
 from quorumlog.node.service.authorization import require_changeable
-from quorumlog.node.service.call import Caller
-from quorumlog.node.service.throttle import lowest_limit
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason

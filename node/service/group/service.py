@@ -25,8 +25,8 @@ from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import propose_all, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
+from quorumlog.node.requests.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.authorization import hiding_names, require_queue_topics, sees_topic
-from quorumlog.node.service.call import Call, Caller, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.group.requests import group_named, offsets_of, settings_of
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method

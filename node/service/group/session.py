@@ -17,8 +17,8 @@ from quorumlog.node.machine.group.memberships import unknown_member
 from quorumlog.node.machine.result import MemberJoined, Refused
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_all, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import StreamCall, WriteRouter, handles, parse
 from quorumlog.node.service.authorization import require_queue_topics, trusted_subscription
-from quorumlog.node.service.call import StreamCall, WriteRouter, handles, parse
 from quorumlog.node.service.group.manager import GroupManager, group_of
 from quorumlog.node.service.group.member_partitions import MemberPartitions
 from quorumlog.node.service.group.queue.member_jobs import MemberJobs

@@ -12,12 +12,12 @@ from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import LINEARIZABLE_READ, WAIT_S
 from quorumlog.node.reading.selection import DEFAULT_BYTES, Isolation, Selection, TopicPartition
+from quorumlog.node.requests.call import Call, StreamCall, deadline_of, handles, parse
+from quorumlog.node.requests.throttle import READING, Throttle
 from quorumlog.node.service.authorization import is_restricted_in, require_topic
-from quorumlog.node.service.call import Call, StreamCall, deadline_of, handles, parse
 from quorumlog.node.service.fetch import MAX_WAIT_S, STALE_STREAM_S, FetchService
 from quorumlog.node.service.records.immediate import select_immediately
 from quorumlog.node.service.records.unpacking import Page, Unpacker
-from quorumlog.node.service.throttle import READING, Throttle
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method

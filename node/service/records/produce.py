@@ -20,17 +20,17 @@ from quorumlog.node.machine.result import NO_OFFSET, Appended
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Call, StreamCall, WriteRouter, deadline_of, handles, parse
+from quorumlog.node.requests.refusal_table import drop_frames
+from quorumlog.node.requests.runner import ListenerCall
+from quorumlog.node.requests.throttle import WRITING, Throttle
 from quorumlog.node.service.appending.append_request import AppendRequest, writable_topic
 from quorumlog.node.service.appending.produce import ProduceService
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import check_command_size
 from quorumlog.node.service.authorization import require_topic
-from quorumlog.node.service.call import Call, StreamCall, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.service.records.packing import STEP_RECORDS, Packer
 from quorumlog.node.service.records.sequencing import SequencedRequest, producer_id_of, topic_deleted
-from quorumlog.node.service.refusal_table import drop_frames
-from quorumlog.node.service.runner import ListenerCall
-from quorumlog.node.service.throttle import WRITING, Throttle
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.batch import BatchError
 from quorumlog.proto.deadline import Deadline

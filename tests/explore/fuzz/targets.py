@@ -21,7 +21,7 @@ from quorumlog.node.kafka.apis import APIS
 from quorumlog.node.kafka.codec.reader import BadRequest, Cursor, reader_of
 from quorumlog.node.kafka.codec.schema import message_class
 from quorumlog.node.peers.forwarding import decode_caller
-from quorumlog.node.service.call import parse
+from quorumlog.node.requests.call import parse
 from quorumlog.proto import batch_pb2, entry_pb2, error_details, service_pb2
 from quorumlog.proto.batch import (
     BatchError,

@@ -22,8 +22,8 @@ from quorumlog.client.connection.link import refusal
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.peers.channels import ChannelLease
-from quorumlog.node.service.call import ANYONE, Handler, without_margin
-from quorumlog.node.service.refusal_table import failure_for, refused_for
+from quorumlog.node.requests.call import ANYONE, Handler, without_margin
+from quorumlog.node.requests.refusal_table import failure_for, refused_for
 from quorumlog.proto.methods import Method
 from tests.explore.simulation.loop import SimulatedLoop
 

@@ -11,7 +11,7 @@ from quorumlog.node.config.node_config import Endpoint, KafkaConfig
 from quorumlog.node.config.parse import Address
 from quorumlog.node.kafka.connection import KafkaConnection
 from quorumlog.node.kafka.listener import KafkaListener
-from quorumlog.node.service.response_budget import ResponseBudget
+from quorumlog.node.requests.response_budget import ResponseBudget
 from tests.explore.chaos import transaction_checker
 from tests.explore.chaos.history import History
 from tests.explore.chaos.incremental_clients import IncrementalGroup

@@ -179,7 +179,9 @@ class Process:
         )
         statuses = StatusCollector(raft_group, channels, config, f"{self.consensus.node_id}:{CLIENT_PORT}")
         self.services = Services(config, raft_group, self.router, statuses)
-        self.pipelines = PipelineServer(self.services.runner, raft_group.requests, LIMITS.concurrent_calls)
+        self.pipelines = PipelineServer(
+            self.services.runner, self.services.admission.memory, LIMITS.concurrent_calls
+        )
         if cluster.make_listener is not None:
             self.kafka = cluster.make_listener(config, raft_group, self.services, statuses)
 

@@ -34,7 +34,7 @@ async def start_node(tmp_path: Path) -> AsyncIterator[StartNode]:
     for node in reversed(nodes):
         await node.stop()
     async with asyncio.timeout(TIMEOUT_S):  # no listener may leak a charge, whatever the test did
-        await until(lambda: not any(node.raft_group.requests.used_bytes for node in nodes), pause_s=0)
+        await until(lambda: not any(node.admission.memory.used_bytes for node in nodes), pause_s=0)
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ from quorumlog.embedded.link import LocalLink
 from quorumlog.embedded.listener import LocalListener
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.parse import Address
-from quorumlog.node.service.call import Call, StreamCall
+from quorumlog.node.requests.call import Call, StreamCall
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason

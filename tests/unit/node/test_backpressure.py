@@ -9,8 +9,8 @@ import grpc
 import pytest
 
 from quorumlog.local.addresses import free_ports
-from quorumlog.node.base import request_budget
-from quorumlog.node.base.request_budget import SMALL_BYTES, Charge
+from quorumlog.node.requests import request_budget
+from quorumlog.node.requests.request_budget import SMALL_BYTES, Charge
 from quorumlog.proto import records_pb2, service_pb2
 from quorumlog.proto.methods import Method, Streaming
 from quorumlog.proto.protocol import MIB
@@ -37,7 +37,7 @@ async def node(start_node, monkeypatch):
 
 @pytest.fixture
 def budget(node):
-    return node.raft_group.requests
+    return node.admission.memory
 
 
 def fill(*pools):
@@ -148,7 +148,7 @@ async def test_a_forwarded_write_counts_on_both_nodes(pair):
     leader.engine.hold()
     writing = asyncio.create_task(follower.produce(batch_of("t", [bytes(LARGE)])))
     await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
-    assert all(each.raft_group.requests.used_bytes > LARGE for each in pair)
+    assert all(each.admission.memory.used_bytes > LARGE for each in pair)
     leader.engine.release()
     await writing
 

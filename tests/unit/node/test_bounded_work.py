@@ -16,7 +16,7 @@ from tests.support.local_node import LocalNode, error_info
 from tests.support.work import counting
 
 pytestmark = pytest.mark.slow
-SERVICES = ("node/service/",)
+SERVICES = ("node/requests/", "node/service/")
 
 
 @pytest.fixture

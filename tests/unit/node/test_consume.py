@@ -11,7 +11,7 @@ import pytest
 
 from quorumlog.node.reading import reader as reading_module
 from quorumlog.node.reading.tails import Tails
-from quorumlog.node.service import response_budget as outbound_module
+from quorumlog.node.requests import response_budget as outbound_module
 from quorumlog.proto import service_pb2
 from quorumlog.proto.token import NO_TOKEN, Token
 from quorumlog.storage.disk.files import OsFile

@@ -1,4 +1,4 @@
-"""Services need no transport: a third listener of a few lines serves them, and imports node/service alone.
+"""Services need no transport: a third listener of a few lines serves them, and imports no other listener.
 
 Its callers send a line of JSON over a socket, [method, request], and get one back for each response: ["ok",
 ...] or ["refused", reason, message].
@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from quorumlog.node.service.call import ANYONE
-from quorumlog.node.service.refusal_table import refused_for
+from quorumlog.node.requests.call import ANYONE
+from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.service.services import Services
 from quorumlog.proto import service_pb2
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of
@@ -151,4 +151,7 @@ def test_the_listener_imports_the_services_alone() -> None:
     own = ast.parse(inspect.getsource(inspect.getmodule(serve)))  # type: ignore[arg-type]
     modules = {node.module for node in ast.walk(own) if isinstance(node, ast.ImportFrom) and node.module}
     of_a_node = {module for module in modules if module.startswith("quorumlog.node")}
-    assert {module.rpartition(".")[0] for module in of_a_node} == {"quorumlog.node.service"}
+    assert {module.rpartition(".")[0] for module in of_a_node} == {
+        "quorumlog.node.requests",
+        "quorumlog.node.service",
+    }

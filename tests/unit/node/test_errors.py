@@ -11,7 +11,7 @@ import pytest
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.status import status_for
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.service.refusal_table import failure_for, refused_for
+from quorumlog.node.requests.refusal_table import failure_for, refused_for
 from quorumlog.proto import batch
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base import errors as raft_errors

@@ -7,7 +7,7 @@ import pytest
 from google.protobuf import descriptor_pool
 
 from quorumlog.local.addresses import free_ports
-from quorumlog.node.service.external import RESPONSES_WITH_FAILURES
+from quorumlog.node.requests.external import RESPONSES_WITH_FAILURES
 from quorumlog.proto import service_pb2 as pb
 from quorumlog.proto.methods import Method
 from quorumlog.proto.wire.frames import Kind

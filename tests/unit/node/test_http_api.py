@@ -188,7 +188,7 @@ async def test_a_large_body_is_refused_before_it_ends(api):
 
 
 async def test_a_body_waits_for_the_memory_that_another_frees_by_leaving(api):
-    budget = api.raft_group.requests
+    budget = api.http._api._runner.admission.memory
     budget.large.limit_bytes = 1
     headers = CHUNKED | {"Expect": "100-continue"}
     async with Raw(api, POST, headers) as first:

@@ -216,7 +216,7 @@ async def test_calls_in_flight_are_limited_and_a_cancelled_one_frees_its_place(p
 
 async def test_calls_wait_for_the_leader_s_memory_and_return_it(piped):
     leader, follower = piped
-    budget = leader.raft_group.requests
+    budget = leader.admission.memory
     budget.small.limit_bytes = 1
     leader.engine.hold()
     stuck = follower.log.Produce(request_of(), timeout=TIMEOUT_S)
@@ -270,7 +270,7 @@ async def test_a_bad_message_ends_the_stream(node, message):
     assert await stream.read() == b""
     await stream.write(message)
     assert await reason_of(stream.read()) == "BAD_REQUEST"
-    assert node.raft_group.requests.used_bytes == 0
+    assert node.admission.memory.used_bytes == 0
 
 
 async def test_other_methods_and_expired_calls_do_not_run(node):

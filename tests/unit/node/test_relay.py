@@ -8,7 +8,7 @@ import itertools
 import pytest
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.service.call import ANYONE
+from quorumlog.node.requests.call import ANYONE
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from tests.support.local_node import TIMEOUT_S

@@ -2,7 +2,8 @@
 
 import pytest
 
-from quorumlog.node.base.request_budget import (
+from quorumlog.node.requests.call_charges import CallCharges
+from quorumlog.node.requests.request_budget import (
     IDLE_S,
     SMALL_BYTES,
     STALLED_S,
@@ -12,7 +13,6 @@ from quorumlog.node.base.request_budget import (
     Charge,
     RequestBudget,
 )
-from quorumlog.node.service.call_charges import CallCharges
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB
 

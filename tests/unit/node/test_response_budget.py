@@ -12,8 +12,8 @@ import pytest
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.listener import close_connection
-from quorumlog.node.service import response_budget as module
-from quorumlog.node.service.response_budget import ResponseBudget
+from quorumlog.node.requests import response_budget as module
+from quorumlog.node.requests.response_budget import ResponseBudget
 from quorumlog.proto import service_pb2
 from tests.support import raw_http2
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info

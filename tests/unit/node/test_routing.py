@@ -147,10 +147,10 @@ async def test_a_forwarded_request_counts_against_both_budgets_until_it_ends(pai
     leader.engine.hold()
     write = asyncio.ensure_future(follower.produce(batch_of("orders", [bytes(size)])))
     await until(lambda: leader.engine.waiting_count == 1, pause_s=0)
-    assert all(node.raft_group.requests.used_bytes > size for node in pair)
+    assert all(node.admission.memory.used_bytes > size for node in pair)
     leader.engine.release()
     assert (await write).base_offset == 1
-    await until(lambda: not any(node.raft_group.requests.used_bytes for node in pair), pause_s=0)
+    await until(lambda: not any(node.admission.memory.used_bytes for node in pair), pause_s=0)
 
 
 async def test_two_followers_that_point_at_each_other_do_not_loop(pair: Pair) -> None:

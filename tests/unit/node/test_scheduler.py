@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.service import scheduler as module
-from quorumlog.node.service.scheduler import GATHERED_MAX, REST_TURNS, ROUND_REQUESTS, Scheduler
+from quorumlog.node.requests import scheduler as module
+from quorumlog.node.requests.scheduler import GATHERED_MAX, REST_TURNS, ROUND_REQUESTS, Scheduler
 from quorumlog.proto.reason import Reason
 
 

@@ -8,8 +8,8 @@ import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.service.scheduler import Scheduler
-from quorumlog.node.service.throttle import ASKING
+from quorumlog.node.requests.scheduler import Scheduler
+from quorumlog.node.requests.throttle import ASKING
 from quorumlog.proto import records_pb2, records_pb2_grpc, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -90,7 +90,7 @@ async def test_a_stream_above_its_quota_frees_memory_that_others_wait_for(start_
     done, _ = await asyncio.wait(reads, return_when=asyncio.FIRST_COMPLETED)
     failure = done.pop().result().results[0].failure
     assert (failure.reason, failure.metadata["retry_after_ms"]) == ("BUSY", "1000")
-    await until(lambda: not node.raft_group.requests.waiting_count, pause_s=0)
+    await until(lambda: not node.admission.memory.waiting_count, pause_s=0)
     for each in reads:
         each.cancel()
     await asyncio.gather(*reads, return_exceptions=True)

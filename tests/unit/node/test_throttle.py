@@ -10,10 +10,11 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.config.memory_sizes import MemorySizes
 from quorumlog.node.machine.settings import Quota
-from quorumlog.node.service.runner import CallRunner
-from quorumlog.node.service.scheduler import Scheduler
-from quorumlog.node.service.throttle import ASKING, READING, WRITING, Throttle
+from quorumlog.node.requests.admission import Admission
+from quorumlog.node.requests.runner import CallRunner
+from quorumlog.node.requests.throttle import ASKING, READING, WRITING, Throttle
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 
@@ -102,13 +103,14 @@ def test_requests_are_counted_and_waits_are_told() -> None:
     async def work() -> None:
         machine = Machine()
         machine.quotas = (Quota("billing-*", requests_per_s=2),)
-        throttle = Throttle(machine)  # type: ignore[arg-type]
 
         async def ask(raw: bytes, call: Any) -> bytes:
             return raw
 
         raft_group: Any = SimpleNamespace(consensus=SimpleNamespace(catch_up=int), machine=machine)
-        runner = CallRunner(raft_group, "", {Method.FETCH: ask}, throttle, Scheduler())
+        raft_group.sizes = MemorySizes.of(1 << 30)
+        runner = CallRunner(raft_group, "", {Method.FETCH: ask}, Admission(raft_group))
+        throttle = runner.admission.throttle
         call = Mock(owner="billing-1", respond=AsyncMock())
         began_s = asyncio.get_running_loop().time()
         for _ in range(7):

@@ -15,7 +15,7 @@ import uvloop
 
 from quorumlog.client import AsyncClient, PermissionDenied
 from quorumlog.client.wire.connection import ClientConnection
-from quorumlog.node.service import response_budget
+from quorumlog.node.requests import response_budget
 from quorumlog.node.wire import connection as module
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import BY_NUMBER, Method

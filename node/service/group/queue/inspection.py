@@ -12,8 +12,8 @@ from quorumlog.node.base.yield_budget import YieldBudget
 from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Call, Caller, WriteRouter, handles, parse
 from quorumlog.node.service.authorization import sees_topic
-from quorumlog.node.service.call import Call, Caller, WriteRouter, handles, parse
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
 from quorumlog.node.service.group.queue.manager import QueueManager
 from quorumlog.node.service.group.queue.queue_partition import QueuePartition

@@ -19,7 +19,7 @@ from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import DEFAULT_BYTES, Isolation, TopicPartition
-from quorumlog.node.service.call import Call, WriteRouter, handles, parse
+from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.group.queue.ack_batcher import AckBatcher, AckTarget
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher
 from quorumlog.node.service.group.queue.gaps import report_lost_jobs

@@ -12,13 +12,13 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.group.settled import Run, runs_of
 from quorumlog.node.machine.topics import unknown_id, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Caller
+from quorumlog.node.requests.refusal_table import failure_for, refused_for
 from quorumlog.node.service.authorization import hiding_names, require_topic
-from quorumlog.node.service.call import Caller
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
 from quorumlog.node.service.group.queue.manager import QueueManager
 from quorumlog.node.service.group.queue.queue_partition import Range
-from quorumlog.node.service.refusal_table import failure_for, refused_for
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.protocol import HANDLER_TIMEOUT_MS
 from quorumlog.proto.reason import Reason

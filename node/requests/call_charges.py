@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorumlog.node.base.request_budget import Charge
+from quorumlog.node.requests.request_budget import Charge
 from quorumlog.proto.methods import Method
 
 # These streams send exactly one response for each request, in order.

@@ -20,7 +20,7 @@ from functools import cached_property, partial
 from typing import Final, NamedTuple
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.service.call import Call
+from quorumlog.node.requests.call import Call
 from quorumlog.proto.protocol import RETRY_AFTER_MS
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.histogram import Histogram

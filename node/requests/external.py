@@ -14,7 +14,7 @@ from typing import Final, cast
 from google.protobuf.message import Message
 
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.service.call import Call, Handler, StreamCall
+from quorumlog.node.requests.call import Call, Handler, StreamCall
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.raft.consensus import Consensus

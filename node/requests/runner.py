@@ -15,11 +15,11 @@ from quorumlog.node.base.refusal import Refusal, shutting_down
 from quorumlog.node.base.session_tokens import check_cluster_id
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.service.call import Call, Handler
-from quorumlog.node.service.external import ExternalView
-from quorumlog.node.service.refusal_table import refused_for
-from quorumlog.node.service.scheduler import Scheduler
-from quorumlog.node.service.throttle import ASKING, Throttle
+from quorumlog.node.requests.admission import Admission
+from quorumlog.node.requests.call import Call, Handler
+from quorumlog.node.requests.external import ExternalView
+from quorumlog.node.requests.refusal_table import refused_for
+from quorumlog.node.requests.throttle import ASKING
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason, Status
 from quorumlog.raft.base.errors import Busy
@@ -66,17 +66,17 @@ class CallRunner:
         raft_group: RaftGroup,
         cluster: str,
         handlers: dict[Method, Handler],
-        throttle: Throttle,
-        scheduler: Scheduler,
+        admission: Admission,
     ) -> None:
         self.handlers = handlers
-        self.scheduler = scheduler
+        self.admission = admission
+        self.scheduler = admission.scheduler
         self.calls = CallMetrics()
         self.is_open = True  # until the node stops
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._cluster = cluster
-        self._throttle = throttle
+        self._throttle = admission.throttle
 
     @property
     def node_id(self) -> str:
