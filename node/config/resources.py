@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -41,6 +42,7 @@ def detect_resources(root: Path = Path("/")) -> Resources:
     memory = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     for group in _cgroups(root, "memory"):
         memory += _numbers(group, "memory.max", "memory.high", "memory.limit_in_bytes")
+        memory += _inherited_memory(group)
     cpus = [float(os.cpu_count() or 1)]
     for group in _cgroups(root, "cpu"):
         match _numbers(group, "cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"):
@@ -52,7 +54,8 @@ def detect_resources(root: Path = Path("/")) -> Resources:
 def _cgroups(root: Path, controller: str) -> Iterator[Path]:
     """Yield the directories of the cgroups that limit this process.
 
-    Some may not exist, because a container has only its own cgroup, at the top of the mount.
+    Some may not exist, because a container has only its own cgroup, at the top of the mount. The kernel then
+    reveals one limit of the hidden ancestors: that of memory in v1. Their CPU and v2 limits cannot be read.
     """
     for line in _text(root / "proc/self/cgroup").splitlines():
         _, controllers, path = line.split(":", 2)
@@ -64,6 +67,12 @@ def _cgroups(root: Path, controller: str) -> Iterator[Path]:
         own = Path(path.lstrip("/"))
         for each in (own, *own.parents):
             yield mount / each
+
+
+def _inherited_memory(group: Path) -> list[int]:
+    """Return the lowest memory limit of a v1 cgroup and all its ancestors, such as a pod or an ECS task."""
+    found = re.findall(r"^hierarchical_memory_limit (\d+)$", _text(group / "memory.stat"), re.MULTILINE)
+    return [int(each) for each in found]
 
 
 def _numbers(group: Path, *names: str) -> list[int]:

@@ -29,15 +29,32 @@ def detected(root, cgroups, files):
         ("0::/a/b", {"a/memory.max": MIB, "a/b/memory.max": 2 * MIB, "a/cpu.max": "50 100"}),
         ("0::/a:b", {"a:b/memory.high": MIB, "a:b/memory.max": "max", "a:b/cpu.max": "50 100"}),
         (V1, {"memory/memory.limit_in_bytes": MIB, "cpu/cpu.cfs_quota_us": 50, "cpu/cpu.cfs_period_us": 100}),
+        (
+            V1,
+            {
+                "memory/docker/memory.limit_in_bytes": MIB,
+                "cpu/docker/cpu.cfs_quota_us": 50,
+                "cpu/docker/cpu.cfs_period_us": 100,
+                "cpu/docker/1/cpu.cfs_quota_us": -1,
+                "cpu/docker/1/cpu.cfs_period_us": 100,
+            },
+        ),
     ],
 )
 def test_the_lowest_limit_of_a_cgroup_and_its_ancestors_counts(tmp_path, cgroups, files):
     assert detected(tmp_path, cgroups, files) == Resources(MIB, 0.5)
 
 
+def test_a_v1_memory_limit_counts_although_its_pod_is_not_mounted(tmp_path):
+    stat = f"cache 5\nhierarchical_memory_limit {MIB}\nhierarchical_memsw_limit 7\ntotal_cache 5"
+    files = {"memory/memory.limit_in_bytes": 2**63 - 4096, "memory/memory.stat": stat}
+    assert detected(tmp_path, V1, files).memory_bytes == MIB
+
+
 def test_without_a_limit_the_machine_counts(tmp_path):
     machine = detect_resources(tmp_path)
     files = {"memory.max": "max", "cpu.max": "max 100", "memory/memory.limit_in_bytes": 2**63 - 4096}
+    files["memory/memory.stat"] = f"hierarchical_memory_limit {2**63 - 4096}"
     assert (
         detected(tmp_path, V1, files | {"cpu/cpu.cfs_quota_us": -1, "cpu/cpu.cfs_period_us": 100}) == machine
     )
