@@ -287,9 +287,10 @@ def _from_file(path: Path) -> dict[str, RawSetting]:
 
 
 def _flatten(table: Mapping[str, object], prefix: str = "") -> Iterator[tuple[str, object]]:
+    """Yield the dotted keys and their values. An empty table is a value, unless it is a known section."""
     for name, value in table.items():
         key = prefix + name
-        if isinstance(value, dict) and value:
+        if isinstance(value, dict) and (value or any(each.startswith(key + ".") for each in SETTINGS)):
             yield from _flatten(value, key + ".")
         else:
             yield key, value

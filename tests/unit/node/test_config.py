@@ -14,6 +14,7 @@ import pytest
 
 from quorumlog.node.config.node_config import ConfigError, add_flags, build, effective, gather
 from quorumlog.node.config.parse import Address
+from quorumlog.node.config.settings import SETTINGS
 from tests.support.node.config import MINIMAL, load
 
 
@@ -101,6 +102,23 @@ def test_an_unknown_key_is_refused_and_the_nearest_named(tmp_path: Path, line: s
     with pytest.raises(ConfigError, match=f"unknown key; did you mean {nearest_key}[?]$") as caught:
         load(tmp_path, line + "\n" + MINIMAL)
     assert caught.value.source == str(tmp_path / "node.toml")
+
+
+@pytest.mark.parametrize("section", sorted({key.rpartition(".")[0] for key in SETTINGS} - {""}))
+def test_an_empty_section_sets_nothing(tmp_path: Path, section: str) -> None:
+    for text in (f"[{section}]\n# commented = 1\n", f"{section} = {{}}\n"):
+        assert load(tmp_path, MINIMAL + text) == load(tmp_path)
+
+
+def test_a_file_may_have_only_comments(tmp_path: Path) -> None:
+    assert load(tmp_path, "# nothing yet\n", "--node-id", "n7", "--data", "data").node_id == "n7"
+
+
+@pytest.mark.parametrize("key", ["cluster", "raft.heartbeat", "raft.unknown", "raf"])
+def test_an_empty_table_that_is_no_section_is_refused(tmp_path: Path, key: str) -> None:
+    with pytest.raises(ConfigError) as caught:
+        load(tmp_path, f"{MINIMAL}[{key}]\n")
+    assert caught.value.key == key
 
 
 def test_an_unknown_section_is_refused(tmp_path: Path) -> None:
