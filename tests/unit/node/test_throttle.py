@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Coroutine
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -11,6 +12,7 @@ import pytest
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.memory_sizes import MemorySizes
+from quorumlog.node.kafka.quota_mute import QuotaMute
 from quorumlog.node.machine.settings import Quota
 from quorumlog.node.requests.admission import Admission
 from quorumlog.node.requests.runner import CallRunner
@@ -23,6 +25,7 @@ class TimelessLoop(asyncio.SelectorEventLoop):
     """Its time jumps to the next timer instead of passing."""
 
     _now_s = 1_000.0  # no real time in it: a busy machine would shorten the waits
+    turns = 0
     _ready: Any
     _scheduled: Any
 
@@ -30,6 +33,7 @@ class TimelessLoop(asyncio.SelectorEventLoop):
         return self._now_s
 
     def _run_once(self) -> None:
+        self.turns += 1
         if not self._ready and self._scheduled:
             self._now_s = max(self._now_s, self._scheduled[0].when()) + 1e-6
         super()._run_once()  # type: ignore[misc]
@@ -91,10 +95,10 @@ def test_a_single_request_is_refused_if_it_would_wait_for_long() -> None:
         throttle = Throttle(machine)  # type: ignore[arg-type]
         await throttle.allow("ipv4:127.0.0.1:4711", READING, 10_000)  # of any size, once
         with pytest.raises(Refusal, match="quota of 1000 bytes") as refused:
-            await throttle.allow("ipv4:127.0.0.1:4711", READING, 1)
+            await throttle.allow("ipv4:127.0.0.1:4711", READING, 100)
         assert refused.value.refused.reason is Reason.BUSY
         machine.quotas = ()
-        await throttle.allow("ipv4:127.0.0.1:4711", READING, 1)
+        await throttle.allow("ipv4:127.0.0.1:4711", READING, 100)
 
     run(work())
 
@@ -122,3 +126,173 @@ def test_requests_are_counted_and_waits_are_told() -> None:
         assert await throttle.wait("other", ASKING, 1) == 0
 
     run(work())
+
+
+RATE = 1_000_000
+SMALL = 100
+
+
+class Client:
+    """A client with a quota of RATE bytes, which it has used up for the next 5 s."""
+
+    def __init__(self) -> None:
+        self.machine = Machine()
+        self.machine.quotas = (Quota("*", RATE, RATE),)
+        self.throttle = Throttle(self.machine)  # type: ignore[arg-type]
+        self.throttle.owe("a", WRITING, 6 * RATE)
+        self._began_s = asyncio.get_running_loop().time()
+
+    @property
+    def now_s(self) -> float:
+        return round(asyncio.get_running_loop().time() - self._began_s, 2)
+
+    def write(self, size: int, must_yield: Callable[[], bool] = lambda: False) -> asyncio.Task[float]:
+        """Start a write of a stream. The result is the time at which it passes."""
+
+        async def write() -> float:
+            await self.throttle.wait("a", WRITING, size, must_yield)
+            return self.now_s
+
+        return asyncio.create_task(write())
+
+    async def until(self, time_s: float) -> None:
+        await asyncio.sleep(time_s - self.now_s)
+
+
+def in_debt(test: Callable[[Client], Coroutine[Any, Any, None]]) -> Callable[[], None]:
+    """Run a test with a Client, on a loop whose time passes without waiting."""
+
+    async def work() -> None:
+        async with asyncio.timeout(1_000):
+            await test(Client())
+
+    return lambda: run(work())
+
+
+@in_debt
+async def test_large_writes_pass_in_order_and_a_small_one_overtakes(client: Client) -> None:
+    writes = []
+    for at, size in enumerate([RATE, RATE, RATE // 2, SMALL, RATE]):
+        await client.until(at * 0.9)
+        writes.append(client.write(size))
+    assert await asyncio.gather(*writes) == [5, 6, 7, 2.7, 7.5]
+
+
+@in_debt
+async def test_asking_charges_nothing_and_trying_charges_what_passes(client: Client) -> None:
+    throttle = client.throttle
+    assert (throttle.may_pass("a", WRITING, RATE), throttle.try_charge("a", WRITING, RATE)) == (False, False)
+    assert throttle.may_pass("a", WRITING, RATE // 100)
+    assert throttle.debt_s("a", WRITING) == pytest.approx(5)
+    assert throttle.try_charge("a", WRITING, RATE // 100)
+    assert throttle.debt_s("a", WRITING) == pytest.approx(5.01)
+    assert (throttle.may_pass("a", ASKING, 1), throttle.try_charge("a", ASKING, 1)) == (True, True)
+
+
+@in_debt
+async def test_neither_an_unknown_size_nor_a_counted_request_overtakes(client: Client) -> None:
+    client.machine.quotas = (Quota("*", RATE, RATE, requests_per_s=RATE),)
+    for kind, size in (READING, 0), (ASKING, 1):
+        client.throttle.owe("a", kind, 2 * RATE)
+        assert not client.throttle.may_pass("a", kind, size)
+
+
+@in_debt
+async def test_a_cancelled_waiter_costs_nothing(client: Client) -> None:
+    first, second = client.write(9 * RATE), client.write(RATE)
+    await client.until(1)
+    first.cancel()
+    assert await second == 5
+
+
+@in_debt
+async def test_a_waiter_that_is_cancelled_as_it_is_served_is_refunded(client: Client) -> None:
+    first, second = client.write(9 * RATE), client.write(RATE)
+    await client.until(1)
+    asyncio.get_running_loop().call_later(4, first.cancel)  # in the same turn of the loop
+    assert await second == 5
+    assert first.cancelled()
+
+
+@in_debt
+async def test_a_waiter_that_must_yield_is_refused_and_costs_nothing(client: Client) -> None:
+    first, second = client.write(9 * RATE, lambda: client.now_s >= 2), client.write(RATE)
+    with pytest.raises(Refusal) as refused:
+        await first
+    assert (refused.value.refused.reason, client.throttle.refused["*", WRITING]) == (Reason.BUSY, 1)
+    assert client.now_s <= 2.25
+    assert await second == 5
+
+
+@in_debt
+async def test_waiters_follow_a_changed_or_removed_quota_in_order(client: Client) -> None:
+    writes = [client.write(4 * RATE) for _ in range(4)]
+    await client.until(0.9)
+    client.machine.quotas = (Quota("*", 2 * RATE, 0),)
+    await client.until(2.9)
+    client.machine.quotas = ()
+    assert await asyncio.gather(*writes) == [1, 2, 3, 3]
+
+
+@in_debt
+async def test_a_unary_request_is_refused_at_once_if_the_queue_is_too_long(client: Client) -> None:
+    write = client.write(RATE)
+    await client.until(4.5)
+    with pytest.raises(Refusal):
+        await client.throttle.allow("a", WRITING, RATE)
+    assert (client.now_s, await write) == (4.5, 5)
+
+
+@in_debt
+async def test_a_unary_request_that_is_overtaken_waits_no_longer_than_a_second(client: Client) -> None:
+    await client.until(4.05)
+    request = asyncio.create_task(client.throttle.allow("a", WRITING, RATE))
+    await asyncio.gather(*(client.write(RATE // 100) for _ in range(10)))
+    with pytest.raises(Refusal):
+        await request
+    assert client.now_s == 5.05
+
+
+@in_debt
+async def test_a_later_debt_delays_only_later_waiters(client: Client) -> None:
+    first = client.write(RATE)
+    await client.until(1)
+    client.throttle.owe("a", WRITING, 10 * RATE)
+    assert await asyncio.gather(first, client.write(RATE)) == [5, 16]
+
+
+@in_debt
+async def test_many_waiters_do_not_each_poll(client: Client) -> None:
+    loop: Any = asyncio.get_running_loop()
+    writes = []
+    for at in range(600):
+        await client.until(at / 100)
+        writes.append(client.write(RATE // 10))
+    assert (await asyncio.gather(*writes))[-1] == 64.9
+    assert loop.turns < 10 * len(writes)
+
+
+def produce(client: Client, mute: QuotaMute, size: int) -> int | None:
+    """Act as a Kafka connection. Return the throttle time in ms, or None if the request cannot start."""
+    mute.inherit([ASKING, WRITING], lambda: "a", size)
+    if mute.debts:
+        return None
+    client.throttle.owe("a", WRITING, size)
+    return mute.charge("a", WRITING, 0)
+
+
+@in_debt
+async def test_a_small_kafka_produce_overtakes_but_opens_no_way_for_a_large_one(client: Client) -> None:
+    resumed = asyncio.Event()
+    mute = QuotaMute(client.throttle, resumed.set)
+    assert [produce(client, mute, size) for size in (SMALL, SMALL, RATE)] == [0, 0, None]
+    await resumed.wait()
+    assert client.now_s == 5
+    assert produce(client, mute, RATE) == pytest.approx(1_000, abs=2)
+
+
+@in_debt
+async def test_small_kafka_produces_get_only_the_share_also_by_reconnecting(client: Client) -> None:
+    results = [produce(client, QuotaMute(client.throttle, Mock()), RATE // 100) for _ in range(100)]
+    assert results.count(0) == pytest.approx(20, abs=1)
+    assert set(results) == {0, None}
