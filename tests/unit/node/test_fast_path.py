@@ -212,7 +212,7 @@ async def test_a_reader_at_the_tail_is_not_woken_until_its_quota_is_used_up(stre
     await node.produce(batch_of("orders", [bytes(15_000)]))
     assert await next_values(wire) == [bytes(15_000)]
     assert list(signal._waiters) == waiters
-    await node.produce(batch_of("orders", [b"b"]))
+    await node.produce(batch_of("orders", [bytes(1_000)]))
     assert service_pb2.FetchResponse.FromString((await wire.read()).payload).throttled_ms
 
 
