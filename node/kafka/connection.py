@@ -325,12 +325,12 @@ class KafkaConnection(asyncio.Protocol):
             if len(buffer) < end:
                 if len(buffer) <= SMALL_BYTES:
                     break
-                return self._is_full or self._is_muted(api) or self._charge_for(size).is_waiting
+                return self._is_full or self._is_muted(api, size) or self._charge_for(size).is_waiting
             if api.handler is None and self._skips_acks is None:  # the client may leave before it starts
                 self._skips_acks = _acks_of(bytes(buffer[: min(end, FIELDS_BYTES)]), version) == 0
             if self.task is not None or self._is_full or len(self._requests) >= api.in_flight_max:
                 return True
-            if self._is_muted(api):
+            if self._is_muted(api, size):
                 return True
             charge = self._charge_for(size)
             if charge.is_waiting or not self._has_turn(api) or not self._listener.admit_call(self):
@@ -374,10 +374,10 @@ class KafkaConnection(asyncio.Protocol):
         self._context.unserved.report(self._client_id, self.peer, problem, f"key {min(max(key, -1), _KEYS)}")
         self.close(problem, logging.DEBUG)
 
-    def _is_muted(self, api: Api) -> bool:
+    def _is_muted(self, api: Api, size: int) -> bool:
         has_quotas = self._context.raft_group.machine.quotas
         if has_quotas and api.is_throttled and not (self.is_unauthenticated or self._mute.debts):
-            self._mute.inherit(api.quotas, lambda: self._owner(self._caller(api)))
+            self._mute.inherit(api.quotas, lambda: self._owner(self._caller(api)), size)
         return bool(self._mute.debts)
 
     def _begin(self, request: _Request, cursor: Cursor) -> None:

@@ -299,6 +299,18 @@ def test_a_client_beyond_its_quota_is_told_and_muted(quorumlog_kafka, wire, kind
     assert wire.receive().responses[0].partition_responses[0].base_offset == 0
 
 
+def test_a_small_produce_overtakes_the_debt_of_another_connection(quorumlog_kafka, wire):
+    client = quorumlog_kafka.client()
+    client.set_quota("*", produce_bytes_per_s=10_000)
+    try:
+        assert wire.call("Produce", 9, **production("t", batch(bytes(900_000)))).throttle_time
+        with Wire(quorumlog_kafka.bootstrap_servers) as other:
+            for _ in range(3):
+                assert not other.call("Produce", 9, **production("t", GOOD, partition=1)).throttle_time
+    finally:
+        client.set_quota("*")
+
+
 def test_requests_count_against_their_quota(quorumlog_kafka, wire):
     client = quorumlog_kafka.client()
     client.set_quota("*", requests_per_s=5)
