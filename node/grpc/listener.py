@@ -17,6 +17,7 @@ import grpc
 
 from quorumlog.node.config.node_config import Config, Endpoint
 from quorumlog.node.config.parse import Address
+from quorumlog.node.grpc.accepting import WAITING_CALLS_MAX, create_server
 from quorumlog.node.grpc.auth import AuthInterceptor
 from quorumlog.node.grpc.call import Context, GrpcCall
 from quorumlog.node.grpc.handlers import Handlers
@@ -91,10 +92,10 @@ def _bound(
     interceptor: AuthInterceptor | None,
     certificates: Certificates | None,
 ) -> ClientPort:
-    server = grpc.aio.server(
-        interceptors=[interceptor] if interceptor is not None else [],
-        options=(*_options(config.limits.connections), *_buffer_options(config.limits.sizes.stream_window)),
-        maximum_concurrent_rpcs=config.limits.concurrent_calls,
+    server = create_server(
+        [interceptor] if interceptor is not None else [],
+        (*_options(config.limits.connections), *_buffer_options(config.limits.sizes.stream_window)),
+        config.limits.concurrent_calls,
     )
     listen, advertised = endpoint.listen, endpoint.advertised
     try:
@@ -116,10 +117,10 @@ def open_login_port(
     It has its own server, so that unauthenticated clients cannot exhaust the connections that nodes need.
     """
     assert config.login is not None, "the login port requires login.listen to be set"
-    server = grpc.aio.server(
-        interceptors=[interceptor],
-        options=(*_options(config.limits.connections), *_buffer_options(_UNAUTHENTICATED_WINDOW_BYTES)),
-        maximum_concurrent_rpcs=config.limits.concurrent_calls,
+    server = create_server(
+        [interceptor],
+        (*_options(config.limits.connections), *_buffer_options(_UNAUTHENTICATED_WINDOW_BYTES)),
+        config.limits.concurrent_calls,
     )
     listen, advertised = config.login.listen, config.login.advertised
     try:
@@ -140,10 +141,9 @@ def _options(connections: int) -> tuple[tuple[str, int], ...]:
         ("grpc.max_concurrent_streams", _STREAMS_PER_CONNECTION),
         # Calls that have ended count until Python frees them. Beyond this allowance, new ones are refused.
         ("grpc.http2.max_deallocating_streams", _STREAMS_PER_CONNECTION),
-        # grpcio cancels the calls beyond a full accept queue. A refusal in Python costs half as much as a
-        # write, so it could not keep up. In a longer queue, calls would reach their deadlines.
-        ("grpc.server.max_pending_requests", _STREAMS_PER_CONNECTION),
-        ("grpc.server.max_pending_requests_hard_limit", _STREAMS_PER_CONNECTION + 1),
+        # grpcio cancels further calls. Its queue must hold a burst that arrives while the event loop is busy.
+        ("grpc.server.max_pending_requests", WAITING_CALLS_MAX),
+        ("grpc.server.max_pending_requests_hard_limit", WAITING_CALLS_MAX + 1),
         ("grpc.enable_channelz", 0),
         ("grpc.max_allowed_incoming_connections", connections),
         ("grpc.server_handshake_timeout_ms", _HANDSHAKE_MS),
