@@ -77,6 +77,7 @@ class HttpConnection(H11Protocol):
         self.peer = ""  # as gRPC names it
         self.is_lost = False
         self.calls: set[asyncio.Task[object]] = set()  # cancelled when the connection is lost
+        self._ignores_input = False
         self._clients = clients
         self._write_s = write_s
         self._head_timer: asyncio.TimerHandle | None = None
@@ -108,6 +109,8 @@ class HttpConnection(H11Protocol):
         return self in clients.connections
 
     def data_received(self, data: bytes) -> None:
+        if self._ignores_input:  # closing with unread bytes would reset the connection, and lose the response
+            return
         super().data_received(data)
         if self._is_responding:
             _cancel(self._head_timer)
@@ -119,7 +122,15 @@ class HttpConnection(H11Protocol):
             self._await_head()
 
     def send_400_response(self, msg: str) -> None:
-        """End a malformed request. If its body is at fault, uvicorn would respond twice and log an error."""
+        """End a malformed request. If its body is at fault, uvicorn would respond twice and log an error.
+
+        Stray bytes after a whole request only close the connection, after that request's response. Its
+        handler may be storing records, and 400 would deny that.
+        """
+        if self._is_responding and not self.cycle.more_body:
+            self.cycle.keep_alive = False
+            self._ignores_input = True
+            return
         if self.cycle is not None:
             self.cycle.disconnected = True
         if self.conn.our_state in (h11.IDLE, h11.SEND_RESPONSE):
