@@ -135,6 +135,7 @@ class Method(StrEnum):
         self.is_stream = streaming is not Streaming.NONE
         self.permission = Permission(scope, frozenset(roles), _NODES in flags, _AUDITED in flags)
         self.is_read_only = _READ_ONLY in flags
+        self.is_write = not self.is_read_only and name != "Cluster/DescribeTiering"  # a backup has no bucket
         self.is_hedged = self.is_read_only  # a client may send it to several nodes at once
         self.is_throttled = _THROTTLED in flags
         self.is_per_node = _PER_NODE in flags

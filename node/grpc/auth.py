@@ -10,7 +10,7 @@ from typing import Any
 import grpc
 
 from quorumlog.node.base.refusal import Refusal
-from quorumlog.node.grpc.status import status_for
+from quorumlog.node.grpc.channel_retries import final_status, is_resent_write
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.peers.forwarding import CALLER, decode_caller
 from quorumlog.node.security.access import Access
@@ -86,7 +86,8 @@ class AuthInterceptor(grpc.aio.ServerInterceptor):
         try:
             set_access(self.access(method, context))
         except Refusal as refusal:
-            await context.abort(*status_for(refusal.refused))
+            is_resent = is_resent_write(method, context.invocation_metadata())
+            await context.abort(*final_status(refusal.refused, is_resent=is_resent))
 
     def _wrap(self, method: str, handler: grpc.RpcMethodHandler[Any, Any]) -> grpc.RpcMethodHandler[Any, Any]:
         made: Any = {

@@ -11,26 +11,25 @@ import grpc
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.auth import current_access
+from quorumlog.node.grpc.channel_retries import PREVIOUS_ATTEMPTS, final_status, with_failures_in_doubt
 from quorumlog.node.grpc.intake import Intake
-from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request, note_message
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.peers.forwarding import NO_FORWARD, OWNER, Metadata
 from quorumlog.node.requests.call import ANYONE, Caller, CallerGone, without_margin
 from quorumlog.node.requests.external import ExternalView
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.node.requests.runner import CallRunner
 from quorumlog.proto.methods import Method
-from quorumlog.proto.protocol import NODE, RETRY_AFTER_MS
+from quorumlog.proto.protocol import NODE
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
 
 LEADER: Final = "x-leader"
 CLUSTER: Final = "x-cluster"  # the name that the caller expects
 CLUSTER_ID: Final = "x-cluster-id-bin"
-_PREVIOUS_ATTEMPTS: Final = "grpc-previous-rpc-attempts"  # gRPC adds it to retries
-_PUSHBACK: Final = "grpc-retry-pushback-ms"
-_NO_RETRY: Final[Metadata] = ((_PUSHBACK, "-1"),)
+_WITH_FAILURES: Final = Method.PRODUCE, Method.PRODUCE_STREAM  # their responses have a result for each batch
 _UNCOUNTED_BYTES: Final = 1024  # a unary response this small takes less memory than its call
 ACCEPTED: Final[Metadata] = (("x-accepted", "1"),)
 
@@ -45,8 +44,9 @@ class GrpcCall:
         "_budget",
         "_client",
         "_intake",
+        "_may_retry",
+        "_method",
         "_owner",
-        "_pushback",
         "_runner",
         "_slot",
         "_take",
@@ -58,6 +58,7 @@ class GrpcCall:
         "context",
         "is_resent",
         "may_forward",
+        "writes",
     )
 
     def __init__(
@@ -67,8 +68,11 @@ class GrpcCall:
         runner: CallRunner,
         view: ExternalView | None = None,
         intake: Intake | None = None,
+        method: Method | None = None,
     ) -> None:
         """Without an `intake`, the handler must charge the request budget itself."""
+        self.writes = Writes()
+        self._method = method
         self._intake = intake
         self._runner = runner
         self._view = view
@@ -83,7 +87,7 @@ class GrpcCall:
         self.caller: Caller = self._access or ANYONE
         self.may_forward = True
         self.is_resent = False
-        self._pushback: Metadata = ()
+        self._may_retry = True
         self.cluster: str | bytes | None = None  # the one that the caller expects; None: any
         self.cluster_id: str | bytes | None = None
         metadata = context.invocation_metadata() or ()
@@ -98,8 +102,8 @@ class GrpcCall:
                 self.cluster = value
             elif key == CLUSTER_ID:
                 self.cluster_id = value
-            elif key == _PREVIOUS_ATTEMPTS:
-                self.is_resent = True
+            elif key == PREVIOUS_ATTEMPTS:
+                self.is_resent = method is not None and method.is_write
 
     @property
     def owner(self) -> str:
@@ -139,16 +143,17 @@ class GrpcCall:
     async def refuse(self, refused: Refused) -> None:
         with suppress(Refusal):
             await self._flush()
-        if self.is_resent and self._pushback is _NO_RETRY and refused.reason is Reason.BUSY:
-            problem = f"an earlier attempt may have been applied; its retry was refused: {refused.message}"
-            refused = Refused(Reason.OUTCOME_UNKNOWN, problem, refused.metadata)
-        code, message, metadata = status_for(refused)
-        if not self._pushback and (delay_ms := dict(refused.metadata).get(RETRY_AFTER_MS)):
-            self._pushback = ((_PUSHBACK, delay_ms),)
-        await self.context.abort(code, message, (*metadata, *self._pushback, *self._trailers()))
+        code, message, metadata = final_status(refused, is_resent=self.is_resent, may_retry=self._may_retry)
+        await self.context.abort(code, message, (*metadata, *self._trailers()))
+
+    def outgoing(self, response: bytes) -> bytes:
+        """Return a response as the caller must see it."""
+        if self.is_resent and self._method in _WITH_FAILURES:
+            return with_failures_in_doubt(response)
+        return response
 
     def end_retries(self) -> None:
-        self._pushback = _NO_RETRY
+        self._may_retry = False
 
     def _trailers(self) -> Metadata:
         leader = self._runner.leader(self._view)
@@ -179,7 +184,7 @@ class GrpcCall:
         if self._writing is not None:
             return False
         try:
-            self.caller.check_fresh()
+            self._check_fresh()
         except Refusal:  # `write` raises it
             return False
         self._writing = spawn(self._write_behind(message))
@@ -223,8 +228,12 @@ class GrpcCall:
     async def write(self, message: bytes) -> None:
         """Send a response, and wait for HTTP/2 flow control."""
         await self._flush()
-        self.caller.check_fresh()
+        self._check_fresh()
         await self._write(message)
+
+    def _check_fresh(self) -> None:
+        if not self.writes.in_doubt:  # a write that was admitted gets its result
+            self.caller.check_fresh()
 
     async def _write(self, message: bytes) -> None:
         if self._intake is not None:
@@ -234,7 +243,7 @@ class GrpcCall:
         loop = asyncio.get_running_loop()
         slot.since_s = loop.time()
         try:
-            await self.context.write(message)
+            await self.context.write(self.outgoing(message))
         except grpc.aio.InternalError as error:
             raise CallerGone from error
         finally:

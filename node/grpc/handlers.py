@@ -65,7 +65,8 @@ def _handler(method: Method, runner: CallRunner, view: ExternalView | None, new_
                 call.end_retries()
             await call.refuse(refusal.refused)
             return None
-        return await runner.run(method, request, call, view)
+        response = await runner.run(method, request, call, view)
+        return None if response is None else call.outgoing(response)
 
     async def handle(_requests: object, context: Context) -> bytes | None:
         call = new_call(context, method)

@@ -244,7 +244,7 @@ class GrpcListener:
 
         def new_call(context: Context, method: Method) -> GrpcCall:
             intake = Intake(context, method, self._intake_limits)
-            return GrpcCall(context, self.budget, self._runner, view, intake)
+            return GrpcCall(context, self.budget, self._runner, view, intake, method)
 
         Handlers(self._runner, view, new_call).add_to(port.server)
         self.health.add_to(port.server)

@@ -16,8 +16,8 @@ import grpc
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.grpc.auth import Continuation, set_access
+from quorumlog.node.grpc.channel_retries import final_status, is_resent_write
 from quorumlog.node.grpc.listener import open_login_port
-from quorumlog.node.grpc.status import status_for
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.security.access import Access
 from quorumlog.node.security.grants import Grants
@@ -68,7 +68,8 @@ class LoginInterceptor(grpc.aio.ServerInterceptor):
                 access.admit()  # again: the caller may have lost its permissions before it sent the request
                 set_access(access)
             except Refusal as refusal:
-                return await context.abort(*status_for(refusal.refused))
+                is_resent = is_resent_write(method, context.invocation_metadata())
+                return await context.abort(*final_status(refusal.refused, is_resent=is_resent))
             if not inspect.isasyncgenfunction(behaviour):
                 return await behaviour(request, context)
             async for response in behaviour(request, context):

@@ -15,10 +15,11 @@ Metadata: TypeAlias = tuple[tuple[str, str | bytes], ...]
 _CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
 
 
-def status_for(refused: Refused) -> tuple[grpc.StatusCode, str, Metadata]:
-    """Return a failed call's status code, message and trailing metadata, which holds google.rpc.ErrorInfo."""
+def status_for(refused: Refused, status: int | None = None) -> tuple[grpc.StatusCode, str, Metadata]:
+    """Return a failed call's code, message and trailing metadata. `status` replaces the reason's code."""
     reason = refused.reason
+    status = status or reason.status
     message = refused.message[:MESSAGE_LENGTH_MAX]
-    details = error_details.pack(reason.status, message, reason.value, dict(refused.metadata))
-    code = _CODES.get(reason.status, grpc.StatusCode.UNKNOWN)
+    details = error_details.pack(status, message, reason.value, dict(refused.metadata))
+    code = _CODES.get(status, grpc.StatusCode.UNKNOWN)
     return code, message, ((error_details.DETAILS_KEY, details),)

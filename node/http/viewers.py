@@ -13,6 +13,7 @@ from typing import Final
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.grants import Grant
 from quorumlog.node.requests.call import ANYONE, Caller
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.security.access import PERMISSIONS, Access
 from quorumlog.node.security.grants import Grants
 from quorumlog.node.security.tls import CertificateParser
@@ -104,6 +105,7 @@ class HttpCall:
 
     def __init__(self, caller: Caller) -> None:
         self.caller = caller
+        self.writes = Writes()
 
     def time_left_s(self, default_s: float) -> float:
         """Return a short timeout, to keep the status page responsive."""

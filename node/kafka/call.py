@@ -27,6 +27,8 @@ from quorumlog.node.machine.topics import Topic, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import Isolation, TopicPartition
 from quorumlog.node.requests.call import Caller
+from quorumlog.node.requests.outcomes import Writes
+from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.requests.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
 from quorumlog.proto.features import Feature
@@ -120,6 +122,7 @@ class KafkaCall:
     throttled_ms: int = 0
     idle: IdleRequest | None = None  # set by the handler
     may_forward: bool = True
+    writes: Writes = field(default_factory=Writes)
     response_bytes: int = 0  # as announced by `grow_response`
     is_building: bool = False  # it holds `context.building`, which the connection releases
     why_closing: str = ""  # set by the handler: the connection is closed after the response
@@ -183,9 +186,14 @@ class KafkaCall:
 
     async def native(self, method: Method, request: Message, response: type[_Response]) -> _Response:
         """Serve a Kafka request by calling a gRPC handler, which authorizes it and may forward it."""
-        call = replace(self, caller=self.caller.calling(method))
+        call = replace(self, caller=self.caller.calling(method), writes=Writes())
         call.caller.admit()
-        raw = await self.context.services.runner.handlers[method](request.SerializeToString(), call)
+        try:
+            raw = await self.context.services.runner.handlers[method](request.SerializeToString(), call)
+        except Exception as error:
+            if not call.writes.in_doubt:
+                raise
+            raise Refusal.of(call.writes.verdict(refused_for(error))) from None
         return response.FromString(raw or b"")
 
     def charge(self, kind: str, size: int) -> None:

@@ -67,9 +67,7 @@ def leader_refusal(error: grpc.aio.AioRpcError) -> Refusal | None:
 
 def no_response_refusal(error: grpc.aio.AioRpcError, leader_id: str | None) -> Refusal:
     """Map a forwarded call's gRPC failure to a client error: OUTCOME_UNKNOWN if it may have been applied."""
-    if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED:
-        # gRPC's own refusal (too many calls): the request did not reach the services.
-        return Refusal(Reason.BUSY, f"the leader {leader_id}: {error.details()}")
+    # No handler has run. RESOURCE_EXHAUSTED is no such proof: gRPC also gives it to calls in flight.
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
         problem = f"the leader {leader_id} runs another version, which does not support this request"
         return Refusal(Reason.UNSUPPORTED, f"{problem}: {UPGRADE_STEP}")

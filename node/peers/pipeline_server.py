@@ -20,6 +20,7 @@ from quorumlog.node.base.signal import Signal
 from quorumlog.node.logs.request import begin_forwarded_request, note_message
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.requests.call import ANYONE, Caller, StreamCall, without_margin
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.refusal_table import failure_for
 from quorumlog.node.requests.request_budget import Charge, RequestBudget
 from quorumlog.node.requests.runner import CallRunner
@@ -200,7 +201,7 @@ class _Session:
 class _PipelinedCall:
     """Implements ListenerCall for one call of a stream."""
 
-    __slots__ = ("_claimed", "_deadline_s", "_ids", "_number", "_session", "caller", "owner")
+    __slots__ = ("_claimed", "_deadline_s", "_ids", "_number", "_session", "caller", "owner", "writes")
 
     is_resent: Final = False
     may_forward: Final = False
@@ -209,6 +210,7 @@ class _PipelinedCall:
         """Copy the fields, because a reference to `forwarded` would keep its whole message in memory."""
         self.caller: Caller = ANYONE  # until `admit`
         self.owner = forwarded.owner
+        self.writes = Writes()
         self._session = session
         self._number = forwarded.number
         self._claimed = forwarded.caller

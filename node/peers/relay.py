@@ -16,6 +16,8 @@ from quorumlog.node.base.leadership import not_leader
 from quorumlog.node.base.refusal import Refusal, shutting_down
 from quorumlog.node.peers.forwarding import forwarded, leader_refusal, no_response_refusal
 from quorumlog.node.requests.call import StreamCall
+from quorumlog.node.requests.outcomes import Writes
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.status import Role
@@ -80,8 +82,8 @@ class _Relay:
         left_s = call.time_left_s(math.inf)
         stream: StreamCallable = channel.stream_stream(method)
         self._leader = stream(timeout=None if left_s == math.inf else left_s, metadata=forwarded(call))
-        self._sent = 0
-        self._responded = 0
+        # A group member's messages are not all answered, and it resends its commits on its next stream.
+        self._writes = call.writes if method == Method.PRODUCE_STREAM else Writes()
         self._sender: asyncio.Task[None] | None = None
         self._failure: Exception | None = None  # the error from reading the caller's requests
 
@@ -97,13 +99,13 @@ class _Relay:
             # Unlike read(), iteration still returns the received responses after a write has failed.
             async for response in self._leader:
                 await self._call.write(response)
-                self._responded += 1
+                self._writes.end()
                 if self._spans is not None:
                     self._spans.answered()
         except grpc.aio.AioRpcError as error:
-            refusal = leader_refusal(error) or self._translate_error(
-                no_response_refusal(error, self.leader_id)
-            )
+            if (refusal := leader_refusal(error)) is None:
+                raise self._translate_error(no_response_refusal(error, self.leader_id)) from error
+            self._writes.end_all()  # the leader's error states the outcome of the unanswered requests
             raise refusal from error
         except asyncio.CancelledError:
             if not self._is_stopped:
@@ -149,7 +151,7 @@ class _Relay:
     async def _pass_on(self) -> None:
         try:
             while not self._is_finishing and (raw := await self._read()) is not None:
-                self._sent += 1
+                self._writes.begin()
                 await self._leader.write(raw if self._spans is None else self._spans.begin(raw))
                 del raw  # an idle stream must not keep its last request in memory
         except asyncio.CancelledError:
@@ -168,7 +170,7 @@ class _Relay:
 
     def _translate_error(self, refusal: Refusal) -> Exception:
         """Replace OUTCOME_UNKNOWN with a retriable error if the leader answered every forwarded request."""
-        if refusal.refused.reason is not Reason.OUTCOME_UNKNOWN or self._sent != self._responded:
+        if refusal.refused.reason is not Reason.OUTCOME_UNKNOWN or self._writes.in_doubt:
             return refusal
         if self._is_stopped:
             return not_leader(self._consensus)

@@ -5,7 +5,7 @@
 - Small writes share one stream (pipeline.py) while it is open. Any other request is a unary call.
 - A write that was certainly not applied (the leader just changed, or there was no connection) is retried
   until the deadline, on a leader change or after a short pause. One that may have been applied never is.
-- Without a leader, a write waits for the duration of an election, then gets NO_LEADER.
+- Without a leader, a write waits for the duration of two elections, then gets NO_LEADER.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from quorumlog.node.peers.pipeline import Pipeline
 from quorumlog.node.peers.relay import Relays
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Apply, Call, StreamCall
+from quorumlog.node.requests.outcomes import denies
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Dropped, NotLeader
@@ -91,7 +92,7 @@ class Router:
                 failure = error
             if not call.may_forward and self._consensus.role is not Role.LEADER:
                 raise failure
-            # Wait one election's time for a leader, and until the deadline for a known one to become ready.
+            # Wait two elections' time for a leader, and until the deadline for a known one to become ready.
             until = (
                 deadline
                 if self._consensus.leader_id is not None
@@ -150,6 +151,23 @@ class Router:
         channel = await self._channels.ready(self._leader_address(), min(left_s, _CONNECT_S))
         if channel is None:
             raise Refusal(Reason.NO_LEADER, f"cannot reach the leader {leader_id} at its client address")
+        call.writes.begin()
+        try:
+            return await self._send(channel, leader_id, method, raw, call, left_s)
+        except Refusal as error:
+            if denies(error.refused):  # it was never sent, or the leader has refused it
+                call.writes.end()
+            raise
+
+    async def _send(
+        self,
+        channel: grpc.aio.Channel,
+        leader_id: str | None,
+        method: Method,
+        raw: bytes,
+        call: Call,
+        left_s: float,
+    ) -> bytes:
         tracer = self._tracer
         try:
             with nullcontext(raw) if tracer is None else tracer.forwarding(method, raw) as sent:

@@ -1,17 +1,142 @@
-"""Decides when a request may start."""
+"""Decides when a write may be proposed, whichever way it has come.
+
+A write needs four things, in this order:
+
+1. memory, which its listener charges to `memory` before it reads the request;
+2. its turn on the event loop;
+3. its client's quotas of requests and of bytes;
+4. space in Raft's queue of proposals.
+
+`try_write` takes the last three at once or not at all, and `admit_write` waits for them. The `Route` says how
+a protocol wants to be slowed down.
+"""
 
 from __future__ import annotations
 
+import enum
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final, Generic, NamedTuple, TypeVar
+
+from quorumlog.node.base.signal import Signal
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import Call
 from quorumlog.node.requests.request_budget import RequestBudget
 from quorumlog.node.requests.scheduler import Scheduler
-from quorumlog.node.requests.throttle import Throttle
+from quorumlog.node.requests.throttle import ASKING, WRITING, Throttle
+from quorumlog.proto.methods import Method
+
+_First = TypeVar("_First")
+
+_POLL_S: Final = 0.5  # a proposal that expires frees space in Raft's queue, too, and no signal says so
+_COMMAND_BYTES: Final = 128 * 1024  # the most that a proposal takes beside its batches, with key hashes
+
+
+class Route(enum.Enum):
+    """How a write has reached the node."""
+
+    # A unary call. `admit_call` has given it its turn and counted it as a request. It waits at most a second
+    # for its quota of bytes, and Raft refuses it if the queue is full. Its caller backs off and retries.
+    CALL = enum.auto()
+    # A request on a stream. It waits for everything, because a refusal would disturb the requests behind it.
+    STREAM = enum.auto()
+    # A batch of a Kafka request, whose connection has had its turn. As in Kafka, it never waits for a quota:
+    # it leaves a debt, for which the connection is muted afterwards.
+    KAFKA = enum.auto()
+
+
+_CALL, _STREAM, _KAFKA = Route  # looking them up is slow in Python 3.11
+
+
+class Admitted(NamedTuple, Generic[_First]):
+    """How a write was admitted."""
+
+    throttled_ms: int = 0
+    first: _First | None = None  # the result of an earlier attempt: respond with it, and propose nothing
+
+
+_AT_ONCE: Final[Admitted[Any]] = Admitted()
 
 
 class Admission:
-    """The limits that all requests of a node share."""
+    """The limits that all requests of a node share. Used only on the event loop."""
 
     def __init__(self, raft_group: RaftGroup) -> None:
         self.memory = RequestBudget(raft_group.sizes.requests)
         self.scheduler = Scheduler()
         self.throttle = Throttle(raft_group.machine)
+        self._consensus = raft_group.consensus
+        self._machine = raft_group.machine
+        self._applied = Signal()
+        raft_group.consensus.on_applied.append(self._applied.fire)
+
+    async def admit_call(self, method: Method, call: Call) -> None:
+        """Wait for the turn and the request quota of any call, read or write. Raises Refusal (BUSY)."""
+        if not (method.is_stream or self.scheduler.try_start()):
+            await self.scheduler.wait_or_shed((type(call), method), call)
+        if method.is_throttled and self._machine.quotas:
+            await self.throttle.allow(call.owner, ASKING, 1)
+
+    def try_write(self, call: Call, size: int, route: Route) -> bool:
+        """Admit a write of `size` bytes if it need not wait. Otherwise charge nothing, and return False."""
+        throttle, owner = self.throttle, call.owner
+        if route is _CALL:
+            return not self._machine.quotas or throttle.try_charge(owner, WRITING, size)
+        if not self._has_capacity(owner, size):
+            return False
+        if route is _KAFKA:
+            self.owe(call, size)
+            return True
+        if not self._machine.quotas:
+            return self.scheduler.try_start()
+        return (
+            throttle.may_pass(owner, ASKING, 1)
+            and throttle.may_pass(owner, WRITING, size)
+            and self.scheduler.try_start()
+            and throttle.try_charge(owner, ASKING, 1)
+            and throttle.try_charge(owner, WRITING, size)
+        )
+
+    async def admit_write(
+        self,
+        call: Call,
+        size: int,
+        route: Route,
+        find_first: Callable[[], Awaitable[_First | None]] | None = None,
+    ) -> Admitted[_First]:
+        """Wait until a write of `size` bytes may be proposed. Raises Refusal (BUSY).
+
+        Before a quota holds the write back, `find_first` looks for the result of an earlier attempt. The
+        quota that the first attempt used up must not keep its retry from learning that it was stored.
+        """
+        if self.try_write(call, size, route):
+            return _AT_ONCE
+        throttle, owner, throttled_ms = self.throttle, call.owner, 0
+        if route is _STREAM and not self.scheduler.try_start():
+            await self.scheduler.wait((type(call), _STREAM))
+        if route is _STREAM and self._machine.quotas:
+            throttled_ms += await self._wait_for_quota(owner, ASKING, 1, size)
+        if route is _KAFKA:
+            self.owe(call, size)
+        elif self._machine.quotas and not throttle.try_charge(owner, WRITING, size):
+            if find_first is not None and (first := await find_first()) is not None:
+                return Admitted(throttled_ms, first)
+            if route is _CALL:
+                throttled_ms += await throttle.allow(owner, WRITING, size)
+            else:
+                throttled_ms += await self._wait_for_quota(owner, WRITING, size, size)
+        while route is not _CALL and not self._has_capacity(owner, size):
+            await self._applied.wait(self._applied.count, _POLL_S)
+        return Admitted(throttled_ms)
+
+    def owe(self, call: Call, size: int) -> None:
+        """Charge a client's quota for bytes that it has sent, without waiting."""
+        if self._machine.quotas:
+            self.throttle.owe(call.owner, WRITING, size)
+
+    async def _wait_for_quota(self, owner: str, kind: str, amount: int, held_bytes: int) -> int:
+        """Wait for a quota, but not while other requests wait for the memory that this one holds."""
+        return await self.throttle.wait(owner, kind, amount, partial(self.memory.is_wanted, held_bytes))
+
+    def _has_capacity(self, owner: str, size: int) -> bool:
+        return self._consensus.has_capacity(owner, size + _COMMAND_BYTES)

@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError, Message
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.config.grants import Grant
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.identity import Identity
 from quorumlog.proto.methods import Method
@@ -125,6 +126,10 @@ class Call(Protocol):
     @property
     def may_forward(self) -> bool:
         """Whether this node may forward the request to the leader."""
+
+    @property
+    def writes(self) -> Writes:
+        """The call's writes that are in doubt. A handler proposes or forwards only through it."""
 
     def time_left_s(self, default_s: float) -> float:
         """Return how long the work may take: until the caller's deadline, at most `default_s`."""

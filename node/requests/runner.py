@@ -7,7 +7,6 @@ refusal is sent. At the end its resources are released and it is counted.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Awaitable
 from time import perf_counter
 from typing import Protocol
 
@@ -19,7 +18,6 @@ from quorumlog.node.requests.admission import Admission
 from quorumlog.node.requests.call import Call, Handler
 from quorumlog.node.requests.external import ExternalView
 from quorumlog.node.requests.refusal_table import refused_for
-from quorumlog.node.requests.throttle import ASKING
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason, Status
 from quorumlog.raft.base.errors import Busy
@@ -31,7 +29,7 @@ class ListenerCall(Call, Protocol):
 
     @property
     def is_resent(self) -> bool:
-        """Whether the caller's gRPC channel has repeated the call by its retry policy."""
+        """Whether the caller's gRPC channel has repeated this write by its retry policy."""
 
     def end_retries(self) -> None:
         """Tell the caller's gRPC channel not to repeat this call if it fails."""
@@ -76,7 +74,6 @@ class CallRunner:
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._cluster = cluster
-        self._throttle = admission.throttle
 
     @property
     def node_id(self) -> str:
@@ -100,10 +97,12 @@ class CallRunner:
             self.calls.open_streams[method.label] += 1
         try:
             call.admit(method, request)
-            if not (method.is_stream or self.scheduler.try_start()):
-                await _before_handler(method, call, self.scheduler.wait_or_shed((type(call), method), call))
-            if method.is_throttled and self._machine.quotas:
-                await _before_handler(method, call, self._throttle.allow(call.owner, ASKING, 1))
+            try:
+                await self.admission.admit_call(method, call)
+            except Refusal:
+                if method is Method.RECORDS_PRODUCE:  # only its handler knows if a channel may repeat it
+                    call.end_retries()
+                raise
             if view is None:
                 response = await handler(request, call)
             else:
@@ -114,6 +113,7 @@ class CallRunner:
             refused, response = refused_for(error), None
             if isinstance(error, Busy):  # one of Raft's queues is full
                 refused = self.scheduler.shed(refused.message).refused
+            refused = call.writes.verdict(refused)
             code = Status(refused.reason.status).name
             await call.refuse(refused if view is None else view.refused(refused))
         finally:
@@ -156,13 +156,3 @@ class CallRunner:
             return None
         leader_id = consensus.leader_id or ""
         return leader_id, address if view is None else view.address(leader_id, address)
-
-
-async def _before_handler(method: Method, call: ListenerCall, wait: Awaitable[object]) -> None:
-    """Wait for a call's round or quota, either of which may refuse it."""
-    try:
-        await wait
-    except Refusal:
-        if method is Method.RECORDS_PRODUCE:  # only its handler can tell whether a channel may repeat it
-            call.end_retries()
-        raise

@@ -15,8 +15,8 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Hashable
-from functools import cached_property, partial
+from collections.abc import Hashable
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from quorumlog.node.base.refusal import Refusal
@@ -38,7 +38,7 @@ _RETRY_AFTER_MS_MAX: Final = 1000
 
 
 class _Queued(NamedTuple):
-    start: Callable[[], None]
+    started: asyncio.Future[None]
     since_s: float
 
 
@@ -76,14 +76,10 @@ class Scheduler:
     def wait(self, lane: Hashable) -> asyncio.Future[None]:
         """Queue a request. It may start when the future is done."""
         started = self._loop.create_future()
-        self.defer(lane, partial(settle, started, None))
-        return started
-
-    def defer(self, lane: Hashable, start: Callable[[], None]) -> None:
-        """Queue a request that has no task. `start` must not raise."""
         if not self._lanes and not self._rest_turns:
             self._rest()
-        self._lanes.setdefault(lane, deque()).append(_Queued(start, self._loop.time()))
+        self._lanes.setdefault(lane, deque()).append(_Queued(started, self._loop.time()))
+        return started
 
     async def wait_or_shed(self, lane: Hashable, call: Call) -> None:
         """Wait until a unary call may start. Raises Refusal (BUSY) if that would be too late."""
@@ -154,11 +150,11 @@ class Scheduler:
                 return
             lane = next(iter(lanes))
             queue = lanes.pop(lane)
-            start, since_s = queue.popleft()
+            started, since_s = queue.popleft()
             if queue:
                 lanes[lane] = queue  # now the last
             self.delays.add(now_s - since_s)
-            start()
+            settle(started, None)
         self._rest()
 
     def _delay_s(self, lane: Hashable) -> float:

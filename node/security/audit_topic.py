@@ -23,6 +23,7 @@ from quorumlog.node.logs import audit
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Call
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.security.access import Access, Principal
 from quorumlog.node.security.grants import Grants
@@ -49,6 +50,9 @@ class AuditorCall:
     caller = Access(Method.PRODUCE, Principal(AUDITOR, math.inf), "", Grants(None), None)
     owner = AUDITOR.name
     may_forward = True
+
+    def __init__(self) -> None:
+        self.writes = Writes()
 
     def time_left_s(self, default_s: float) -> float:
         return default_s

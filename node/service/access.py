@@ -10,7 +10,6 @@ from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.config.grants import GrantTable, granted, why_allowed
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.result import AccessChanged
-from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.requests.call import Call, Caller, WriteRouter, deadline_of, handles, parse
@@ -51,7 +50,7 @@ class AccessService:
                 operation.set_user.expires_ms = lifetime_ms and time.time_ns() // 1_000_000 + lifetime_ms
             async with self._changing:
                 self._check(call.caller, operation, may_open=request.may_open)
-                committed, result = await propose_one(self._raft_group, operation, left_s)
+                committed, result = await call.writes.propose(self._raft_group, operation, left_s)
             assert isinstance(result, AccessChanged), f"expected an AccessChanged result, got {result!r}"
             audit("access", caller=str(call.caller.identity or ""), change=_shown(operation))
             token = token_at(self._machine, committed.index)

@@ -134,7 +134,9 @@ class ClusterService:
                     raise OutcomeUnknown(problem) from error
                 if not self._never_connected(node_id):
                     raise
+            call.writes.begin()  # the node is a learner until its removal is committed
             await self._consensus.remove_member(node_id, left_s / 4)
+            call.writes.end()
             problem = (
                 f"{node_id} was not added: {address} is not its peer port, or it rejected the leader's "
                 "connection"

@@ -53,7 +53,7 @@ class KeyService:
             if request.key_id != NO_KEY:
                 await check_members(self._statuses, use.key_id, left_s / 2)
             async with self._choosing:
-                committed, _ = await propose_one(
+                committed, _ = await call.writes.propose(
                     self._raft_group, entry_pb2.Operation(use_key=use), left_s / 2
                 )
             token = token_at(self._raft_group.machine, committed.index)

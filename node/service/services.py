@@ -111,7 +111,7 @@ class Services:
         self.queues = QueueInspection(raft_group, group_manager.queues, router)
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
         self.fetch = FetchService(raft_group, throttle)
-        self._records = RecordProduceService(raft_group, router, config.limits, throttle, self.produce)
+        self._records = RecordProduceService(raft_group, router, config.limits, admission)
         self.record_reads = RecordConsumeService(raft_group, self.fetch, throttle)
         self.cleaner = Cleaner(raft_group, config, lambda: Custody(raft_group, config))
         self.topics = TopicService(
@@ -140,7 +140,7 @@ class Services:
             self._records,
             self.record_reads,
             ProducerService(raft_group, router),
-            TransactService(raft_group, router, config.limits, throttle),
+            TransactService(raft_group, router, config.limits, admission),
             ClusterService(
                 raft_group, router, statuses, FigureService(raft_group, self.queues), config, probe_address
             ),

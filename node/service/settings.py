@@ -15,7 +15,6 @@ from quorumlog.node.config.parse import BadValue, duration_text, size_text
 from quorumlog.node.config.settings import SETTINGS
 from quorumlog.node.machine.bucket import BUCKET, FORMER_BUCKETS
 from quorumlog.node.machine.settings import LIMIT_FEATURES
-from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.requests.call import Call, WriteRouter, deadline_of, handles, parse
@@ -77,13 +76,13 @@ class SettingsService:
         async def apply(left_s: float) -> bytes:
             warnings: list[str] = []
             if operation is None:
-                committed = await rewind(self._raft_group, left_s)
+                committed = await call.writes.follow(rewind(self._raft_group, left_s))
             else:
                 if request.key == BUCKET:
                     deadline = Deadline.after(left_s)
                     await self._bucket.check(operation.set_bucket.url, left_s * 0.8)
                     warnings = await self._bucket.leave(operation.set_bucket, deadline.left_s / 2)
-                committed, _ = await propose_one(self._raft_group, operation, left_s)
+                committed, _ = await call.writes.propose(self._raft_group, operation, left_s)
             token = token_at(self._machine, committed.index)
             return service_pb2.SetSettingResponse(token=token, warnings=warnings).SerializeToString()
 
@@ -99,7 +98,7 @@ class SettingsService:
         operation = self._operation(SYNC, value)
 
         async def apply(left_s: float) -> bytes:
-            committed, _ = await propose_one(self._raft_group, operation, left_s)
+            committed, _ = await call.writes.propose(self._raft_group, operation, left_s)
             return service_pb2.SetSyncPolicyResponse(raft_index=committed.index).SerializeToString()
 
         return await self._router.submit(Method.SET_SYNC_POLICY, raw, call, apply)
@@ -228,7 +227,7 @@ class QuotaService:
 
         async def apply(left_s: float) -> bytes:
             operation = entry_pb2.Operation(set_quota=request.quota)
-            committed, _ = await propose_one(self._raft_group, operation, left_s)
+            committed, _ = await call.writes.propose(self._raft_group, operation, left_s)
             return pb.SetQuotaResponse(token=token_at(self._machine, committed.index)).SerializeToString()
 
         return await self._router.submit(Method.SET_QUOTA, raw, call, apply)

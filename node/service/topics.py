@@ -13,7 +13,6 @@ from quorumlog.node.cleaner.cleaner import Cleaner
 from quorumlog.node.logs.audit import audit
 from quorumlog.node.machine.result import TopicCreated, TopicDeleted
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC, Topic, check_name, unknown_partition
-from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import COMMITTED_READ, WAIT_S
 from quorumlog.node.reading.selection import TopicPartition
@@ -67,7 +66,7 @@ class TopicService:
                 creation.settings.CopyFrom(request.settings)
             operation = entry_pb2.Operation(create_topic=creation)
             # Alone in its entry: the topic's id is the entry's raft index.
-            committed, created = await propose_one(self._raft_group, operation, left_s, solo=True)
+            committed, created = await call.writes.propose(self._raft_group, operation, left_s, solo=True)
             assert isinstance(created, TopicCreated), f"expected a TopicCreated result, got {created!r}"
             topic = self._machine.topics.with_id(created.topic_id)
             described = describe(topic) if topic is not None else _empty(request, created.topic_id)
@@ -134,6 +133,9 @@ class TopicService:
             topic = self._reader.topic(request.name)
             index, level = 0, self._machine.feature_level
             warnings: list[str] = []
+            for each in request.records:  # a mistake in one must not leave the others redacted
+                place = self._reader.place(request.name, each.partition)
+                self._reader.check_offset(place, max(each.offset, place.partition.start_offset))
             for each in request.records:
                 place = self._reader.place(request.name, each.partition)
                 archived = self._machine.archives.topics.get(topic.topic_id)
@@ -150,7 +152,9 @@ class TopicService:
                     offsets=offsets,
                     archived_at=archived_at,
                 )
-                committed, _ = await propose_one(self._raft_group, entry_pb2.Operation(redact=redact), left_s)
+                committed, _ = await call.writes.propose(
+                    self._raft_group, entry_pb2.Operation(redact=redact), left_s
+                )
                 index = committed.index
             if (custody := self._cleaner.custody) is not None:
                 warnings += await custody.announce_redaction(topic, index, min(_MANIFEST_S, left_s / 2))
@@ -177,7 +181,7 @@ class TopicService:
 
         async def apply(left_s: float) -> bytes:
             topic = self._reader.topic(name)
-            committed, _ = await propose_one(self._raft_group, change(topic), left_s)
+            committed, _ = await call.writes.propose(self._raft_group, change(topic), left_s)
             return self._answer(self._describe(topic), committed.index)
 
         return await self._router.submit(method, raw, call, apply)
@@ -194,7 +198,7 @@ class TopicService:
             topic = self._reader.topic(request.name)
             described = describe(topic)
             operation = entry_pb2.Operation(delete_topic=entry_pb2.DeleteTopic(topic_id=topic.topic_id))
-            committed, deleted = await propose_one(self._raft_group, operation, left_s)
+            committed, deleted = await call.writes.propose(self._raft_group, operation, left_s)
             assert isinstance(deleted, TopicDeleted), f"expected a TopicDeleted result, got {deleted!r}"
             return self._answer(described, committed.index)
 

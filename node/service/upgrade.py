@@ -8,7 +8,6 @@ from quorumlog.node.base.leadership import Leadership
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.config.retention_limits import RetentionLimits
 from quorumlog.node.machine.result import LevelSet
-from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
 from quorumlog.node.service.cluster import StatusSource
@@ -44,7 +43,7 @@ class UpgradeService:
                 self._check_members(level)
                 self._check_size_limit(before, level)
                 birth_id = await self._birth_id(left_s / 4) if Feature.BIRTH_ID.is_in(level) else b""
-                level = await self._set(level, birth_id, left_s / 2)
+                level = await self._set(call, level, birth_id, left_s / 2)
             return service_pb2.UpgradeResponse(feature_level=level, before=before).SerializeToString()
 
         return await self._router.submit(Method.UPGRADE, raw, call, apply, request.timeout_ms / 1000 or None)
@@ -82,10 +81,10 @@ class UpgradeService:
             index += 1
         return bytes(frame.payload())
 
-    async def _set(self, level: int, birth_id: bytes, left_s: float) -> int:
+    async def _set(self, call: Call, level: int, birth_id: bytes, left_s: float) -> int:
         setting = entry_pb2.SetFeatureLevel(level=level, birth_id=birth_id)
         operation = entry_pb2.Operation(set_feature_level=setting)
-        _, result = await propose_one(self._raft_group, operation, left_s)
+        _, result = await call.writes.propose(self._raft_group, operation, left_s)
         assert isinstance(result, LevelSet), f"expected a LevelSet result, got {result!r}"
         return result.level
 

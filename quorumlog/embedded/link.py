@@ -194,7 +194,7 @@ class LocalStream(ProduceStream):
 
     def _end(self) -> None:
         """End the stream because the log has failed or is closing."""
-        self._over(refusal_for(self._listener.why_ended(), self._address))
+        self._over(refusal_for(self._listener.why_ended(self._call), self._address))
         self._task.cancel()
 
     def _over(self, error: QuorumlogError | None) -> None:

@@ -19,6 +19,7 @@ from quorumlog.node.peers.status import StatusCollector
 from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import ANYONE, parse, without_margin
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.runner import CallRunner
 from quorumlog.node.service.health import ABILITIES, READS
 from quorumlog.node.service.services import Services
@@ -49,6 +50,7 @@ class LocalCall:
     def __init__(self, listener: LocalListener, cluster: Cluster, timeout_s: float | None = None) -> None:
         self._listener = listener
         self._cluster = cluster
+        self.writes = Writes()
         self._until_s = None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
 
     def time_left_s(self, default_s: float) -> float:
@@ -159,17 +161,18 @@ class LocalListener:
         if path == _HEALTH:
             runner.admit(*cluster)
             return await self._check_health(raw)
+        call = LocalCall(self, cluster, timeout_s)
         try:
             async with asyncio.timeout(timeout_s) as scope:
                 end = partial(_expire, scope)
                 self.enter(end)
                 try:
-                    return await runner.run(BY_PATH[path], raw, LocalCall(self, cluster, timeout_s)) or b""
+                    return await runner.run(BY_PATH[path], raw, call) or b""
                 finally:
                     self.leave(end)
         except TimeoutError:
             if self._refusal is not None:
-                raise self._refusal from None
+                raise self.why_ended(call) from None
             raise
 
     @property
@@ -193,9 +196,10 @@ class LocalListener:
         self._running.discard(end)
         self._left.fire()
 
-    def why_ended(self) -> Refusal:
+    def why_ended(self, call: LocalCall) -> Refusal:
         """Return the error for a call that was aborted because the log failed or was closed."""
-        return self._refusal or Refusal(Reason.SHUTTING_DOWN, "the client was closed")
+        refusal = self._refusal or Refusal(Reason.SHUTTING_DOWN, "the client was closed")
+        return Refusal.of(call.writes.verdict(refusal.refused))
 
     def leader(self) -> tuple[str, str] | None:
         return self._runner.leader() if self._runner is not None else None

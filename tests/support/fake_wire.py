@@ -32,6 +32,7 @@ def runner_of(handlers: dict[Method, Any], leader: tuple[str, str] | None = None
     """Return a real runner for these handlers, which admits callers of any cluster and has no quotas."""
     leader_id, address = leader or (None, None)
     consensus = SimpleNamespace(leader_id=leader_id, leader_client_address=address, catch_up=lambda: None)
+    consensus.on_applied = []
     raft_group: Any = SimpleNamespace(consensus=consensus, machine=SimpleNamespace(quotas=()))
     raft_group.sizes = MemorySizes.of(1 << 30)
     runner: Any = CallRunner(raft_group, "", handlers, Admission(raft_group))

@@ -11,6 +11,7 @@ from quorumlog.node.http.api.fields import Encoding
 from quorumlog.node.http.api.responses import consumed_json, produced_json
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.requests.call import Caller
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.response_budget import SHARE_BYTES_MIN
 from quorumlog.node.requests.runner import CallRunner
 from quorumlog.proto.methods import Method
@@ -32,6 +33,7 @@ class JsonCall:
 
     def __init__(self, exchange: Exchange, runner: CallRunner, conversions: ConversionBudget) -> None:
         self.exchange = exchange
+        self.writes = Writes()
         self.encoding = Encoding.TEXT
         self.framing_bytes = 0  # that the next response needs beside its JSON
         self._runner = runner

@@ -23,6 +23,7 @@ from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.machine.result import Appended, Refused
 from quorumlog.node.machine.topics import MAX_PARTITIONS, Topic
 from quorumlog.node.raft_group.proposals import results_of
+from quorumlog.node.requests.admission import Route
 from quorumlog.node.requests.throttle import WRITING
 from quorumlog.node.service.appending.append_request import (
     AppendRequest,
@@ -39,7 +40,6 @@ OLD_FORMATS: Final = "message formats 0 and 1 are not supported; configure the c
 _MAGIC_AT: Final = 16  # in every message format
 _QUICK_BATCHES: Final = 64  # at most this many are validated without yielding to the event loop
 _CHECK_US: Final = 60
-_COMMAND_BYTES: Final = 128 * 1024  # the most that a proposal takes beside its batch, with key hashes
 _RECORD_ERRORS_MAX: Final = 1_000  # per response
 _RESULT: Final = struct.Struct(">ihqq")  # partition, error, base offset, log append time
 _INT32, _INT64, _PAIR = struct.Struct(">i"), struct.Struct(">q"), struct.Struct(">ii")
@@ -66,6 +66,7 @@ class ProduceHandler:
     ) -> None:
         self._call = call
         self._raft_group = call.context.raft_group
+        self._admission = call.context.services.admission
         self._request = request
         self._respond = respond
         # Cleared after use: these memoryviews would keep the whole frame in memory, outside any limit.
@@ -88,8 +89,6 @@ class ProduceHandler:
             return False
         while given:
             name, partition, batch = given[0]
-            if not consensus.has_capacity(call.owner, len(batch) + _COMMAND_BYTES):
-                return False
             try:
                 append = self._checked(name, partition, batch)
             except Exception:  # noqa: BLE001 - `begin` reports it
@@ -97,7 +96,8 @@ class ProduceHandler:
             append.scan_now(self._raft_group)
             if append.needs_contents(call.caller):
                 return False
-            call.context.services.throttle.owe(call.owner, WRITING, len(batch))
+            if not self._admission.try_write(call, len(batch), Route.KAFKA):
+                return False
             self._propose(append, batch)
             del given[0]
         self.end()
@@ -112,17 +112,17 @@ class ProduceHandler:
     async def append(self, name: str, partition: int, batch: memoryview) -> None:
         """Validate and propose the request's next batch."""
         call = self._call
-        call.context.services.throttle.owe(call.owner, WRITING, len(batch))
         await self._budget.spend(_CHECK_US)
         try:
             append = await self._validated(name, partition, batch)
         except Exception as error:  # noqa: BLE001 - each batch has its own outcome
+            self._admission.owe(call, len(batch))
             if len(batch) > _MAGIC_AT and batch[_MAGIC_AT] < MAGIC:
                 call.context.unserved.report(call.client_id, call.client.peer, OLD_FORMATS)
             self._results.append(self._failure(error))
             return
         await call.client.forwarder.wait_for_capacity()
-        await call.context.services.produce.wait_for_capacity(call.owner, len(append.body) + _COMMAND_BYTES)
+        await self._admission.admit_write(call, len(batch), Route.KAFKA)
         self._propose(append, batch)
 
     def end(self) -> None:

@@ -7,7 +7,6 @@ from quorumlog.node.base.session_tokens import RAFT_GROUP, token_at
 from quorumlog.node.base.yield_budget import sliced
 from quorumlog.node.machine.producer.kafka_transactions import TransactionalProducer
 from quorumlog.node.machine.result import ProducerOpened
-from quorumlog.node.raft_group.proposals import propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.requests.call import Call, WriteRouter, deadline_of, handles, parse
@@ -46,7 +45,7 @@ class ProducerService:
                 kafka=request.kafka and not request.name,
             )
             operation = entry_pb2.Operation(open_producer=opening)
-            committed, opened = await propose_one(self._raft_group, operation, left_s)
+            committed, opened = await call.writes.propose(self._raft_group, operation, left_s)
             assert isinstance(opened, ProducerOpened), f"unexpected result of OpenProducer: {opened!r}"
             response = service_pb2.OpenProducerResponse(
                 producer_id=opened.producer_id,
@@ -102,7 +101,7 @@ class ProducerService:
                 operation = entry_pb2.Operation(abort_transaction=abort)
             else:
                 raise Refusal(Reason.UNKNOWN_PRODUCER, f"producer {request.name[:249]!r} does not exist")
-            committed, _ = await propose_one(self._raft_group, operation, left_s)
+            committed, _ = await call.writes.propose(self._raft_group, operation, left_s)
             token = token_at(self._machine, committed.index)
             return service_pb2.ForgetProducerResponse(token=token).SerializeToString()
 

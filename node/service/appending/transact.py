@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
@@ -15,9 +16,10 @@ from quorumlog.node.machine.producer.producer import RECENT_BATCHES
 from quorumlog.node.machine.result import NO_OFFSET, Appended, Transacted
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.admission import Admission, Route
 from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
-from quorumlog.node.requests.throttle import WRITING, Throttle
 from quorumlog.node.service.appending.append_request import BATCH_US, AppendRequest
+from quorumlog.node.service.appending.first_results import stored_batches, stored_transaction
 from quorumlog.node.service.authorization import hiding_names, require_topic
 from quorumlog.node.service.group.manager import group_of
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
@@ -35,12 +37,12 @@ class TransactService:
     """Validates a transaction and proposes it as one command."""
 
     def __init__(
-        self, raft_group: RaftGroup, router: WriteRouter, limits: Limits, throttle: Throttle
+        self, raft_group: RaftGroup, router: WriteRouter, limits: Limits, admission: Admission
     ) -> None:
         self._raft_group = raft_group
         self._router = router
         self._limits = limits
-        self._throttle = throttle
+        self._admission = admission
 
     @handles(Method.TRANSACT)
     async def transact(self, raw: bytes, call: Call) -> bytes:
@@ -50,14 +52,18 @@ class TransactService:
             request = await parse(service_pb2.TransactRequest, raw)
             if request.timeout_ms:
                 left_s = min(left_s, request.timeout_ms / 1000)
-            return await self._apply(request, left_s, call)
+            return await self._apply(request, len(raw), left_s, call)
 
         return await self._router.submit(Method.TRANSACT, raw, call, apply)
 
-    async def _apply(self, request: service_pb2.TransactRequest, left_s: float, call: Call) -> bytes:
+    async def _apply(
+        self, request: service_pb2.TransactRequest, size: int, left_s: float, call: Call
+    ) -> bytes:
         _check_size(request)
-        if self._throttle.is_active:
-            await self._throttle.allow(call.owner, WRITING, request.ByteSize())
+        find_first = partial(self._first_response, request, call)
+        admitted = await self._admission.admit_write(call, size, Route.CALL, find_first)
+        if admitted.first is not None:
+            return admitted.first
         records = sum(batch.header.count for batch in request.batches)
         budget = YieldBudget()
         appends = [await self._append(request, batch, call, budget, records) for batch in request.batches]
@@ -82,8 +88,17 @@ class TransactService:
         tracer = self._raft_group.tracer
         spans = None if tracer is None else tracer.transact(request)
         proposing = self._raft_group.consensus.propose(proposal, left_s)
-        committed = await (proposing if spans is None else spans.follow(0, proposing))
+        committed = await call.writes.follow(proposing if spans is None else spans.follow(0, proposing))
         return self._response(committed, len(guards), len(appends)).SerializeToString()
+
+    async def _first_response(self, request: service_pb2.TransactRequest, call: Call) -> bytes | None:
+        transacted = stored_transaction(self._raft_group, request)
+        appended = transacted and await stored_batches(self._raft_group, call.caller, request.batches)
+        if transacted is None or not appended:
+            return None
+        term, policy = self._raft_group.consensus.term, self._raft_group.machine.sync_policy
+        committed = Committed(transacted.raft_index, term, (transacted, *appended), policy)
+        return self._response(committed, 0, len(appended)).SerializeToString()
 
     async def _append(
         self,

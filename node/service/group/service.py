@@ -22,7 +22,7 @@ from quorumlog.node.machine.group.job_acks import JOB_EVENTS
 from quorumlog.node.machine.group.ownership import NO_ONE, Ownership
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.proposals import propose_all, propose_one
+from quorumlog.node.raft_group.proposals import propose_all
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.freshness import WAIT_S
 from quorumlog.node.requests.call import Call, Caller, WriteRouter, deadline_of, handles, parse
@@ -80,7 +80,7 @@ class GroupService:
             now_s = asyncio.get_running_loop().time
             deadline_s = now_s() + left_s
             for _ in range(_SEEK_ATTEMPTS):
-                if await self._seek_once(request, deadline_s - now_s(), call.owner):
+                if await self._seek_once(request, deadline_s - now_s(), call):
                     token = token_at(self._machine, self._machine.applied_index)
                     return pb.GroupChange(token=token).SerializeToString()
             problem = "the offset reset kept conflicting with commits or rebalances; retry"
@@ -198,7 +198,7 @@ class GroupService:
 
     # Internal.
 
-    async def _seek_once(self, request: service_pb2.SeekGroupRequest, left_s: float, owner: str) -> bool:
+    async def _seek_once(self, request: service_pb2.SeekGroupRequest, left_s: float, call: Call) -> bool:
         """Try once to reset a group's offsets. Return False if the caller must try again.
 
         The reset is also noted in the offsets' metadata, so that consumers with an external offset store
@@ -208,8 +208,9 @@ class GroupService:
         mark = f"{SOUGHT}{(self._machine.applied_index + 1) << STAMP_BITS}"
         seek = entry_pb2.SeekGroup(group_id=group.group_id, topics=offsets_of(offsets))
         commits = _marking(group, offsets, mark)
-        marking = [propose_all(self._raft_group, commits, left_s, owner)] if commits else []
-        seeking = propose_one(self._raft_group, entry_pb2.Operation(seek_group=seek), left_s, owner=owner)
+        marking = [propose_all(self._raft_group, commits, left_s, call.owner)] if commits else []
+        operation = entry_pb2.Operation(seek_group=seek)
+        seeking = call.writes.propose(self._raft_group, operation, left_s, owner=call.owner)
         *_, outcome = await asyncio.gather(*marking, seeking, return_exceptions=True)
         if isinstance(outcome, BaseException):
             raise outcome
@@ -293,7 +294,7 @@ class GroupService:
     ) -> bytes:
         async def apply(left_s: float) -> bytes:
             made = await operation(left_s)
-            committed, _ = await propose_one(self._raft_group, made, left_s, owner=call.owner)
+            committed, _ = await call.writes.propose(self._raft_group, made, left_s, owner=call.owner)
             return pb.GroupChange(token=token_at(self._machine, committed.index)).SerializeToString()
 
         return await self._router.submit(method, raw, call, apply)

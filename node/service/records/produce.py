@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -20,12 +20,11 @@ from quorumlog.node.machine.result import NO_OFFSET, Appended
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.proposals import proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.admission import Admission, Route
 from quorumlog.node.requests.call import Call, StreamCall, WriteRouter, deadline_of, handles, parse
 from quorumlog.node.requests.refusal_table import drop_frames
 from quorumlog.node.requests.runner import ListenerCall
-from quorumlog.node.requests.throttle import WRITING, Throttle
 from quorumlog.node.service.appending.append_request import AppendRequest, writable_topic
-from quorumlog.node.service.appending.produce import ProduceService
 from quorumlog.node.service.appending.producers import ProducerService
 from quorumlog.node.service.appending.transact import check_command_size
 from quorumlog.node.service.authorization import require_topic
@@ -68,19 +67,17 @@ class RecordProduceService:
         raft_group: RaftGroup,
         router: WriteRouter,
         limits: Limits,
-        throttle: Throttle,
-        batches: ProduceService,
+        admission: Admission,
     ) -> None:
         self._raft_group = raft_group
         self._consensus = raft_group.consensus
         self._machine = raft_group.machine
         self._router = router
-        self._throttle = throttle
+        self._admission = admission
         self._timeout_s = limits.produce_timeout_s
-        self._batches = batches
         self._producers = ProducerService(raft_group, router)
         self._limits = limits
-        self._writes = raft_group.conversions.writes
+        self._conversions = raft_group.conversions.writes
         self._request_numbers = itertools.count()  # spread the records without a key
         self._idle_streams: set[asyncio.Timeout] = set()
         self._is_stopping = False
@@ -96,9 +93,7 @@ class RecordProduceService:
         """Append all records, or none."""
 
         async def apply(left_s: float) -> bytes:
-            if self._throttle.is_active:
-                await self._throttle.allow(call.owner, WRITING, len(raw))
-            return await self._apply(raw, call, left_s)
+            return await self._admit(raw, call, Route.CALL) or await self._apply(raw, call, left_s)
 
         # A channel's retry policy applies to all calls, and cannot tell which are safe to repeat.
         try:
@@ -117,7 +112,10 @@ class RecordProduceService:
         await call.accept()
         with _without_redirects(call):
             while (raw := await self._next_request(call)) is not None:
-                await call.write(await self._submit_streamed(raw, call))
+                async with self._unless_stopping():
+                    first = await self._admit(raw, call, Route.STREAM)
+                await call.write(first or await self._submit_streamed(raw, call))
+                call.writes.end_all()
                 del raw  # the memory budget no longer counts it
 
     async def _submit_streamed(self, raw: bytes, call: Call) -> bytes:
@@ -138,24 +136,45 @@ class RecordProduceService:
             await asyncio.sleep(_BUSY_PAUSE_S)
 
     async def _next_request(self, call: StreamCall) -> bytes | None:
-        """Return a stream's next request once its quota admits it. Raises Refusal if the node stops."""
+        async with self._unless_stopping():
+            return await call.read()
+
+    @asynccontextmanager
+    async def _unless_stopping(self) -> AsyncIterator[None]:
+        """Interrupt a stream's wait with SHUTTING_DOWN if the node stops."""
         if self._is_stopping:
             raise shutting_down()
         idle = asyncio.timeout(None)
         try:
             async with idle:
                 self._idle_streams.add(idle)
-                raw = await call.read()
-                if raw is not None:
-                    await self._batches.admit(call, len(raw))
-                return raw
+                yield
         except TimeoutError:
             raise shutting_down() from None
         finally:
             self._idle_streams.discard(idle)
 
+    async def _admit(self, raw: bytes, call: Call, route: Route) -> bytes | None:
+        """Wait until a request may be served. Return its response instead if it is a stored one's retry."""
+
+        async def find_first() -> bytes | None:
+            with suppress(Refusal):  # the request's own checks report it
+                async with self._conversions.permit(_work_us(raw)):
+                    sequenced = self._sequenced(await parse(ProduceRecordsRequest, raw), call)
+                if sequenced is not None:
+                    return await self._first_response(raw, sequenced, call)
+            return None
+
+        return (await self._admission.admit_write(call, len(raw), route, find_first)).first
+
+    def _sequenced(self, request: ProduceRecordsRequest, call: Call) -> SequencedRequest | None:
+        if not (request.producer_id or request.sequence):
+            return None
+        require_topic(call.caller, self._machine, request.topic)
+        return SequencedRequest(self._raft_group, request)
+
     async def _is_repeatable(self, raw: bytes) -> bool:
-        async with self._writes.permit(_work_us(raw)):
+        async with self._conversions.permit(_work_us(raw)):
             request = await parse(ProduceRecordsRequest, raw)
             return bool(request.producer_id) or not request.records
 
@@ -172,23 +191,28 @@ class RecordProduceService:
             drop_frames(error)  # they hold the parsed request
             # A deposed leader may not know the producer's latest requests.
             await leadership.confirm(deadline.within(self._raft_group.leader_wait_s))
-            first = attempt.sequenced.first_result()
-            if first is None:
+            if (first := await self._first_response(raw, attempt.sequenced, call)) is None:
                 raise
-            partitions = await self._partitions(raw, first.partition_count, attempt.sequenced.default_key)
-            response = await self._response(
-                partitions, first.base_offsets, first.raft_index, is_duplicate=True
-            )
+            return first
+        return response.SerializeToString()
+
+    async def _first_response(self, raw: bytes, sequenced: SequencedRequest, call: Call) -> bytes | None:
+        """Return the response to a retry of a stored request, or None. Raises Refusal."""
+        if (first := sequenced.first_result()) is None:
+            return None
+        call.writes.begin()
+        partitions = await self._partitions(raw, first.partition_count, sequenced.default_key)
+        response = await self._response(partitions, first.base_offsets, first.raft_index, is_duplicate=True)
         return response.SerializeToString()
 
     async def _serve(
         self, raw: bytes, call: Call, deadline: Deadline, attempt: _Attempt
     ) -> ProduceRecordsResponse:
-        async with self._writes.permit(_work_us(raw)) as permit:
+        async with self._conversions.permit(_work_us(raw)) as permit:
             proposal = await self._convert(raw, call, attempt, permit)
         if proposal is None:
             return await self._open_producer(call)
-        committed = await self._consensus.propose(proposal, deadline.left_s)
+        committed = await call.writes.follow(self._consensus.propose(proposal, deadline.left_s))
         results = [each for each in results_of(committed.result) if isinstance(each, Appended)]
         first = results[0]
         if first.base_offset == NO_OFFSET:
@@ -207,7 +231,7 @@ class RecordProduceService:
         return ProduceRecordsResponse(producer_id=producer_id_of(opened.producer_id, self._machine.birth_id))
 
     async def _partitions(self, raw: bytes, count: int, default_key: bytes) -> list[int]:
-        async with self._writes.permit(_work_us(raw)) as permit:
+        async with self._conversions.permit(_work_us(raw)) as permit:
             request = await parse(ProduceRecordsRequest, raw)
             return await Packer(self._limits, permit).partitions(request, count, default_key)
 
@@ -217,9 +241,8 @@ class RecordProduceService:
         _check_purpose(request)
         if request.open_producer:
             return None
-        if request.producer_id or request.sequence:
-            require_topic(call.caller, self._machine, request.topic)
-            attempt.sequenced = SequencedRequest(self._raft_group, request)
+        attempt.sequenced = self._sequenced(request, call)
+        if attempt.sequenced is not None:
             default_key = attempt.sequenced.default_key
         else:
             default_key = b"%d" % next(self._request_numbers)
@@ -264,7 +287,7 @@ class RecordProduceService:
         response = ProduceRecordsResponse(token=token_at(self._machine, raft_index), duplicate=is_duplicate)
         offsets = dict(base_offsets)
         add = response.positions.add
-        async with self._writes.permit(len(partitions) * _POSITION_US) as permit:
+        async with self._conversions.permit(len(partitions) * _POSITION_US) as permit:
             for number, partition in enumerate(partitions, 1):
                 add(partition=partition, offset=offsets[partition])
                 offsets[partition] += 1

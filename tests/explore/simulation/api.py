@@ -23,6 +23,7 @@ from quorumlog.node.grpc.status import status_for
 from quorumlog.node.machine.result import Refused
 from quorumlog.node.peers.channels import ChannelLease
 from quorumlog.node.requests.call import ANYONE, Handler, without_margin
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.refusal_table import failure_for, refused_for
 from quorumlog.proto.methods import Method
 from tests.explore.simulation.loop import SimulatedLoop
@@ -52,6 +53,7 @@ class SimulatedCall:
         self._call = open_call
         self._deadline = None if timeout_s is None else open_call.now + timeout_s
         self.may_forward = not no_forward
+        self.writes = Writes()
         self.owner = f"client {id(open_call)}"  # each stream takes its turns
         self.requests: asyncio.Queue[bytes] | None = None
         self._take = None

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from quorumlog.node.requests.call import ANYONE
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.service.services import Services
 from quorumlog.proto import service_pb2
@@ -32,6 +33,7 @@ class LineCall:
     owner = "me"
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.writes = Writes()
         self._reader = reader
         self._writer = writer
 
@@ -84,6 +86,7 @@ class Caller:
     """The other end of a connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.writes = Writes()
         self._reader = reader
         self.writer = writer
 

@@ -9,6 +9,7 @@ import pytest
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.requests.call import ANYONE
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from tests.support.local_node import TIMEOUT_S
@@ -27,6 +28,7 @@ class EagerClient:
 
     def __init__(self, requests):
         self._requests = requests
+        self.writes = Writes()
         self.request_count = 0
         self.response_count = 0
 

@@ -111,7 +111,9 @@ def test_requests_are_counted_and_waits_are_told() -> None:
         async def ask(raw: bytes, call: Any) -> bytes:
             return raw
 
-        raft_group: Any = SimpleNamespace(consensus=SimpleNamespace(catch_up=int), machine=machine)
+        raft_group: Any = SimpleNamespace(
+            consensus=SimpleNamespace(catch_up=int, on_applied=[]), machine=machine
+        )
         raft_group.sizes = MemorySizes.of(1 << 30)
         runner = CallRunner(raft_group, "", {Method.FETCH: ask}, Admission(raft_group))
         throttle = runner.admission.throttle

@@ -16,7 +16,7 @@ from typing import Any
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.session_tokens import token_at
 from quorumlog.node.machine.topics import Topic
-from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, propose_one, results_of
+from quorumlog.node.raft_group.proposals import PROPOSAL_S, proposal_of, results_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import DEFAULT_BYTES, Isolation, TopicPartition
 from quorumlog.node.requests.call import Call, WriteRouter, handles, parse
@@ -153,7 +153,7 @@ class DelayService:
         if machine.topics.named(name) is None:
             creation = entry_pb2.CreateTopic(name=name, partitions=PARTITIONS)
             try:
-                await propose_one(
+                await call.writes.propose(
                     self._raft_group, entry_pb2.Operation(create_topic=creation), left_s, solo=True
                 )
             except Refusal as refusal:
