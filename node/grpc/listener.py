@@ -17,7 +17,7 @@ import grpc
 
 from quorumlog.node.config.node_config import Config, Endpoint
 from quorumlog.node.config.parse import Address
-from quorumlog.node.grpc.accepting import WAITING_CALLS_MAX, create_server
+from quorumlog.node.grpc.accepting import create_server
 from quorumlog.node.grpc.auth import AuthInterceptor
 from quorumlog.node.grpc.call import Context, GrpcCall
 from quorumlog.node.grpc.handlers import Handlers
@@ -141,9 +141,6 @@ def _options(connections: int) -> tuple[tuple[str, int], ...]:
         ("grpc.max_concurrent_streams", _STREAMS_PER_CONNECTION),
         # Calls that have ended count until Python frees them. Beyond this allowance, new ones are refused.
         ("grpc.http2.max_deallocating_streams", _STREAMS_PER_CONNECTION),
-        # grpcio cancels further calls. Its queue must hold a burst that arrives while the event loop is busy.
-        ("grpc.server.max_pending_requests", WAITING_CALLS_MAX),
-        ("grpc.server.max_pending_requests_hard_limit", WAITING_CALLS_MAX + 1),
         ("grpc.enable_channelz", 0),
         ("grpc.max_allowed_incoming_connections", connections),
         ("grpc.server_handshake_timeout_ms", _HANDSHAKE_MS),

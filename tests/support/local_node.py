@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import patch
 
 import grpc
 from google.rpc import error_details_pb2, status_pb2
@@ -19,6 +20,7 @@ from quorumlog.node.assembly import assemble
 from quorumlog.node.config.data_directory import NodeDirectory
 from quorumlog.node.config.node_config import Config, RawSetting, build
 from quorumlog.node.config.parse import Address
+from quorumlog.node.grpc import accepting
 from quorumlog.node.grpc.listener import GrpcListener
 from quorumlog.node.http.listener import HttpListener
 from quorumlog.node.machine.machine import LogMachine
@@ -65,8 +67,13 @@ class LocalNode:
         self._is_stopped = False
 
     @classmethod
-    async def start(cls, config: Config, *, leads: bool = True, tls: Tls | None = None) -> LocalNode:
-        """Start a node that leads, or one that knows no leader yet; the stubs show `tls`."""
+    async def start(
+        cls, config: Config, *, leads: bool = True, tls: Tls | None = None, queues_calls: bool = False
+    ) -> LocalNode:
+        """Start a node that leads, or one that knows no leader yet; the stubs show `tls`.
+
+        Unless it `queues_calls`, it runs as with an unchecked grpcio, which starts and stops much faster.
+        """
         engines: list[LocalConsensus] = []
 
         async def make(
@@ -76,7 +83,8 @@ class LocalNode:
             machine.birth_id = directory.directory_id  # LocalConsensus writes no entries of members
             return cast(Consensus, engines[0])
 
-        node = await assemble(config, make)
+        with patch.object(accepting, "CHECKED_VERSIONS", accepting.CHECKED_VERSIONS if queues_calls else ()):
+            node = await assemble(config, make)
         await node.start()
         (engine,) = engines
         if leads:
