@@ -52,6 +52,11 @@ UNBUDGETED: Final = {
     "node/security/audit_topic.py:_write_batch": "the node's own events, one small batch at a time",
     "node/service/group/queue/dead_letters.py:_append": "one record",
 }
+ADMISSION: Final = "node/requests/admission.py"
+OUTCOMES: Final = "node/requests/outcomes.py"
+_PROPOSERS: Final = frozenset(("propose_one", "propose_all"))
+_PROPOSES: Final = re.compile(r"consensus\.(propose|begin|submit)\(")
+UNTRACKED: Final = {"node/service/appending/produce.py:begin": "its callers count the request as a whole"}
 
 
 def problems(name: str, source: str) -> Iterator[str]:
@@ -101,6 +106,31 @@ def unbudgeted_conversions(name: str, source: str) -> Iterator[str]:
                 converters.add(each.name)
             elif each.name not in _CONVERTERS:
                 yield f"{name}:{each.lineno}: {each.name} converts records: take a permit of {CONVERSIONS}"
+
+
+def unadmitted_writes(name: str, source: str) -> Iterator[str]:
+    """Yield a message for each place in a file of the node that decides by itself about a client's write."""
+    if name.startswith("node/requests/"):
+        return
+    tree = ast.parse(source)
+    for call in (node for node in ast.walk(tree) if isinstance(node, ast.Call)):
+        owner, _, called = ast.unparse(call.func).rpartition(".")
+        spends_quota = owner.endswith("throttle") and "WRITING" in map(ast.unparse, call.args)
+        if spends_quota or (called == "has_capacity" and owner.endswith("consensus")):
+            yield f"{name}:{call.lineno}: {called}: admit a write with {ADMISSION}"
+    for function in _definitions(tree) if name.startswith("node/service/") else ():
+        text = ast.unparse(function)
+        serves_call = isinstance(function, ast.AsyncFunctionDef) and any(
+            each.arg == "call" for each in function.args.args
+        )
+        proposes = _PROPOSERS & _used_names(function) or _PROPOSES.search(text)
+        if (
+            serves_call
+            and proposes
+            and "call.writes" not in text
+            and f"{name}:{function.name}" not in UNTRACKED
+        ):
+            yield f"{name}:{function.lineno}: {function.name} proposes for a call: use Writes of {OUTCOMES}"
 
 
 def _definitions(
@@ -180,7 +210,8 @@ def main() -> int:
     for path in sorted({*paths, *(ROOT / "quorumlog").rglob("*.py")}):
         found += text_matches(path.relative_to(ROOT).as_posix(), path.read_text())
     for path in sorted((ROOT / "node").rglob("*.py")):
-        found += unbudgeted_conversions(path.relative_to(ROOT).as_posix(), path.read_text())
+        for rule in (unbudgeted_conversions, unadmitted_writes):
+            found += rule(path.relative_to(ROOT).as_posix(), path.read_text())
     for path in sorted((ROOT / "tests").rglob("*.py")):
         found += imports_of_tests(path.relative_to(ROOT).as_posix(), path.read_text())
     for problem in found:

@@ -22,6 +22,7 @@ from quorumlog.proto.reason import Reason, Status
 
 PREVIOUS_ATTEMPTS: Final = "grpc-previous-rpc-attempts"  # gRPC adds it to retries
 _PUSHBACK: Final = "grpc-retry-pushback-ms"
+_PUSHBACK_MS_MIN: Final = 10  # grpcio can lose a retry that is due at once, and the call then hangs
 _NO_RETRY: Final[Metadata] = ((_PUSHBACK, "-1"),)
 _TEMPORARY: Final = frozenset((Status.UNAVAILABLE, Status.RESOURCE_EXHAUSTED, Status.DEADLINE_EXCEEDED))
 _WHY: Final = "an earlier attempt may have been applied, and its retry was refused"
@@ -46,7 +47,7 @@ def final_status(
     if not may_retry:
         return code, message, (*metadata, *_NO_RETRY)
     if delay_ms := dict(refused.metadata).get(RETRY_AFTER_MS):
-        return code, message, (*metadata, (_PUSHBACK, delay_ms))
+        return code, message, (*metadata, (_PUSHBACK, str(max(int(delay_ms), _PUSHBACK_MS_MIN))))
     return code, message, metadata
 
 

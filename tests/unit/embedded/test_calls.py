@@ -146,6 +146,26 @@ async def test_a_produce_stream_goes_both_ways_until_it_is_cancelled(world: Worl
     assert not await stream.write(b"c")
 
 
+@pytest.mark.parametrize("is_proposed", [False, True])
+@pytest.mark.parametrize("is_stream", [False, True])
+async def test_a_log_that_closes_does_not_deny_a_proposed_write(world: World, is_stream, is_proposed) -> None:
+    async def write(raw: bytes, call: Call) -> None:
+        if is_proposed:
+            call.writes.begin()
+        await asyncio.Event().wait()
+
+    world.listener.runner().handlers |= {Method.TRANSACT: write, Method.PRODUCE_STREAM: write}
+    if is_stream:
+        waiting = asyncio.ensure_future(world.link.open_produce(TARGET).read())
+    else:
+        waiting = asyncio.ensure_future(world.link.call(TARGET, service_pb2.TransactRequest(), 60.0))
+    await settle()
+    await world.listener.stop(0)
+    with pytest.raises(QuorumlogError) as caught:
+        await waiting
+    assert caught.value.outcome_unknown is is_proposed
+
+
 async def test_a_link_that_closes_ends_its_calls(world: World) -> None:
     waiting = asyncio.ensure_future(world.fetch())
     stream = world.link.open_produce(TARGET)

@@ -17,7 +17,7 @@ from quorumlog.node.security.key_monitor import KeyMonitor
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
 from quorumlog.proto.wire.frames import Kind
-from quorumlog.raft.base.errors import Busy, NoSpace
+from quorumlog.raft.base.errors import NoSpace
 from quorumlog.raft.base.supervisor import Supervisor
 from tests.support.certificates import TestAuthority, dialling
 from tests.support.local_node import batch_of, error_info, header_of
@@ -96,9 +96,11 @@ async def test_a_fast_path_request_gets_every_kind_of_refusal_and_the_stream_con
     stream.engine.failures.append(NoSpace("full"))
     stream.send(2)
     assert await stream.result() == (2, "NO_SPACE")
-    stream.engine.failures.append(Busy("the queue is full"))  # the tasks wait for room instead
+    free = iter([False])
+    stream.engine.has_capacity = lambda *_: next(free, True)  # the tasks wait for space instead
+    submitted = stream.submitted
     stream.send(3)
-    assert await stream.result() == (3, 0)
+    assert (await stream.result(), stream.submitted) == ((3, 0), submitted)
 
 
 async def test_a_stream_that_the_client_ends_still_answers_its_fast_path_request(stream):
