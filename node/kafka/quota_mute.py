@@ -36,10 +36,10 @@ class QuotaMute:
             return 0
         return self._mute(owner, kind)
 
-    def inherit(self, kinds: Iterable[str], owner: Callable[[], str], request_size: int = 0) -> None:
+    def inherit(self, kinds: Iterable[str], owner: Callable[[], str], request_size: int) -> None:
         """Take on the owner's debts before the first request of a kind, so reconnecting gains nothing.
 
-        Call it before each request. One whose size is not given is never treated as small.
+        Call it before each request.
         """
         self._request_size = request_size
         for kind in kinds:
