@@ -1,7 +1,7 @@
 """Throttle: delays clients that exceed their quota of writes, reads or requests.
 
 A stream is only slowed down. A unary request waits for at most a second and is then refused; its caller backs
-off and retries. Responses report the throttle time.
+off and retries, and a turn is reserved for it. Responses report the throttle time.
 
 A QuotaAccount decides whose turn it is. This module adds the quotas' settings, the timers and the metrics.
 """
@@ -51,7 +51,7 @@ class _Waiter(NamedTuple):
 
 
 class Throttle:
-    """Charges clients against their quotas. A request may exceed a quota; later ones then wait in order."""
+    """Charges clients against their quotas. A request may exceed a quota; later ones then wait their turn."""
 
     def __init__(self, machine: LogMachine) -> None:
         self.held_s: Counter[tuple[str, str]] = Counter()  # by the pattern of the quota, and its kind
@@ -128,15 +128,21 @@ class Throttle:
         self, owner: str, kind: str, size: int, must_yield: Callable[[], bool], wait_s_max: float
     ) -> int:
         began_s = now_s = _now_s()
-        deadline_s = began_s + wait_s_max
-        while (account := self._account(owner, kind)) is not None and not account.try_charge(size, now_s):
-            if must_yield() or now_s + account.wait_s(size, now_s) > deadline_s:
+        deadline_s, is_unary = began_s + wait_s_max, wait_s_max < inf
+        while (account := self._account(owner, kind)) is not None:
+            if account.try_charge(size, now_s, is_unary=is_unary):
+                break
+            if must_yield() or now_s + account.wait_s(size, now_s, is_unary=is_unary) > deadline_s:
                 outcome = _Outcome.REFUSED
             else:
                 outcome = await self._queue(account, size, must_yield, deadline_s)
             now_s = _now_s()
             if outcome is _Outcome.REFUSED:
-                raise self._refusal(owner, kind, account.wait_s(size, now_s))
+                refusal = self._refusal(owner, kind, account.wait_s(size, now_s, is_unary=is_unary))
+                if is_unary:
+                    account.reserve()
+                    self._serve(account)
+                raise refusal
             if outcome is _Outcome.SERVED:
                 break
         if now_s > began_s:
@@ -147,7 +153,7 @@ class Throttle:
         self, account: QuotaAccount, size: int, must_yield: Callable[[], bool], deadline_s: float
     ) -> _Outcome:
         """Wait in an account's queue. The request stays charged only if this returns SERVED."""
-        loop, ticket = asyncio.get_running_loop(), account.join(size)
+        loop, ticket = asyncio.get_running_loop(), account.join(size, is_unary=deadline_s < inf)
         waiter = self._waiters[ticket] = _Waiter(loop.create_future(), must_yield)
         expiry = loop.call_at(deadline_s, self._expire, account, waiter) if deadline_s < inf else None
         if self._poll_timer is None:

@@ -18,21 +18,30 @@ STEPS = 3_000
 class Schedule:
     """Drives an account step by step, and checks each request that passes."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_unary: bool = False) -> None:
         self.account = QuotaAccount(RATE, has_share=True)
         self.now_s = 0.0
         self.passed = self.owed = 0
         self.waiting: dict[Ticket, float] = {}  # in order of arrival: the time by which each must pass
+        self._unary: set[Ticket] = set()
+        self._turn_size = LARGE if has_unary else 0  # the most that a turn of the other queue takes
 
-    def request(self, size: int) -> None:
+    def request(self, size: int, *, is_unary: bool = False) -> None:
         may_pass = self.account.may_pass(size, self.now_s)
-        assert self.account.try_charge(size, self.now_s) == may_pass
-        if may_pass:
-            self._count(size, list(self.waiting))
+        has_passed = self.account.try_charge(size, self.now_s, is_unary=is_unary)
+        assert has_passed == may_pass or (has_passed and is_unary)
+        ahead = self._queue(is_unary)
+        if has_passed:
+            self._count(size, ahead)
             return
+        # The other queue gets a turn for each waiter of this one, and for a reservation or a saved turn.
+        queued_s = self.account.debt_s(self.now_s) + (len(ahead) + 2) * self._turn_size / RATE
         # Overtaking can use its savings, one request beyond them, and its share of the time.
-        wait_s = (self.account.debt_s(self.now_s) + SHARE * BURST_S + SMALL_S) / (1 - SHARE)
-        self.waiting[self.account.join(size)] = self.now_s + wait_s + STEP_S
+        wait_s = (queued_s + SHARE * BURST_S + SMALL_S) / (1 - SHARE)
+        ticket = self.account.join(size, is_unary=is_unary)
+        self.waiting[ticket] = self.now_s + wait_s + STEP_S
+        if is_unary:
+            self._unary.add(ticket)
 
     def owe(self, size: int) -> None:
         self.account.owe(size, self.now_s)
@@ -45,27 +54,36 @@ class Schedule:
     def step(self) -> None:
         self.now_s += STEP_S
         for ticket in self.account.serve(self.now_s):
-            order = list(self.waiting)
+            order = self._queue(ticket in self._unary)
             self._count(ticket.size, order[: order.index(ticket)])
             del self.waiting[ticket]
         assert self.now_s <= min(self.waiting.values(), default=self.now_s), "a waiter starves"
 
+    def _queue(self, is_unary: bool) -> list[Ticket]:
+        return [each for each in self.waiting if (each in self._unary) == is_unary]
+
     def _count(self, size: int, overtaken: list[Ticket]) -> None:
         assert all(0 < size <= SMALL and not 0 < each.size <= SMALL for each in overtaken)
         self.passed += size
-        assert self.passed <= RATE * (self.now_s + BURST_S + SHARE * BURST_S) + LARGE + SMALL
+        assert (
+            self.passed <= RATE * (self.now_s + BURST_S + SHARE * BURST_S) + LARGE + SMALL + self._turn_size
+        )
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(40))
 def test_any_schedule_keeps_the_rate_and_the_order_and_serves_everyone(seed: int) -> None:
-    random, schedule = Random(seed), Schedule()
+    random = Random(seed)
+    unary = random.choice([0, 0, 0.1, 0.9])
+    schedule = Schedule(has_unary=unary > 0)
     small, large, owing, leaving = (random.choice([0, 0.01, 0.1, 1]) for _ in range(4))
     for _ in range(STEPS):
         if len(schedule.waiting) < 20:
             if random.random() < small:
-                schedule.request(random.randint(0, SMALL))
+                schedule.request(random.randint(0, SMALL), is_unary=random.random() < unary)
             if random.random() < large:
-                schedule.request(random.randint(SMALL + 1, LARGE))
+                schedule.request(random.randint(SMALL + 1, LARGE), is_unary=random.random() < unary)
+        if random.random() < unary / 10:
+            schedule.account.reserve()
         if random.random() < owing / 10:
             schedule.owe(random.randint(0, RATE))
         if schedule.waiting and random.random() < leaving / 10:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from random import Random
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -18,6 +20,7 @@ from quorumlog.node.requests.admission import Admission
 from quorumlog.node.requests.runner import CallRunner
 from quorumlog.node.requests.throttle import ASKING, READING, WRITING, Throttle
 from quorumlog.proto.methods import Method
+from quorumlog.proto.protocol import RETRY_AFTER_MS
 from quorumlog.proto.reason import Reason
 
 
@@ -132,6 +135,7 @@ def test_requests_are_counted_and_waits_are_told() -> None:
 
 RATE = 1_000_000
 SMALL = 100
+BACKOFF_S_MAX = 2.0  # what a caller adds to the delay that it is told
 
 
 class Client:
@@ -238,11 +242,25 @@ async def test_waiters_follow_a_changed_or_removed_quota_in_order(client: Client
 
 @in_debt
 async def test_a_unary_request_is_refused_at_once_if_the_queue_is_too_long(client: Client) -> None:
-    write = client.write(RATE)
     await client.until(4.5)
+    first = asyncio.create_task(client.throttle.allow("a", WRITING, RATE))
+    await client.until(4.6)
     with pytest.raises(Refusal):
         await client.throttle.allow("a", WRITING, RATE)
-    assert (client.now_s, await write) == (4.5, 5)
+    assert (client.now_s, await first) == (4.6, pytest.approx(500, abs=2))
+
+
+@in_debt
+async def test_a_refusal_reserves_one_turn_and_delays_no_stream(client: Client) -> None:
+    writes = [client.write(3 * RATE) for _ in range(3)]
+    for _ in range(3):
+        with pytest.raises(Refusal):
+            await client.throttle.allow("a", WRITING, RATE)
+    await client.until(6)
+    assert await client.throttle.allow("a", WRITING, RATE) == 0
+    with pytest.raises(Refusal):
+        await client.throttle.allow("a", WRITING, RATE)
+    assert await asyncio.gather(*writes) == [5, 9, 12]
 
 
 @in_debt
@@ -272,6 +290,79 @@ async def test_many_waiters_do_not_each_poll(client: Client) -> None:
         writes.append(client.write(RATE // 10))
     assert (await asyncio.gather(*writes))[-1] == 64.9
     assert loop.turns < 10 * len(writes)
+
+
+class Crowd:
+    """Callers that share one quota. As for reads, they may ask with size 0 and owe the size afterwards."""
+
+    def __init__(self, random: Random) -> None:
+        self.kind, self.rate, self.size = random.choice(
+            [(ASKING, 1, 1), (ASKING, 20, 1), (WRITING, RATE, RATE // 10), (WRITING, RATE, 5 * RATE)]
+        )
+        self.owes = self.kind == WRITING and random.random() < 0.5
+        self.waits_s: dict[str, list[float]] = {"stream": [], "unary": []}
+        self._random = random
+        machine = Machine()
+        machine.quotas = (Quota("*", **{self.kind: self.rate}),)
+        self._throttle = Throttle(machine)  # type: ignore[arg-type]
+
+    async def stream(self) -> None:
+        await self._repeat("stream", self._throttle.wait)
+
+    async def unary(self) -> None:
+        await self._repeat("unary", self._retry)
+
+    async def kafka(self) -> None:
+        resumed = asyncio.Event()
+        mute = QuotaMute(self._throttle, resumed.set)
+        while True:
+            resumed.clear()
+            if mute.charge("a", self.kind, self.size):
+                await resumed.wait()
+
+    async def _retry(self, owner: str, kind: str, size: int) -> int:
+        while True:
+            try:
+                return await self._throttle.allow(owner, kind, size)
+            except Refusal as refusal:
+                told_s = int(dict(refusal.refused.metadata)[RETRY_AFTER_MS]) / 1000
+            await asyncio.sleep(told_s + self._random.uniform(0, BACKOFF_S_MAX))
+
+    async def _repeat(self, name: str, ask: Callable[[str, str, int], Awaitable[int]]) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            began_s = loop.time()
+            try:
+                await ask("a", self.kind, 0 if self.owes else self.size)
+            finally:  # the last wait counts too, since a caller that starves has no other
+                self.waits_s[name].append(loop.time() - began_s)
+            if self.owes:
+                self._throttle.owe("a", self.kind, self.size)
+
+    async def compete(self, callers: list[Coroutine[Any, Any, None]], duration_s: float) -> None:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.gather(*callers), duration_s)
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_unary_caller_that_retries_passes_beside_any_number_of_streams(seed: int) -> None:
+    random = Random(seed)
+    crowd = Crowd(random)
+    streams, connections = random.choice([(1, 0), (4, 0), (100, 0), (0, 30), (30, 30)])
+    # Requests that are charged after they have passed are all in the debt, so each of them counts.
+    ahead = 3 + connections + (streams if crowd.owes else 0)
+    wait_s_max = ahead * crowd.size / crowd.rate + 2 * (1 + BACKOFF_S_MAX)
+    callers = [crowd.stream() for _ in range(streams)] + [crowd.kafka() for _ in range(connections)]
+    run(crowd.compete([*callers, crowd.unary()], 4 * wait_s_max))
+    assert max(crowd.waits_s["unary"]) <= wait_s_max
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_stream_passes_beside_any_number_of_unary_callers(seed: int) -> None:
+    crowd = Crowd(Random(seed))
+    wait_s_max = (3 + (50 if crowd.owes else 0)) * crowd.size / crowd.rate + 0.01
+    run(crowd.compete([*(crowd.unary() for _ in range(50)), crowd.stream()], 30 + 2 * wait_s_max))
+    assert max(crowd.waits_s["stream"]) <= wait_s_max
 
 
 def produce(client: Client, mute: QuotaMute, size: int) -> int | None:
