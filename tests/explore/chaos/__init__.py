@@ -38,6 +38,9 @@ run on processes also tiers the checked topics, and fails unless the uploads cau
 run without tiering. Beside the checker's rules, writes must resume within 15 s after each fault, no node may
 exit by itself, and a compacted topic and its table must have the last value of each key.
 
+Nodes have 256 MiB of memory, except with tiering, with KILLS and in CI's rounds. A container is limited by
+its cgroup. A process gets `limits.memory`, and the run fails if its peak resident memory is higher.
+
 The first output line is the command that repeats the faults, though not their timing. In the last line,
 `operations` counts calls, `write_gap_ms` is the pause of writes by kind of fault, including any restart, and
 the other counts are records. After a violation, the history and the logs stay in var/chaos. With KILLS, each

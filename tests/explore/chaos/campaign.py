@@ -18,6 +18,7 @@ from tests.explore.chaos.target import Target
 from tests.support.object_store import WEED
 
 MINUTES = 2
+MEMORY_BYTES = 256 << 20  # the smallest supported node, whose budgets run out first
 
 
 def explore(options):
@@ -25,7 +26,8 @@ def explore(options):
     directory = Path("var") / "chaos" / f"{time.strftime('%Y%m%d-%H%M%S')}-{seed}"
     directory.mkdir(parents=True)
     tiers = bool(WEED) and not options.kills
-    with _target(directory / "nodes", seed, options.on, tiers=tiers) as target:
+    memory_bytes = 0 if options.kills else MEMORY_BYTES
+    with _target(directory / "nodes", seed, options.on, tiers=tiers, memory_bytes=memory_bytes) as target:
         again = f"make chaos MINUTES={options.minutes:g} SEED={seed} ON={target.name}"
         if options.cases:
             again += f" ONLY={','.join(options.cases)}"
@@ -42,22 +44,27 @@ def explore(options):
 
 
 @contextmanager
-def _target(directory: Path, seed: int, on: str | None, *, tiers: bool) -> Iterator[Target]:
+def _target(
+    directory: Path, seed: int, on: str | None, *, tiers: bool, memory_bytes: int
+) -> Iterator[Target]:
     """Containers if there is a container engine, otherwise local processes; `on` overrides that."""
     engine = None if on == "processes" else engine_here()
     if engine is None:
         if on == "compose":
             raise SystemExit("no Docker engine answers, or compose is not installed")
-        with Processes(directory, seed, tiers=tiers) as processes:
+        # Tiering needs memory beyond the minimum.
+        with Processes(directory, seed, tiers=tiers, memory_bytes=0 if tiers else memory_bytes) as processes:
             yield processes
         return
     with closing(engine), ExitStack() as built:
         tag = built.enter_context(built_image(engine))
-        yield built.enter_context(Containers(directory, engine, tag))
+        yield built.enter_context(Containers(directory, engine, tag, memory_bytes=memory_bytes))
 
 
 def _introduce(target: Target, again: str) -> None:
     print(f"{again}      (these faults again)", file=sys.stderr)
+    if target.memory_bytes:
+        print(f"each node has {target.memory_bytes >> 20} MiB of memory", file=sys.stderr)
     for kind, reason in target.missing.items():
         print(f"without {kind}: {reason}", file=sys.stderr)
 

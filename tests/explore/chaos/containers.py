@@ -38,11 +38,21 @@ class Containers(Target):
     nodes = NODES
 
     def __init__(
-        self, directory: Path, engine: docker.DockerClient, image: str, *, disk_bytes: int = 512 << 20
+        self,
+        directory: Path,
+        engine: docker.DockerClient,
+        image: str,
+        *,
+        disk_bytes: int = 512 << 20,
+        memory_bytes: int = 0,
     ) -> None:
         self._directory = directory.resolve()
         self._engine = engine
         overrides, variables = [_HERE / "compose.override.yaml"], {}
+        self.memory_bytes = memory_bytes
+        if memory_bytes:
+            overrides.append(_HERE / "compose.memory.yaml")
+            variables["CHAOS_MEMORY"] = str(memory_bytes)
         self.missing = dict.fromkeys(plan.STORES, "tiering is off: it needs ON=processes")
         self.small_disk, self._disk = "", None
         if os.geteuid() == 0 and SmallDisk.works():

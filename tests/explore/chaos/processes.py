@@ -7,8 +7,9 @@ answers then is what counts. With root, n3 keeps its data on a small file system
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from tests.explore.chaos import plan, store
@@ -36,8 +37,12 @@ class Processes(Target):
         disk_bytes: int = 512 << 20,
         missing: Iterable[str] = (),
         tiers: bool = False,
+        memory_bytes: int = 0,
     ) -> None:
         own = {**settings(), **(store.SETTINGS if tiers else {})}
+        self.memory_bytes = memory_bytes
+        if memory_bytes:
+            own["limits.memory"] = f"{memory_bytes}B"
         self._cluster = NodeCluster(directory, count, own, name="chaos", kafka=True, relays=True)
         self._tiers = tiers
         self._running = ExitStack()
@@ -77,11 +82,20 @@ class Processes(Target):
 
     def kill(self, nodes: Iterable[str]) -> None:
         if names := [node for node in nodes if self._cluster[node].is_running]:
+            self._note_peaks(names)
             self._cluster.kill_all(*names)
 
     def stop(self, nodes: Iterable[str]) -> None:
         if names := [node for node in nodes if self._cluster[node].is_running]:
+            self._note_peaks(names)
             self._cluster.stop(*names)
+
+    def _note_peaks(self, nodes: Iterable[str]) -> None:
+        for node in nodes:
+            with suppress(FileNotFoundError):  # only Linux has it
+                status = Path(f"/proc/{self._cluster[node].pid}/status").read_text()
+                if peak := re.search(r"VmHWM:\s*(\d+) kB", status):
+                    self.peak_bytes = max(self.peak_bytes, int(peak[1]) << 10)
 
     def start(self, nodes: Iterable[str]) -> None:
         names = [node for node in nodes if not self._cluster[node].is_running]

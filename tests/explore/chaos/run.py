@@ -316,6 +316,7 @@ class Run:
         self._read_as_kafka()
         asyncio.run(self._audit_transactions())
         self._compare_files()
+        self._check_memory()
         report = Report(self._history, checker.check(self._history), self._problems, compacted, remote_bytes)
         if not report.good:
             report.where = self._keep()
@@ -468,6 +469,14 @@ class Run:
         data = self._target.data()
         self._say(f"{files.archived(data)} archive files")
         self._problems += [f"replicas differ: {problem}" for problem in files.differences(data)]
+
+    def _check_memory(self) -> None:
+        peak_bytes, limit_bytes = self._target.peak_bytes, self._target.memory_bytes
+        if peak_bytes and limit_bytes:
+            text = f"the peak memory of a node was {peak_bytes >> 20} of {limit_bytes >> 20} MiB"
+            self._say(text)
+            if peak_bytes > limit_bytes:
+                self._problems.append(text)
 
     def _keep(self) -> Path:
         """Save the events that are not in the clients' files, and the logs of the nodes."""

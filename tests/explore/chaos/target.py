@@ -33,6 +33,8 @@ class Target(ABC):
     small_disk: str  # the node with a disk that can be filled; empty: none
     observer: Observer
     store: Store | None = None  # None: no topic is tiered
+    memory_bytes: int = 0  # the limit of each node; 0: none
+    peak_bytes: int = 0  # the highest resident memory of a node that has ended; 0 if a cgroup limits it
 
     @abstractmethod
     def __enter__(self) -> Target: ...
