@@ -150,13 +150,21 @@ class Nemesis:
         self._target.start([follower])
 
     @contextmanager
-    def overload_kill_leader(self) -> Iterator[None]:
+    def _overloaded(self, *, has_quotas: bool) -> Iterator[None]:
+        seed = self._dice.randrange(2**32)
+        with overloading(self._target.servers.values(), seed, self._say, has_quotas=has_quotas):
+            self._wait(self._dice.uniform(0.5, 1.5))
+            yield
+
+    @contextmanager
+    def overload_kill_leader(self, *, has_quotas: bool = False) -> Iterator[None]:
         """The leader dies with full queues, and its successor inherits the load."""
         leader = self._leader()  # later, it may not report its status in time
-        with overloading(self._target.servers.values(), self._dice.randrange(2**32), self._say):
-            self._wait(self._dice.uniform(0.5, 1.5))
-            with self._killed([leader]):
-                yield
+        with self._overloaded(has_quotas=has_quotas), self._killed([leader]):
+            yield
+
+    def quota_overload_kill_leader(self) -> AbstractContextManager[None]:
+        return self.overload_kill_leader(has_quotas=True)
 
     def stop_leader(self) -> AbstractContextManager[None]:
         return self._stopped([self._leader()])
@@ -347,6 +355,12 @@ class Nemesis:
             self._admin(lambda stub, request=request: stub.TransferLeadership(request, timeout=6 * UNIT_S))
             self._wait(0.3)
         yield
+
+    @contextmanager
+    def quota_overload_transfer(self) -> Iterator[None]:
+        """Leadership moves between nodes whose memory is held by throttled and forwarded requests."""
+        with self._overloaded(has_quotas=True), self.transfer_leadership():
+            yield
 
     @contextmanager
     def _removed(self, node: str) -> Iterator[None]:

@@ -23,6 +23,7 @@ ALWAYS: Final = (
     "pause_majority",
     "pause_leader_kill_follower",
     "overload_kill_leader",
+    "quota_overload_kill_leader",
     "stop_leader",
     "rolling_restart",
     "restart_all",
@@ -44,7 +45,7 @@ REORDERS: Final = ("reorder", "duplicate")
 RATES: Final = ("slow_follower_link",)
 DISKS: Final = ("fill_disk",)
 BIT_FLIPS: Final = ("bit_flip",)
-TRANSFERS: Final = ("transfer_leadership",)
+TRANSFERS: Final = ("transfer_leadership", "quota_overload_transfer")
 MEMBERS: Final = ("remove_and_add_follower", "remove_and_add_leader")
 WIPES: Final = ("wipe_follower",)
 STORES: Final = ("fail_store",)
