@@ -15,7 +15,7 @@ from quorumlog.node.grpc.channel_retries import PREVIOUS_ATTEMPTS, final_status,
 from quorumlog.node.grpc.intake import Intake
 from quorumlog.node.logs.request import begin_request, note_message
 from quorumlog.node.machine.result import Refused
-from quorumlog.node.peers.forwarding import NO_FORWARD, OWNER, Metadata
+from quorumlog.node.peers.forwarding import CALLER, NO_FORWARD, OWNER, Metadata
 from quorumlog.node.requests.call import ANYONE, Caller, CallerGone, without_margin
 from quorumlog.node.requests.external import ExternalView
 from quorumlog.node.requests.outcomes import Writes
@@ -93,17 +93,23 @@ class GrpcCall:
         metadata = context.invocation_metadata() or ()
         if self._access is None:  # with TLS, the interceptor has done this
             begin_request(metadata)
+        is_from_node = False  # clients also send NO_FORWARD, but name no other client
         for key, value in metadata:
             if key == NO_FORWARD:
                 self.may_forward = value in ("", "0", "false")
             elif key == OWNER:
                 self._client = str(value)
+                is_from_node = True
+            elif key == CALLER:
+                is_from_node = True
             elif key == CLUSTER:
                 self.cluster = value
             elif key == CLUSTER_ID:
                 self.cluster_id = value
             elif key == PREVIOUS_ATTEMPTS:
                 self.is_resent = method is not None and method.is_write
+        if is_from_node and intake is not None:
+            intake.is_forwarded = not self.may_forward
 
     @property
     def owner(self) -> str:

@@ -74,11 +74,23 @@ class IntakeLimits:
 class Intake:
     """Reads and charges the requests of one call."""
 
-    __slots__ = ("_carries_records", "_charges", "_context", "_expected", "_granted", "_limits", "_reserved")
+    __slots__ = (
+        "_carries_records",
+        "_charges",
+        "_context",
+        "_expected",
+        "_granted",
+        "_limits",
+        "_method",
+        "_reserved",
+        "is_forwarded",
+    )
 
     def __init__(
         self, context: grpc.aio.ServicerContext[bytes, bytes], method: Method, limits: IntakeLimits
     ) -> None:
+        self.is_forwarded = False  # another node has sent the call; set before the first read
+        self._method = method
         self._context = context
         self._limits = limits
         self._charges = CallCharges(method)
@@ -117,9 +129,13 @@ class Intake:
         expected = self._expected
         if expected is None:
             expected = self._limits.write_sizes.take(self.peer)
+        budget = self._limits.budget
         if expected is None:
-            return Charge(self._limits.budget.unsized, self._limits.sizes.unsized_write, self)
-        return self._limits.budget.charge(expected, self)
+            return Charge(budget.unsized, self._limits.sizes.unsized_write, self, self.is_forwarded)
+        charge = budget.charge(expected, self, is_forwarded=self.is_forwarded)
+        if charge.is_waiting and self.is_forwarded and self._method is Method.STATUS:
+            charge.correct(expected, charge.pool)  # it must not wait: forwarded requests can wait for it
+        return charge
 
     def _mark_if_idle(self) -> None:
         """Let the reservation expire, unless the client may await a response before it sends more."""

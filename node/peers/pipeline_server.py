@@ -137,9 +137,10 @@ class _Session:
             await self._start_all(message.calls)
 
     async def _start_all(self, calls: Sequence[ForwardedCall]) -> None:
-        """Start each call as soon as the request budget admits it."""
+        """Start each call as soon as the request budget admits it, which it does in their order."""
         received_s = self.loop.time()
-        charges = deque(self.server.requests.charge(len(each.request), self) for each in calls)
+        budget = self.server.requests
+        charges = deque(budget.charge(len(each.request), self, is_forwarded=True) for each in calls)
         try:
             for forwarded in calls:
                 self._check_number(forwarded.number)

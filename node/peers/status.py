@@ -13,6 +13,7 @@ import grpc
 from quorumlog.node.base.session_tokens import RAFT_GROUP
 from quorumlog.node.config.node_config import Config
 from quorumlog.node.peers.channels import Channels
+from quorumlog.node.peers.forwarding import NO_FORWARD, OWNER
 from quorumlog.node.peers.router import UnaryCallable
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.admission import Admission
@@ -191,10 +192,12 @@ class StatusCollector:
         The retry has its own channel, because gRPC may still route calls to the connection that just failed.
         """
         deadline = Deadline.after(timeout_s)
+        # The caller may hold request memory here, so the peer must not make this call wait for its own.
+        from_node = (NO_FORWARD, "1"), (OWNER, self._client_address)
 
         async def call(channel: grpc.aio.Channel) -> service_pb2.StatusResponse:
             method: UnaryCallable = channel.unary_unary(Method.STATUS)
-            response = await method(request.SerializeToString(), timeout=deadline.left_s)
+            response = await method(request.SerializeToString(), timeout=deadline.left_s, metadata=from_node)
             return service_pb2.StatusResponse.FromString(response)
 
         shared = self._channels.to(address)

@@ -1,10 +1,20 @@
-"""Limits the memory of the requests that a node holds, across all client listeners. No I/O.
+"""Limits the memory of the requests that a node holds, across all client listeners.
 
 A listener charges a request before it reads the body, and releases the charge with the response. That covers
 the time in which the request is queued, forwarded or replicated. While a charge waits, nothing more is read
 from its sender. A request is charged as a whole, so half-received requests never wait for each other.
 
 The budget is split into pools, so that one kind of request cannot starve another. Raft's port uses none.
+
+Nodes never wait for each other's memory in a cycle, because each kind of request waits only for later kinds:
+
+1. A client's request holds memory here while it waits for the node to which it was forwarded.
+2. A forwarded request is never forwarded again. It needs no memory that clients hold: while forwarded
+   requests hold less than a quarter of a pool, the oldest one that waits is granted, even above the limit.
+3. One node's Status call to another never waits for memory.
+4. Raft uses no request memory.
+
+The budget has no I/O or clock of its own. It acts through each `Sender`, and ticks through a `CallLater`.
 """
 
 from __future__ import annotations
@@ -13,7 +23,8 @@ import asyncio
 import enum
 import logging
 from collections import Counter
-from typing import Final, Protocol
+from collections.abc import Callable
+from typing import Final, Protocol, TypeAlias
 
 logger = logging.getLogger(__name__)
 
@@ -27,6 +38,11 @@ TICK_S: Final = 0.25
 IDLE_S: Final = 0.5  # until an expected request loses its reservation
 STALLED_S: Final = 3.0  # for the next SMALL_BYTES of a request; it allows for several TCP retransmissions
 STUCK_S: Final = 10.0  # until a pool that admits nothing drops the sender that holds most of it
+
+# Forwarded requests only need to keep moving, and their guarantee may come on top of a full pool.
+_FORWARDED_SHARE: Final = 1 / 4
+
+CallLater: TypeAlias = Callable[[float, Callable[[], None]], object]
 
 
 class Sender(Protocol):
@@ -50,15 +66,23 @@ class Awaiting(enum.Enum):
     REST = enum.auto()
 
 
+class Lane(enum.Enum):
+    """How a charge got its memory, if not by waiting in order."""
+
+    OVERTAKING = enum.auto()  # by the guarantee for forwarded requests
+
+
 class Charge:
     """One request's part of a pool. It waits if it does not fit, or if others wait."""
 
-    __slots__ = ("_arrived", "awaiting", "is_waiting", "pool", "quiet_s", "sender", "size")
+    __slots__ = ("_arrived", "awaiting", "is_forwarded", "is_waiting", "lane", "pool", "quiet_s", "sender", "size")
 
-    def __init__(self, pool: Pool, size: int, sender: Sender) -> None:
+    def __init__(self, pool: Pool, size: int, sender: Sender, is_forwarded: bool = False) -> None:
         self.pool = pool
         self.size = size + _OVERHEAD_BYTES
         self.sender = sender
+        self.is_forwarded = is_forwarded
+        self.lane: Lane | None = None
         self.awaiting: Awaiting | None = None
         self.quiet_s = 0.0
         self._arrived = 0
@@ -83,8 +107,11 @@ class Charge:
             before.grant()
 
     def overdraws(self, most_bytes: int) -> bool:
-        """Return whether this is a large request that takes its pool above `most_bytes`, with others."""
-        return SMALL_BYTES < self.size < self.pool.used_bytes and self.pool.used_bytes > most_bytes
+        """Return whether this is a large request that takes its lane above `most_bytes`, with others.
+
+        Other lanes do not count, or a request would be refused for memory that the pool has granted.
+        """
+        return self.size > SMALL_BYTES and self.pool.bytes_in(self.lane) > max(self.size, most_bytes)
 
     def release(self) -> None:
         """Return the bytes, or stop waiting for them. It is idempotent."""
@@ -95,48 +122,90 @@ class Charge:
 
 
 class Pool:
-    """A part of the budget. It grants charges in order of arrival, and one above its limit runs alone."""
+    """A part of the budget. It grants charges in order of arrival, and one above its limit runs alone.
 
-    def __init__(self, limit_bytes: int, *, alternates: bool = False) -> None:
+    "Alone" disregards the lanes. They may never be empty, so waiting for them would starve a large request.
+    """
+
+    def __init__(self, limit_bytes: int, call_later: CallLater, *, alternates: bool = False) -> None:
         """With `alternates`, every second grant goes to the newest charge, which thus passes a backlog."""
+        self._call_later = call_later
         self._alternates = alternates
         self._grant_count = 0
         self.limit_bytes = limit_bytes
         self.used_bytes = 0
         self.waiting: dict[Charge, None] = {}  # oldest first
+        self._waiting_forwarded: dict[Charge, None] = {}  # these are also in `waiting`
         self._held: dict[Charge, None] = {}
+        self._forwarded_bytes = 0  # in any lane or none
+        self._lane_bytes = dict.fromkeys(Lane, 0)
         self._stuck_s = 0.0
-        self._timer: asyncio.TimerHandle | None = None
+        self._is_ticking = False
+
+    def bytes_in(self, lane: Lane | None) -> int:
+        """Return the bytes that a lane holds, or with None, those that were granted in order."""
+        if lane is None:
+            return self.used_bytes - sum(self._lane_bytes.values())
+        return self._lane_bytes[lane]
 
     def add(self, charge: Charge) -> None:
         if not self.waiting and self._fits(charge):
             self.hold(charge)
-            return
+        elif charge.is_forwarded and self._may_overtake():
+            charge.lane = Lane.OVERTAKING
+            self.hold(charge)
+        else:
+            self._enqueue(charge)
+
+    def _enqueue(self, charge: Charge) -> None:
         charge.is_waiting = True
         self.waiting[charge] = None
-        if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(TICK_S, self._on_timer)
+        if charge.is_forwarded:
+            self._waiting_forwarded[charge] = None
+        if not self._is_ticking:
+            self._is_ticking = True
+            self._call_later(TICK_S, self._on_timer)
 
     def hold(self, charge: Charge) -> None:
         self._held[charge] = None
         self.used_bytes += charge.size
+        if charge.is_forwarded:
+            self._forwarded_bytes += charge.size
+        if charge.lane is not None:
+            self._lane_bytes[charge.lane] += charge.size
 
     def remove(self, charge: Charge) -> None:
         if charge in self._held:
             del self._held[charge]
             self.used_bytes -= charge.size
+            if charge.is_forwarded:
+                self._forwarded_bytes -= charge.size
+            if charge.lane is not None:
+                self._lane_bytes[charge.lane] -= charge.size
         else:
+            charge.is_waiting = False
             self.waiting.pop(charge, None)
+            self._waiting_forwarded.pop(charge, None)
 
     def grant(self) -> None:
         """Admit the waiting charges that fit now."""
         while self.waiting and self._fits(charge := self._next()):
-            del self.waiting[charge]
-            charge.is_waiting = False
-            self.hold(charge)
             self._stuck_s = 0.0
             self._grant_count += 1
-            charge.sender.on_granted()
+            self._admit(charge, None)
+        while self._waiting_forwarded and self._may_overtake():
+            self._admit(next(iter(self._waiting_forwarded)), Lane.OVERTAKING)
+            if not self.waiting:
+                self._stuck_s = 0.0
+
+    def _admit(self, charge: Charge, lane: Lane | None) -> None:
+        self._move(charge, lane)
+        charge.sender.on_granted()
+
+    def _move(self, charge: Charge, lane: Lane | None) -> None:
+        self.remove(charge)
+        charge.lane = lane
+        self.hold(charge)
 
     def _next(self) -> Charge:
         if self._alternates and self._grant_count % 2:
@@ -144,44 +213,64 @@ class Pool:
         return next(iter(self.waiting))
 
     def _fits(self, charge: Charge) -> bool:
-        return self.used_bytes + charge.size <= self.limit_bytes or not self._held
+        return self.used_bytes + charge.size <= self.limit_bytes or not self.bytes_in(None)
+
+    def _may_overtake(self) -> bool:
+        return self._forwarded_bytes < self.limit_bytes * _FORWARDED_SHARE
 
     def _on_timer(self) -> None:
-        self._timer = None
-        if self.waiting:
-            self._timer = asyncio.get_running_loop().call_later(TICK_S, self._on_timer)
+        self._is_ticking = bool(self.waiting)
+        if self._is_ticking:
+            self._call_later(TICK_S, self._on_timer)
             self.tick()
 
     def tick(self) -> None:
         """Take memory back from senders that do not use it. It runs every TICK_S while charges wait."""
-        for charge in [each for each in self._held if each.awaiting is not None]:
+        for charge in [each for each in self._held if self._is_timed(each)]:
             charge.quiet_s += TICK_S
             if charge.awaiting is Awaiting.START and charge.quiet_s >= IDLE_S:
                 self.remove(charge)
-            elif charge.quiet_s >= STALLED_S:
+            elif charge.awaiting is Awaiting.REST and charge.quiet_s >= STALLED_S:
                 _drop(charge.sender, "it stalled in the middle of a request")
-        if not self._held:
-            self._halve_estimates()
+            elif charge.quiet_s >= STUCK_S:
+                _drop(charge.sender, f"its request of {charge.size} bytes does not finish")
+        if not self.bytes_in(None):
+            _halve_estimates(self.waiting)
+        elif not self._forwarded_bytes:
+            _halve_estimates(self._waiting_forwarded)
         self._stuck_s += TICK_S
         self.grant()
         if self._stuck_s >= STUCK_S:
             self._stuck_s = 0.0
             self._drop_largest()
 
-    def _halve_estimates(self) -> None:
-        """Admit twice as many after a round of idle streams, so that a thousand of them pass in seconds."""
-        for charge in self.waiting:
-            if charge.awaiting is Awaiting.START:
-                charge.size //= 2
+    def _is_timed(self, charge: Charge) -> bool:
+        """Return whether a holder's sender owes bytes, or it is large and others wait for its lane."""
+        if charge.awaiting is not None:
+            return True
+        if charge.lane is None or charge.size <= SMALL_BYTES:
+            return False
+        return bool(self._waiting_forwarded)
 
     def _drop_largest(self) -> None:
         held: Counter[Sender] = Counter()
         for charge in self._held:
-            if charge.awaiting is None:
+            if charge.lane is None and charge.awaiting is None:
                 held[charge.sender] += charge.size
         for sender, size in held.most_common(1):
             if size > SMALL_BYTES:
                 _drop(sender, f"its requests of {size} bytes do not finish")
+
+
+def _halve_estimates(waiting: dict[Charge, None]) -> None:
+    """Admit twice as many after a round of idle streams, so that a thousand of them pass in seconds."""
+    for charge in waiting:
+        if charge.awaiting is Awaiting.START:
+            charge.size = max(charge.size // 2, _OVERHEAD_BYTES)
+
+
+def _on_running_loop(delay_s: float, callback: Callable[[], None]) -> object:
+    return asyncio.get_running_loop().call_later(delay_s, callback)
 
 
 def _drop(sender: Sender, why: str) -> None:
@@ -192,12 +281,12 @@ def _drop(sender: Sender, why: str) -> None:
 class RequestBudget:
     """Accounts for the requests of one node. Used only on the event loop."""
 
-    def __init__(self, limit_bytes: int) -> None:
+    def __init__(self, limit_bytes: int, call_later: CallLater = _on_running_loop) -> None:
         self.limit_bytes = limit_bytes
-        self.large = Pool(limit_bytes // 2)
-        self.small = Pool(limit_bytes // 4)
+        self.large = Pool(limit_bytes // 2, call_later)
+        self.small = Pool(limit_bytes // 4, call_later)
         # For gRPC writes without an estimate, where a small writer looks like a bulk producer.
-        self.unsized = Pool(limit_bytes // 4, alternates=True)
+        self.unsized = Pool(limit_bytes // 4, call_later, alternates=True)
         self._pools = self.large, self.small, self.unsized
 
     @property
@@ -219,6 +308,6 @@ class RequestBudget:
     def pool_for(self, size: int) -> Pool:
         return self.small if size <= SMALL_BYTES else self.large
 
-    def charge(self, size: int, sender: Sender) -> Charge:
+    def charge(self, size: int, sender: Sender, *, is_forwarded: bool = False) -> Charge:
         """Charge a request. If the result `is_waiting`, read nothing until `sender.on_granted` is called."""
-        return Charge(self.pool_for(size), size, sender)
+        return Charge(self.pool_for(size), size, sender, is_forwarded)

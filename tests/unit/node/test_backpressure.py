@@ -16,7 +16,7 @@ from quorumlog.proto.methods import Method, Streaming
 from quorumlog.proto.protocol import MIB
 from quorumlog.proto.wire.frames import HEADER, Kind
 from tests.support.kafka import wire as kafka
-from tests.support.local_node import batch_of, error_info
+from tests.support.local_node import TIMEOUT_S, batch_of, error_info
 from tests.support.raw_wire import RawWire
 from tests.support.waiting import until
 
@@ -151,6 +151,45 @@ async def test_a_forwarded_write_counts_on_both_nodes(pair):
     assert all(each.admission.memory.used_bytes > LARGE for each in pair)
     leader.engine.release()
     await writing
+
+
+@pytest.mark.parametrize("size", [10, 40_000, LARGE])
+async def test_a_forwarded_write_needs_no_memory_that_the_leader_s_clients_hold(pair, size):
+    leader, follower = pair
+    await leader.create("t")
+    budget = leader.admission.memory
+    others = fill(*budget._pools)
+    for offset in range(3):  # without an estimate, with one, and on the pipeline if it is small
+        assert (await follower.produce(batch_of("t", [bytes(size)]))).base_offset == offset
+    assert not any(each.sender.abort.called for each in others)
+    for each in others:
+        each.release()
+
+
+@pytest.mark.parametrize(
+    ("metadata", "waits"),
+    [
+        ({"x-no-forward": "1"}, True),
+        ({"x-owner": "shop"}, True),
+        ({"x-no-forward": "1", "x-owner": "shop"}, False),
+        ({"x-no-forward": "1", "x-caller-bin": b"shop"}, False),
+    ],
+)
+async def test_only_a_call_from_a_node_passes_the_clients(node, budget, metadata, waits):
+    (other,) = fill(budget.unsized)
+    call = node.log.Produce(request_of(Method.PRODUCE, 10), metadata=tuple(metadata.items()))
+    await until(lambda: budget.waiting_count or call.done(), pause_s=0)
+    assert budget.waiting_count == waits
+    other.release()
+    await call
+
+
+async def test_a_status_call_between_nodes_never_waits_for_memory(node, budget):
+    other = Charge(budget.small, budget.small.limit_bytes, Mock(), is_forwarded=True)
+    request = service_pb2.StatusRequest(local=True)
+    status = await node.node._parts.statuses._status_at(node.address, request, TIMEOUT_S)
+    assert status.nodes[0].request_bytes > budget.small.limit_bytes
+    other.release()
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+from unittest.mock import Mock
 
 import grpc
 import pytest
@@ -12,6 +13,7 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.forwarding import ForwardingListener
 from quorumlog.node.logs.request import current_ids
 from quorumlog.node.peers import pipeline as pipeline_module
+from quorumlog.node.requests.request_budget import Charge
 from quorumlog.proto.forwarding_pb2 import ForwardedCall, ForwardedCalls, ForwardedOutcome, ForwardedOutcomes
 from quorumlog.proto.methods import Method
 from quorumlog.proto.pipeline import CALLS_MAX, MESSAGE_BYTES_MAX, PIPELINE, WINDOW
@@ -48,6 +50,18 @@ async def opened(follower):
     await send(follower).code()
     await until(lambda: pipeline_of(follower).is_open, pause_s=0)
     return pipeline_of(follower)
+
+
+async def send_calls(leader, *requests):
+    """Open a stream as a follower would, and send the requests in one message."""
+    stream = leader.channel.stream_stream(PIPELINE)(timeout=TIMEOUT_S)
+    await stream.read()
+    calls = [
+        ForwardedCall(number=number, method=Method.PRODUCE.number, request=request, timeout_us=10**9)
+        for number, request in enumerate(requests, 1)
+    ]
+    await stream.write(ForwardedCalls(calls=calls).SerializeToString())
+    return stream
 
 
 async def reason_of(call):
@@ -229,6 +243,36 @@ async def test_calls_wait_for_the_leader_s_memory_and_return_it(piped):
     assert await reason_of(stuck) == "OUTCOME_UNKNOWN"
     leader.engine.release()
     assert await waiting.code() is grpc.StatusCode.OK
+    assert budget.used_bytes == 0
+
+
+async def test_calls_start_in_order_while_clients_hold_all_memory(node):
+    started = []
+
+    async def note(request, call):
+        started.append(request)
+        return b""
+
+    node.node.services.runner.handlers[Method.PRODUCE] = note
+    budget = node.admission.memory
+    budget.small.limit_bytes = 1
+    client = budget.charge(1, Mock())
+    stream = await send_calls(node, b"first and largest", b"second", b"3")
+    await until(lambda: len(started) == 3, pause_s=0)
+    assert started == [b"first and largest", b"second", b"3"]
+    stream.cancel()
+    client.release()
+
+
+async def test_a_stream_that_ends_gives_up_the_charges_of_its_waiting_calls(node):
+    budget = node.admission.memory
+    other = Charge(budget.small, budget.small.limit_bytes, Mock(), is_forwarded=True)
+    stream = await send_calls(node, b"1", b"2")
+    await until(lambda: budget.waiting_count == 2, pause_s=0)
+    stream.cancel()
+    await until(lambda: not server_of(node)._sessions, pause_s=0)
+    await until(lambda: budget.waiting_count == 0, units=5)
+    other.release()
     assert budget.used_bytes == 0
 
 

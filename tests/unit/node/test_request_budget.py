@@ -33,8 +33,8 @@ def budget():
     return RequestBudget(21 * MIB)  # large requests of 10 MiB in total fit
 
 
-def charges(budget, *mebibytes, awaiting=None):
-    made = [budget.charge(each * MIB, Sender()) for each in mebibytes]
+def charges(budget, *mebibytes, awaiting=None, is_forwarded=False):
+    made = [budget.charge(each * MIB, Sender(), is_forwarded=is_forwarded) for each in mebibytes]
     for charge in made:
         charge.awaiting = awaiting
     return made
@@ -74,9 +74,12 @@ async def test_only_a_sender_that_stalls_or_trickles_is_dropped(budget):
     assert waiting.is_waiting
 
 
-async def test_a_thousand_idle_streams_pass_in_a_few_rounds(budget):
-    made = charges(budget, *[2] * 1000, awaiting=Awaiting.START)
-    wait(budget, 7 * IDLE_S)
+@pytest.mark.parametrize(("is_forwarded", "rounds"), [(False, 7), (True, 9)])
+async def test_a_thousand_idle_streams_pass_in_a_few_rounds(budget, is_forwarded, rounds):
+    if is_forwarded:
+        charges(budget, 10)
+    made = charges(budget, *[2] * 1000, awaiting=Awaiting.START, is_forwarded=is_forwarded)
+    wait(budget, rounds * IDLE_S)
     assert budget.waiting_count == 0
     assert not any(each.sender.is_aborted for each in made)
 
@@ -106,3 +109,42 @@ async def test_a_new_grpc_writer_passes_a_backlog_without_starving_it(budget):
         order += [number for number, charge in left.items() if not charge.is_waiting]
         left.pop(order[-1]).release()
     assert order == [0, 1, 5, 2, 4, 3]
+
+
+async def test_forwarded_requests_get_a_quarter_of_a_full_pool_in_their_order(budget):
+    _, client = charges(budget, 10, 1)
+    forwarded = charges(budget, 2, 2, 2, 1, is_forwarded=True)
+    assert [each.is_waiting for each in forwarded] == [False, False, True, True]
+    forwarded[0].release()
+    assert [each.sender.is_granted for each in (*forwarded[2:], client)] == [True, False, False]
+
+
+async def test_beyond_their_quarter_forwarded_requests_wait_in_order_with_clients(budget):
+    first, _ = charges(budget, 5, 5, is_forwarded=True)
+    (client,) = charges(budget, 5)
+    (forwarded,) = charges(budget, 5, is_forwarded=True)
+    first.release()
+    assert (client.is_waiting, forwarded.is_waiting) == (False, True)
+
+
+async def test_forwarded_requests_do_not_starve_a_request_above_the_limit(budget):
+    first, huge = charges(budget, 1, 30)
+    charges(budget, 1, is_forwarded=True)
+    first.release()
+    assert huge.sender.is_granted
+
+
+async def test_the_guarantee_for_forwarded_requests_is_no_overdraft(budget):
+    made = charges(budget, 20) + charges(budget, 20, is_forwarded=True)
+    for charge in made:
+        charge.correct(20 * MIB, budget.large)
+        assert not charge.overdraws(budget.limit_bytes)
+
+
+async def test_a_forwarded_request_that_never_ends_loses_the_guaranteed_memory(budget):
+    charges(budget, 10)
+    stuck, _ = charges(budget, 3, 3, is_forwarded=True)
+    wait(budget, STUCK_S - TICK_S)
+    assert not stuck.sender.is_aborted
+    wait(budget, TICK_S)
+    assert stuck.sender.is_aborted
