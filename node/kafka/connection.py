@@ -292,6 +292,8 @@ class KafkaConnection(asyncio.Protocol):
             # Unauthenticated clients have limits of their own. Raft's queue bounds a longer request.
             size = 0 if self.is_unauthenticated else min(size, FRAME_BYTES_MAX)
             self._charge = self._context.services.admission.memory.charge(size, self)
+            if len(self._buffer) < size:
+                self._charge.note_progress(len(self._buffer))
         return self._charge
 
     def _charge_parsed(self, request: _Request, elements: int) -> None:
@@ -305,6 +307,8 @@ class KafkaConnection(asyncio.Protocol):
     def _begin_all(self) -> bool:
         """Start handling the buffered requests. Return True if the next one has to wait."""
         if self._stream is not None:
+            if self._charge is not None and self._charge.is_waiting:  # it is parked
+                return True
             if self._requests:
                 self._charge_parsed(self._requests[-1], self._stream.elements)
             return self._stream.is_satisfied()

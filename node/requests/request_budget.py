@@ -2,7 +2,7 @@
 
 A listener charges a request before it reads the body, and releases the charge with the response. That covers
 the time in which the request is queued, forwarded or replicated. While a charge waits, nothing more is read
-from its sender. A request is charged as a whole, so half-received requests never wait for each other.
+from its sender.
 
 The budget is split into pools, so that one kind of request cannot starve another. Raft's port uses none.
 
@@ -13,6 +13,11 @@ Nodes never wait for each other's memory in a cycle, because each kind of reques
    requests hold less than a quarter of a pool, the oldest one that waits is granted, even above the limit.
 3. One node's Status call to another never waits for memory.
 4. Raft uses no request memory.
+
+A half-received request is charged as a whole, because only reading it shows whether it is slow. If it is,
+and others wait, it moves to the slow lane, which has half of the pool. If that is full, the request is
+parked: its charge shrinks to the bytes received, and reading pauses until the slow lane has space. The slow
+lane holds whole charges and disregards parked bytes, so half-received requests never wait in a cycle either.
 
 The budget has no I/O or clock of its own. It acts through each `Sender`, and ticks through a `CallLater`.
 """
@@ -38,9 +43,15 @@ TICK_S: Final = 0.25
 IDLE_S: Final = 0.5  # until an expected request loses its reservation
 STALLED_S: Final = 3.0  # for the next SMALL_BYTES of a request; it allows for several TCP retransmissions
 STUCK_S: Final = 10.0  # until a pool that admits nothing drops the sender that holds most of it
+ARRIVAL_S: Final = 4.0  # a request is late if its pace needs longer; well below the clients' timeouts
+TRIAL_S: Final = 1.0  # of arriving late, until a request is slow; it allows for TCP's slow start
 
 # Forwarded requests only need to keep moving, and their guarantee may come on top of a full pool.
 _FORWARDED_SHARE: Final = 1 / 4
+# For the slow lane, and again for parked bytes. So the slow requests that filled a pool can all be set aside.
+_SLOW_SHARE: Final = 1 / 2
+# A parked request keeps this much without a charge. One that waits can have as much, from one socket read.
+_UNCHARGED_BYTES: Final = 4 * SMALL_BYTES
 
 CallLater: TypeAlias = Callable[[float, Callable[[], None]], object]
 
@@ -70,12 +81,45 @@ class Lane(enum.Enum):
     """How a charge got its memory, if not by waiting in order."""
 
     OVERTAKING = enum.auto()  # by the guarantee for forwarded requests
+    SLOW = enum.auto()
+    PARKED = enum.auto()  # it waits for the slow lane, and holds only what it has received
+
+
+class _Upload:
+    """The pace at which a half-received request arrives."""
+
+    __slots__ = ("_age_s", "_late_s", "_received_at_tick", "received")
+
+    def __init__(self) -> None:
+        self.received = self._received_at_tick = 0
+        self._age_s = self._late_s = 0.0
+
+    @property
+    def is_slow(self) -> bool:
+        return self._late_s >= TRIAL_S
+
+    def tick(self, size: int) -> None:
+        """Silence does not make a request slow, or a pause would put a fast sender behind the slow ones."""
+        self._age_s += TICK_S
+        if self._received_at_tick < self.received < size * self._age_s / ARRIVAL_S:
+            self._late_s += TICK_S
+        self._received_at_tick = self.received
 
 
 class Charge:
-    """One request's part of a pool. It waits if it does not fit, or if others wait."""
+    """One request's part of a pool. It waits if it does not fit, if others wait, or if it is parked."""
 
-    __slots__ = ("_arrived", "awaiting", "is_forwarded", "is_waiting", "lane", "pool", "quiet_s", "sender", "size")
+    __slots__ = (
+        "awaiting",
+        "is_forwarded",
+        "is_waiting",
+        "lane",
+        "pool",
+        "quiet_s",
+        "sender",
+        "size",
+        "upload",
+    )
 
     def __init__(self, pool: Pool, size: int, sender: Sender, is_forwarded: bool = False) -> None:
         self.pool = pool
@@ -85,16 +129,23 @@ class Charge:
         self.lane: Lane | None = None
         self.awaiting: Awaiting | None = None
         self.quiet_s = 0.0
-        self._arrived = 0
+        self.upload: _Upload | None = None
         self.is_waiting = False
         pool.add(self)
 
     def note_progress(self, size: int) -> None:
-        """Record that `size` more bytes of the request have arrived."""
-        self._arrived += size
-        if self._arrived >= SMALL_BYTES:
-            self._arrived = 0
+        """Record that `size` more bytes have arrived. Then check `is_waiting`: the charge may be parked."""
+        upload = self.upload = self.upload or _Upload()
+        if upload.received % SMALL_BYTES + size >= SMALL_BYTES:
             self.quiet_s = 0.0
+        upload.received += size
+        if self.lane is Lane.PARKED and upload.received + _OVERHEAD_BYTES >= self.size:
+            self.correct(self.size - _OVERHEAD_BYTES, self.pool)  # the last read has completed it
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether the rest of the request arrives too slowly."""
+        return self.awaiting is Awaiting.REST and self.upload is not None and self.upload.is_slow
 
     def correct(self, size: int, pool: Pool) -> None:
         """Charge `pool` for memory that is in use, instead of an estimate, even above its limit."""
@@ -103,7 +154,7 @@ class Charge:
         self.pool = pool
         self.size = size + _OVERHEAD_BYTES
         pool.hold(self)
-        if before.waiting:
+        if before.waiting or before.parked:
             before.grant()
 
     def overdraws(self, most_bytes: int) -> bool:
@@ -117,7 +168,7 @@ class Charge:
         """Return the bytes, or stop waiting for them. It is idempotent."""
         pool = self.pool
         pool.remove(self)
-        if pool.waiting:
+        if pool.waiting or pool.parked:
             pool.grant()
 
 
@@ -136,6 +187,7 @@ class Pool:
         self.used_bytes = 0
         self.waiting: dict[Charge, None] = {}  # oldest first
         self._waiting_forwarded: dict[Charge, None] = {}  # these are also in `waiting`
+        self.parked: dict[Charge, int] = {}  # oldest first, with the bytes that each holds
         self._held: dict[Charge, None] = {}
         self._forwarded_bytes = 0  # in any lane or none
         self._lane_bytes = dict.fromkeys(Lane, 0)
@@ -182,6 +234,9 @@ class Pool:
                 self._forwarded_bytes -= charge.size
             if charge.lane is not None:
                 self._lane_bytes[charge.lane] -= charge.size
+        elif charge in self.parked:
+            self._count_parked(-self.parked.pop(charge))
+            charge.lane, charge.is_waiting = None, False
         else:
             charge.is_waiting = False
             self.waiting.pop(charge, None)
@@ -189,6 +244,9 @@ class Pool:
 
     def grant(self) -> None:
         """Admit the waiting charges that fit now."""
+        while self.parked and self._fits_slow_lane(charge := next(iter(self.parked))):
+            charge.quiet_s = 0.0
+            self._admit(charge, Lane.SLOW)
         while self.waiting and self._fits(charge := self._next()):
             self._stuck_s = 0.0
             self._grant_count += 1
@@ -218,44 +276,81 @@ class Pool:
     def _may_overtake(self) -> bool:
         return self._forwarded_bytes < self.limit_bytes * _FORWARDED_SHARE
 
+    def _fits_slow_lane(self, charge: Charge) -> bool:
+        used = self._lane_bytes[Lane.SLOW]
+        return used + charge.size <= self.limit_bytes * _SLOW_SHARE or not used
+
     def _on_timer(self) -> None:
-        self._is_ticking = bool(self.waiting)
+        self._is_ticking = bool(self.waiting or self.parked)
         if self._is_ticking:
             self._call_later(TICK_S, self._on_timer)
             self.tick()
 
     def tick(self) -> None:
         """Take memory back from senders that do not use it. It runs every TICK_S while charges wait."""
+        slow_count = sum(each.lane is Lane.SLOW for each in self._held)
         for charge in [each for each in self._held if self._is_timed(each)]:
-            charge.quiet_s += TICK_S
+            # Slow uploads may share one link, so each owes only its part of the lowest rate.
+            shares_link = charge.lane is Lane.SLOW and charge.awaiting is Awaiting.REST
+            charge.quiet_s += TICK_S / slow_count if shares_link else TICK_S
             if charge.awaiting is Awaiting.START and charge.quiet_s >= IDLE_S:
                 self.remove(charge)
             elif charge.awaiting is Awaiting.REST and charge.quiet_s >= STALLED_S:
                 _drop(charge.sender, "it stalled in the middle of a request")
             elif charge.quiet_s >= STUCK_S:
                 _drop(charge.sender, f"its request of {charge.size} bytes does not finish")
+        if self.waiting:
+            self._stuck_s += TICK_S
+            self._set_slow_aside()
         if not self.bytes_in(None):
             _halve_estimates(self.waiting)
         elif not self._forwarded_bytes:
             _halve_estimates(self._waiting_forwarded)
-        self._stuck_s += TICK_S
         self.grant()
         if self._stuck_s >= STUCK_S:
             self._stuck_s = 0.0
             self._drop_largest()
 
     def _is_timed(self, charge: Charge) -> bool:
-        """Return whether a holder's sender owes bytes, or it is large and others wait for its lane."""
+        """Return whether others wait for a holder that owes bytes, or for the lane of a large one."""
         if charge.awaiting is not None:
-            return True
+            return bool(self.waiting) or charge.lane is Lane.SLOW
         if charge.lane is None or charge.size <= SMALL_BYTES:
             return False
-        return bool(self._waiting_forwarded)
+        return bool(self.parked if charge.lane is Lane.SLOW else self._waiting_forwarded)
+
+    def _set_slow_aside(self) -> None:
+        """Move slow requests out of the way. Those with the fewest bytes are parked, which frees the most."""
+        slow: dict[Charge, int] = {}
+        for charge in self._held:
+            if charge.lane is None and charge.awaiting is Awaiting.REST and charge.upload is not None:
+                charge.upload.tick(charge.size)
+                if charge.is_slow:
+                    slow[charge] = charge.upload.received
+        for charge in sorted(slow, key=slow.__getitem__, reverse=True):
+            if not self.parked and self._fits_slow_lane(charge):
+                self._move(charge, Lane.SLOW)
+            else:
+                self._try_park(charge, slow[charge])
+
+    def _try_park(self, charge: Charge, received: int) -> None:
+        """Park a charge if its bytes fit. Otherwise it continues, unless the pool becomes stuck."""
+        kept = max(0, received - _UNCHARGED_BYTES)
+        fits = self._lane_bytes[Lane.PARKED] + kept <= self.limit_bytes * _SLOW_SHARE
+        if fits and received + _OVERHEAD_BYTES < charge.size:  # a streamed request can exceed its charge
+            self.remove(charge)
+            charge.lane, charge.is_waiting = Lane.PARKED, True
+            self.parked[charge] = kept
+            self._count_parked(kept)
+
+    def _count_parked(self, size: int) -> None:
+        self.used_bytes += size
+        self._lane_bytes[Lane.PARKED] += size
 
     def _drop_largest(self) -> None:
         held: Counter[Sender] = Counter()
         for charge in self._held:
-            if charge.lane is None and charge.awaiting is None:
+            if charge.lane is None and (charge.awaiting is None or charge.is_slow):
                 held[charge.sender] += charge.size
         for sender, size in held.most_common(1):
             if size > SMALL_BYTES:
@@ -297,13 +392,13 @@ class RequestBudget:
     @property
     def waiting_count(self) -> int:
         """How many connections and gRPC calls are not read for lack of memory."""
-        return sum(len(pool.waiting) for pool in self._pools)
+        return sum(len(pool.waiting) + len(pool.parked) for pool in self._pools)
 
     def is_wanted(self, size: int) -> bool:
         """Return whether others wait for the memory that a request of this size holds."""
         if size <= SMALL_BYTES:
             return bool(self.small.waiting)
-        return bool(self.large.waiting or self.unsized.waiting)
+        return bool(self.large.waiting or self.large.parked or self.unsized.waiting)
 
     def pool_for(self, size: int) -> Pool:
         return self.small if size <= SMALL_BYTES else self.large

@@ -73,11 +73,13 @@ class Exchange:
         has_more = b"expect" in self._headers or await self._read_part(body)
         charge = self._charge = self._requests.charge(size if has_more else len(body), self)
         if charge.is_waiting:
-            await self._wait_for_memory()
+            await self._wait_for_memory(REQUEST_S)
         if has_more:
             charge.awaiting = Awaiting.REST
+            charge.note_progress(len(body))
             while await self._read_part(body):
-                charge.note_progress(SMALL_BYTES)
+                if charge.is_waiting:  # it is parked; after a timeout, its retry would lose its place
+                    await self._wait_for_memory(None)
             charge.awaiting = None
             charge.correct(len(body), charge.pool)
         return body
@@ -90,7 +92,7 @@ class Exchange:
         self.connection.transport.abort()
 
     async def _read_part(self, body: bytearray) -> bool:
-        """Read about SMALL_BYTES more, and return whether the body continues."""
+        """Read about SMALL_BYTES more, or until the charge is parked. Return whether the body continues."""
         wanted = len(body) + SMALL_BYTES
         try:
             async with asyncio.timeout(REQUEST_S):
@@ -102,16 +104,20 @@ class Exchange:
                     _check_size(len(body))
                     if not message["more_body"]:
                         return False
+                    if self._charge is not None:
+                        self._charge.note_progress(len(message["body"]))
+                        if self._charge.is_waiting:
+                            break
         except TimeoutError:
             self.response_headers.append(CLOSE)
             raise HttpRefusal(408, f"body: it stalled after {len(body)} bytes") from None
         return True
 
-    async def _wait_for_memory(self) -> None:
+    async def _wait_for_memory(self, timeout_s: float | None) -> None:
         self._granted = asyncio.Event()
         self.connection.flow.pause_reading()
         try:
-            async with asyncio.timeout(REQUEST_S):
+            async with asyncio.timeout(timeout_s):
                 await self._granted.wait()
         except TimeoutError:
             raise Refusal(Reason.BUSY, "the node has no memory for more requests; retry later") from None

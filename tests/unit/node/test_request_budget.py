@@ -9,8 +9,10 @@ from quorumlog.node.requests.request_budget import (
     STALLED_S,
     STUCK_S,
     TICK_S,
+    TRIAL_S,
     Awaiting,
     Charge,
+    Lane,
     RequestBudget,
 )
 from quorumlog.proto.methods import Method
@@ -42,6 +44,15 @@ def charges(budget, *mebibytes, awaiting=None, is_forwarded=False):
 
 def wait(budget, seconds):
     for _ in range(round(seconds / TICK_S)):
+        budget.large.tick()
+
+
+def trickle(budget, uploads, seconds):
+    """Send just enough not to stall."""
+    for _ in range(round(seconds / TICK_S)):
+        for charge in uploads:
+            if not charge.is_waiting:
+                charge.note_progress(SMALL_BYTES // 8)
         budget.large.tick()
 
 
@@ -148,3 +159,96 @@ async def test_a_forwarded_request_that_never_ends_loses_the_guaranteed_memory(b
     assert not stuck.sender.is_aborted
     wait(budget, TICK_S)
     assert stuck.sender.is_aborted
+
+
+async def test_slow_uploads_keep_half_of_a_pool_and_the_rest_resume_in_order(budget):
+    uploads = charges(budget, *[2] * 5, awaiting=Awaiting.REST)
+    (fast,) = charges(budget, 1)
+    trickle(budget, uploads, TRIAL_S - TICK_S)
+    assert fast.is_waiting
+    trickle(budget, uploads, TICK_S)
+    assert fast.sender.is_granted
+    assert [each.is_waiting for each in uploads] == [False, False, True, True, True]
+    uploads[0].release()
+    assert [each.sender.is_granted for each in uploads[2:]] == [True, False, False]
+    fast.release()
+    trickle(budget, uploads[1:], 2 * STUCK_S)
+    assert not any(each.sender.is_aborted for each in uploads)
+
+
+async def test_a_request_above_the_limit_does_not_wait_for_slow_uploads(budget):
+    uploads = charges(budget, 4, 4, awaiting=Awaiting.REST)
+    uploads[1].note_progress(SMALL_BYTES * 8)
+    (huge,) = charges(budget, 30)
+    trickle(budget, uploads, 2 * TRIAL_S)
+    assert huge.sender.is_granted
+
+
+async def test_an_upload_that_keeps_pace_or_only_pauses_is_not_slow(budget):
+    steady, paused = charges(budget, 5, 5, awaiting=Awaiting.REST)
+    charges(budget, 1)
+    paused.note_progress(SMALL_BYTES)
+    for _ in range(round(2 * TRIAL_S / TICK_S)):
+        steady.note_progress(MIB // 2)
+        wait(budget, TICK_S)
+    assert (steady.lane, paused.lane) == (None, None)
+
+
+async def test_a_parked_request_that_its_last_read_completes_does_not_wait(budget):
+    uploads = _, parked = charges(budget, 5, 5, awaiting=Awaiting.REST)
+    charges(budget, 1)
+    trickle(budget, uploads, TRIAL_S)
+    assert parked.is_waiting
+    parked.note_progress(5 * MIB)
+    assert (parked.is_waiting, budget.used_bytes // MIB) == (False, 11)
+
+
+async def test_a_slow_upload_is_dropped_only_if_it_cannot_be_parked_and_blocks_the_pool(budget):
+    uploads = []
+    for _ in range(3):
+        uploads += charges(budget, 5, awaiting=Awaiting.REST)
+        uploads[-1].note_progress(3 * MIB)
+        (huge,) = charges(budget, 30)
+        trickle(budget, uploads, STUCK_S - TICK_S)
+        if not huge.is_waiting:
+            huge.release()
+    assert [each.lane for each in uploads] == [Lane.SLOW, Lane.PARKED, None]
+    assert not any(each.sender.is_aborted for each in uploads)
+    trickle(budget, uploads, TICK_S)
+    assert [each.sender.is_aborted for each in uploads] == [False, False, True]
+
+
+async def test_a_slow_request_that_has_arrived_and_never_ends_loses_the_slow_lane(budget):
+    uploads = arrived, _ = charges(budget, 5, 5, awaiting=Awaiting.REST)
+    charges(budget, 1)
+    trickle(budget, uploads, TRIAL_S)
+    arrived.awaiting = None
+    wait(budget, STUCK_S)
+    assert [each.sender.is_aborted for each in uploads] == [True, False]
+
+
+async def test_hundreds_of_uploads_on_one_slow_link_all_finish_and_none_is_dropped():
+    budget = RequestBudget(32 * MIB, call_later=lambda *_: None)
+    uploads = charges(budget, *[1] * 200, awaiting=Awaiting.REST)
+    left = dict.fromkeys(uploads, MIB)
+    while left:
+        reading = [each for each in left if not each.is_waiting]
+        assert reading
+        for charge in reading:
+            part = 25_000 // len(reading)  # 100 KB/s in all
+            charge.note_progress(part)
+            left[charge] -= part
+            if left[charge] <= 0:
+                del left[charge]
+                charge.release()
+        if budget.waiting_count:
+            budget.large.tick()
+    assert not any(each.sender.is_aborted for each in uploads)
+
+
+async def test_slow_uploads_that_stall_lose_the_slow_lane(budget):
+    uploads = charges(budget, *[2] * 5, awaiting=Awaiting.REST)
+    charges(budget, 1)
+    trickle(budget, uploads, TRIAL_S)
+    wait(budget, 2 * STALLED_S)
+    assert [each.sender.is_aborted for each in uploads] == [True, True, False, False, False]
