@@ -6,8 +6,6 @@ cancel. No sender may be disconnected, so no request ends only because the budge
 
 import random
 
-import pytest
-
 from quorumlog.node.requests.request_budget import SMALL_BYTES, Awaiting, Charge, Lane, RequestBudget
 from quorumlog.proto.protocol import MIB
 from tests.support.seeds import seed_for
@@ -42,6 +40,7 @@ class Request:
 class Cluster:
     def __init__(self, seed):
         self.random = random.Random(seed)
+        self.slow_share = self.random.choice((0, 0.2, 0.8))  # of the clients
         self.timers = []
         self.budgets = [RequestBudget(BUDGET_BYTES, self.call_later) for _ in range(3)]
         self.leader = 0
@@ -100,7 +99,7 @@ class Cluster:
     def disturb(self):
         chance = self.random
         for _ in range(chance.randrange(3)):
-            is_slow = chance.random() < 0.2
+            is_slow = chance.random() < self.slow_share
             size = chance.choice(SIZES[2:4] if is_slow else SIZES)
             self.requests.append(self.from_client(chance.randrange(3), size, is_slow=is_slow))
         if chance.random() < 0.15:
@@ -131,11 +130,10 @@ class Cluster:
             self.step()
 
 
-@pytest.mark.parametrize("group", range(4))
-def test_every_request_ends_and_every_byte_returns(group):
+def test_every_request_ends_and_every_byte_returns():
     lanes_seen = set()
-    for number in range(30):
-        cluster = Cluster(seed_for(f"request budget {group} {number}"))
+    for number in range(100):
+        cluster = Cluster(seed_for(f"request budget {number}"))
         cluster.run()
         assert (cluster.requests, cluster.timers) == ([], [])
         for budget in cluster.budgets:
