@@ -201,7 +201,8 @@ class Pool:
         return self._lane_bytes[lane]
 
     def add(self, charge: Charge) -> None:
-        if not self.waiting and self._fits(charge):
+        # The comparison saves the usual request a call.
+        if not self.waiting and (self.used_bytes + charge.size <= self.limit_bytes or self._fits(charge)):
             self.hold(charge)
         elif charge.is_forwarded and self._may_overtake():
             charge.lane = Lane.OVERTAKING
