@@ -18,7 +18,7 @@ from quorumlog.raft.base import errors as raft_errors
 from quorumlog.storage import errors as storage_errors
 from quorumlog.storage.lifecycle.quarantine import SealedFile
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.service.refusal_table")  # its released name
 
 # HTTP/2 carries the message in a trailer, and again in the details: some proxies stop at 8 KiB of headers.
 MESSAGE_LENGTH_MAX: Final = 1024  # in bytes

@@ -31,7 +31,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final, Protocol, TypeAlias
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.base.request_budget")  # its released name
 
 # The largest small request. A connection may also buffer this much of a request before it is charged, so
 # merely announcing a request reserves nothing.

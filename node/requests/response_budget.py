@@ -21,7 +21,7 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.signal import Signal
 from quorumlog.proto.reason import Reason
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("quorumlog.node.service.response_budget")  # its released name
 
 SHARE_BYTES_MIN: Final = 16 * 1024
 # One response may take this fraction of the free space: many slow readers get smaller messages.
