@@ -46,7 +46,9 @@ class LocalLink(Link):
             cause = "request timed out"
             raise Timeout(cause, attempts=[Attempt(target.address, cause)]) from None
         except Exception as error:
-            raise refusal_for(error, target.address) from error
+            failure = refusal_for(error, target.address)
+            failure.refused &= not self._closed  # closing also ends the calls in flight with SHUTTING_DOWN
+            raise failure from error
         leader = listener.leader()
         return Response(decode(raw), Leader._make(leader) if leader is not None else None)
 
@@ -71,7 +73,9 @@ class LocalLink(Link):
 
     def _open_listener(self) -> LocalListener:
         if self.listener is None:
-            raise ClientClosed("the log is not open: use it with `async with`, or await connect()")
+            error = ClientClosed("the log is not open: use it with `async with`, or await connect()")
+            error.unsent = True
+            raise error
         return self.listener
 
 

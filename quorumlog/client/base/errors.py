@@ -32,6 +32,7 @@ The other errors derive directly from QuorumlogError:
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
 
@@ -67,7 +68,8 @@ class QuorumlogError(Exception):
     `code`: the error's reason code on the wire.
     `retriable`: whether the same request may succeed later. The client has already retried within its
     timeouts.
-    `outcome_unknown`: whether a write may have been applied despite the error.
+    `outcome_unknown`: whether a write may have been applied despite the error. It can be true for any class,
+    as when a retry is rejected after an attempt that got no response.
     `hint`, `attempts`: a suggested next step, and the Attempt at each address.
     """
 
@@ -94,6 +96,7 @@ class QuorumlogError(Exception):
         self.hint = hint or self.default_hint.replace("NAME", self.metadata.get("topic", "NAME"))
         self.answered = False  # True if a node reported the error, False if the client detected it
         self.unsent = False  # True if the link knows that the last attempt's request never left this process
+        self.refused = False  # True if a node reported that it did not apply the last attempt
         self.silent = False  # True if the link gave up on a node that did not respond
         self.busy = False  # True if the attempt timed out, although its node responded to others
         self.repeated = False  # True: an earlier attempt of the same request may have been applied
@@ -692,6 +695,13 @@ BY_REASON: Mapping[str, type[QuorumlogError]] = {
     },
     **_ALIASES,
 }
+
+
+def copy_of(error: QuorumlogError) -> QuorumlogError:
+    """Return an error for one of several requests, since each adds its own attempts and outcome."""
+    copied = copy(error)
+    copied.__cause__ = error.__cause__
+    return copied
 
 
 def background_failure(owner: str, error: BaseException) -> QuorumlogError:

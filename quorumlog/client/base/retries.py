@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
+from quorumlog.client.base.outcomes import in_doubt, may_be_applied
 from quorumlog.proto.protocol import RETRY_AFTER_MS
 from quorumlog.proto.reason import LOST_UNTIL
 
@@ -91,24 +92,13 @@ class Retry:
             error = self.lost_object
         error.attempts = unique(self.attempts)
         error.repeated = write and self.ambiguous
-        return error
+        return in_doubt(error) if error.repeated else error
 
 
 def requested_delay_s(error: QuorumlogError) -> float:
     """Return how long an overloaded node asks the client to wait before it retries."""
     delay_ms = error.metadata.get(RETRY_AFTER_MS, "")
     return int(delay_ms) / 1000 if delay_ms.isdecimal() else 0.0
-
-
-def may_be_applied(error: QuorumlogError) -> bool:
-    """Return whether a write that failed with `error` may still have been applied.
-
-    An attempt counts as sent unless its link knows that it was not.
-    """
-    if error.unsent:
-        return False
-    unclear = (errors.ConnectionFailed, errors.Unavailable, errors.Timeout, QuorumlogError)
-    return error.outcome_unknown or type(error) in unclear
 
 
 def was_silent(error: QuorumlogError) -> bool:

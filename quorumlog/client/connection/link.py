@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
+from quorumlog.client.base.outcomes import is_refusal
 from quorumlog.client.connection.address_book import AddressBook
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.proto import service_pb2
@@ -132,10 +133,9 @@ def refusal(reason: str, message: str, details: Mapping[str, str], address: str 
     """
     kind = errors.BY_REASON.get(reason, QuorumlogError)
     said = message or reason
-    if not address:
-        return kind(said, metadata=details)
-    error = kind(said, attempts=[Attempt(address, said)], metadata=details)
-    error.answered = True
+    error = kind(said, attempts=[Attempt(address, said)] if address else (), metadata=details)
+    error.answered = bool(address)
+    error.refused = is_refusal(reason)
     return error
 
 

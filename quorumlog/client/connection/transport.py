@@ -5,25 +5,17 @@ from __future__ import annotations
 import asyncio
 import weakref
 from abc import ABC, abstractmethod
-from copy import copy
 from typing import Any, Protocol
 
 from google.protobuf.message import Message
 
 from quorumlog.client.base import causes, errors
-from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.errors import QuorumlogError, copy_of
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import ProduceStream, Response, lost
 from quorumlog.client.connection.silence import SilenceDetector, Stake, State
 from quorumlog.proto.methods import Method
 from quorumlog.proto.tasks import Background
-
-
-def copy_of(error: QuorumlogError) -> QuorumlogError:
-    """Return an error for one of several requests, since each adds its own attempts."""
-    copied = copy(error)
-    copied.__cause__ = error.__cause__
-    return copied
 
 
 class Request(Protocol):

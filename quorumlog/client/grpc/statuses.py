@@ -14,7 +14,7 @@ from quorumlog.client.connection.link import Leader, refusal
 from quorumlog.proto import error_details, protocol
 from quorumlog.proto.error_details_pb2 import ErrorInfo
 
-# A status without ErrorInfo comes from gRPC itself, not from a node.
+# A status without ErrorInfo comes from gRPC itself or from a proxy. It is no refusal, whatever its class.
 _BY_STATUS: dict[grpc.StatusCode, type[QuorumlogError]] = {
     grpc.StatusCode.UNAVAILABLE: errors.ConnectionFailed,
     grpc.StatusCode.DEADLINE_EXCEEDED: errors.Timeout,
@@ -22,26 +22,21 @@ _BY_STATUS: dict[grpc.StatusCode, type[QuorumlogError]] = {
     grpc.StatusCode.UNKNOWN: errors.Unavailable,  # how a stream ends when its node dies
     grpc.StatusCode.INTERNAL: errors.Unavailable,
     grpc.StatusCode.UNIMPLEMENTED: errors.Unsupported,
-    grpc.StatusCode.RESOURCE_EXHAUSTED: errors.RecordTooLarge,  # gRPC's own limit on a message's size
+    grpc.StatusCode.RESOURCE_EXHAUSTED: errors.Busy,  # not a request's size: the client checks that itself
     grpc.StatusCode.NOT_FOUND: errors.InvalidRequest,
     grpc.StatusCode.INVALID_ARGUMENT: errors.InvalidRequest,
     grpc.StatusCode.PERMISSION_DENIED: errors.PermissionDenied,
     grpc.StatusCode.UNAUTHENTICATED: errors.Unauthenticated,
     grpc.StatusCode.DATA_LOSS: errors.DataDamaged,
 }
-_TOO_MANY_CALLS = "Concurrent RPC limit exceeded"  # also RESOURCE_EXHAUSTED: only the text differs
 _UNKNOWN_METHOD = f"check that this is a quorumlog client port; if it is, {protocol.UPGRADE_STEP}"
 
 
 def from_rpc(error: grpc.aio.AioRpcError, address: str) -> QuorumlogError:
     """Return the error for a failed call to `address`, with the gRPC error as its cause."""
     info = error_info(error)
-    is_exhausted = error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
     if info is not None:
         translated = refusal(info.reason, error.details() or "", info.metadata, address)
-    elif _TOO_MANY_CALLS in (error.details() or "") and is_exhausted:  # by text: only whether to retry
-        cause = "the node has reached limits.concurrent_calls"
-        translated = errors.Busy(cause, attempts=[Attempt(address, cause)])
     else:
         cause = cause_of(error.details() or error.code().name)
         kind = _BY_STATUS.get(error.code(), QuorumlogError)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from typing import Final
 
 from google.protobuf.message import Message
@@ -11,6 +10,7 @@ from grpc_health.v1 import health_pb2
 
 from quorumlog.client.base import causes, errors
 from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.outcomes import may_be_applied
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.lazy_stream import LazyStream
 from quorumlog.client.connection.link import Link, LinkUser, ProduceStream, Response, is_large, lost
@@ -57,8 +57,11 @@ class NetworkLink(Link):
         deadline = Deadline.after(timeout_s)
         is_bulk = is_large(request)
         if (transport := self._pick(pool, target, is_bulk=is_bulk)) is not None:
-            with suppress(errors.Unauthenticated):  # a new connection may have a renewed certificate
+            try:
                 return await self._call(transport, target, request, deadline)
+            except errors.Unauthenticated as rejection:  # a new connection may have a renewed certificate
+                if target.is_write and may_be_applied(rejection):
+                    raise
         earlier = pool.dial
         heard = earlier.heard if earlier is not None and not earlier.has_ended else 0
         try:

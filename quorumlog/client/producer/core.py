@@ -158,6 +158,7 @@ class ProducerCore:
     redirect: QuorumlogError | None = None  # set by a response that names another leader
     _failed: deque[Batch] = field(default_factory=deque)  # since take_undelivered()
     _failed_more: int = 0  # records beyond those
+    _unknown_more: QuorumlogError | None = None  # the error of one of them whose outcome is unknown
     fatal: QuorumlogError | None = None  # set when nothing can be sent any more
     _identity: Identity | None = None
     _streams: dict[tuple[str, int], PartitionStream] = field(default_factory=dict)
@@ -442,8 +443,8 @@ class ProducerCore:
             self.end(error)
             return
         requests, self.in_flight = self.in_flight, deque()
-        # A denial also comes at the start of a stream, so nothing on it was applied.
-        denied = isinstance(error, errors.PermissionDenied) or not accepted
+        error.unsent |= not accepted
+        denied = isinstance(error, errors.PermissionDenied) or not accepted  # both concern the whole stream
         for number, request in enumerate(requests):
             for batch in request.batches:
                 stream = self._streams[batch.topic, batch.partition]
@@ -452,7 +453,7 @@ class ProducerCore:
                     # Retrying a request that was rejected as a whole cannot succeed.
                     stream.refused(batch, error)
                 elif error.unsent:
-                    stream.refused(batch, errors.Unavailable(error.message))  # it is sent again
+                    stream.unsent(batch)
                 else:
                     stream.lost(batch)
                 self._retire_if_done(stream)
@@ -491,12 +492,20 @@ class ProducerCore:
             self._retire_if_done(stream)
 
     def take_undelivered(self) -> tuple[int, list[QuorumlogError]]:
-        """Return and clear the count of failed records not yet reported, and up to ten of their errors."""
+        """Return and clear the count of failed records not yet reported, and up to ten of their errors.
+
+        If any of the records may have been appended, so says at least one of the errors.
+        """
         failed, self._failed = self._failed, deque()
         more, self._failed_more = self._failed_more, 0
         untold = [batch for batch in failed if batch.told < batch.count]
         count = sum(batch.count - batch.told for batch in untold) + more
-        return count, [batch.error for batch in untold[:10] if batch.error is not None]
+        causes = [batch.error for batch in untold if batch.error is not None]
+        unknown, self._unknown_more = self._unknown_more, None
+        unknown = next((each for each in causes if each.outcome_unknown), unknown)
+        if unknown is None or unknown in causes[:10]:
+            return count, causes[:10]
+        return count, [*causes[:9], unknown]
 
     def next_event_s(self, now_s: float) -> float:
         """Return when the next delivery timeout, backoff or linger period ends, or infinity if none."""
@@ -620,6 +629,8 @@ class ProducerCore:
         if len(self._failed) > MAX_FAILED_KEPT:
             oldest = self._failed.popleft()
             self._failed_more += oldest.count - oldest.told
+            if oldest.told < oldest.count and oldest.error is not None and oldest.error.outcome_unknown:
+                self._unknown_more = oldest.error
 
     def _retire_if_done(self, stream: PartitionStream) -> None:
         if not stream.has_work:
@@ -662,6 +673,7 @@ def _encoding_failed(batch: Batch, cause: Exception) -> QuorumlogError:
     kind = errors.RecordTooLarge if isinstance(cause, BatchTooLarge) else errors.EncodingFailed
     error = kind(f"{what}: {str(cause) or repr(cause)}")
     error.__cause__ = cause
+    error.unsent = True
     return error
 
 

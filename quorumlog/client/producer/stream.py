@@ -21,6 +21,7 @@ from enum import IntEnum
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.metadata import RecordMetadata
+from quorumlog.client.base.outcomes import in_doubt, may_be_applied
 from quorumlog.client.connection.layout import Layout
 from quorumlog.client.producer.batch import Batch, State
 
@@ -137,10 +138,17 @@ class PartitionStream:
         self._settle()
 
     def refused(self, batch: Batch, error: QuorumlogError) -> None:
-        """Handle a batch's rejection."""
+        """Handle the error that ended an attempt. Whether the batch may be appended depends on its source."""
         self.in_flight -= 1
         if not batch.done:
             self._refused(batch, error)
+        self._settle()
+
+    def unsent(self, batch: Batch) -> None:
+        """Handle a batch that was taken but never left this process. It is sent again."""
+        self.in_flight -= 1
+        if not batch.done:
+            self._again(batch)
         self._settle()
 
     def lost(self, batch: Batch) -> None:
@@ -222,10 +230,10 @@ class PartitionStream:
         return batch
 
     def _refused(self, batch: Batch, error: QuorumlogError) -> None:
-        if isinstance(error, errors.OutOfSequence) and (self.draining or batch is not self.oldest):
-            self._again(batch)  # an earlier batch failed, so both are resent in order
-        elif error.outcome_unknown:
+        if may_be_applied(error):
             self._lost(batch, error)
+        elif isinstance(error, errors.OutOfSequence) and (self.draining or batch is not self.oldest):
+            self._again(batch)  # an earlier batch failed, so both are resent in order
         elif error.retriable:
             self._again(batch)
         elif isinstance(error, errors.OutOfSequence | errors.UnknownProducer):
@@ -242,7 +250,7 @@ class PartitionStream:
 
     def _lost(self, batch: Batch, error: QuorumlogError) -> None:
         batch.ambiguous = True
-        if self.idempotent:
+        if self.idempotent and error.retriable:
             self._again(batch)
         else:
             self._fail(batch, error)
@@ -257,9 +265,7 @@ class PartitionStream:
 
     def _fail(self, batch: Batch, error: QuorumlogError) -> None:
         was_sent = batch in self.window
-        if batch.ambiguous:  # an earlier attempt may have been applied, whatever is said now
-            error.outcome_unknown = True
-        batch.finish(None, error)
+        batch.finish(None, in_doubt(error) if batch.ambiguous else error)
         self._forget(batch)
         if was_sent and self.idempotent:
             self._repair_later(Repair.RESTART if batch.ambiguous else Repair.RENUMBER, batch.sequence)

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.outcomes import in_doubt, may_be_applied
 from quorumlog.client.connection.link import refusal
 from quorumlog.proto import service_pb2
 from quorumlog.proto.tasks import ClientDuty, Supervised, supervise
@@ -56,6 +57,7 @@ class _Message:
     )
 
     hand_out: bool = False
+    is_ambiguous: bool = False  # an attempt is in flight, or may have been applied
     size: int = 0
     since_s: float = field(default_factory=time.monotonic)
 
@@ -198,6 +200,7 @@ class Outcomes:
         while True:
             self._number += 1
             self._heard = asyncio.get_running_loop().create_future()
+            was_ambiguous, message.is_ambiguous = message.is_ambiguous, True
             try:
                 await self._send_message(message.to_wire(self._number))
                 answer = await self._heard
@@ -205,13 +208,14 @@ class Outcomes:
                     failure = answer.failure
                     raise refusal(failure.reason, failure.message, failure.metadata)
             except QuorumlogError as error:
+                message.is_ambiguous = was_ambiguous or may_be_applied(error)
                 if error.retriable or error.outcome_unknown:
                     if time.monotonic() > message.since_s + self._timeout_s:
                         _leave_unknown(message, str(error))
                         return
                     await asyncio.sleep(_AGAIN_S)
                     continue
-                message.answered.set_exception(error)
+                message.answered.set_exception(in_doubt(error) if message.is_ambiguous else error)
                 message.answered.exception()
                 return
             message.answered.set_result(frozenset(places[position] for position in answer.refused))
@@ -220,7 +224,9 @@ class Outcomes:
 
 def _leave_unknown(message: _Message, why: str = "the queue was closed") -> None:
     problem = f"could not report the job's outcome to the leader ({why}); the job may be redelivered"
-    message.answered.set_exception(errors.OutcomeUnknown(problem))
+    error = errors.OutcomeUnknown(problem)  # the class that callers of ack() catch, even if nothing was sent
+    error.outcome_unknown = message.is_ambiguous
+    message.answered.set_exception(error)
     message.answered.exception()  # mark it retrieved: nobody may be waiting
 
 

@@ -13,6 +13,7 @@ from quorumlog.client.base import arguments, errors
 from quorumlog.client.base.arguments import HeadersArgument, Timestamp
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.metadata import RecordMetadata
+from quorumlog.client.base.outcomes import in_doubt
 from quorumlog.client.base.records import K, V
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.connection.connection import Connection
@@ -227,6 +228,8 @@ class AsyncOutbox(Surface, Generic[K, V]):
     def _fail(self, error: BaseException, group: _Group) -> None:
         """Fail all buffered and future records, since committing a later one would skip the failed one."""
         failure = error if isinstance(error, QuorumlogError) else errors.ClientClosed("the outbox was closed")
+        if self._transactor.pending is not None:
+            failure = in_doubt(failure)
         self._failure = failure
         for lost in (group, self._gathering):
             if lost is not None and not lost.committed.done():

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
+from quorumlog.client.base.outcomes import in_doubt
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.transaction.content import Placed, digest_of, sequenced
 from quorumlog.proto import service_pb2
@@ -94,8 +95,8 @@ class Transactor:
     ) -> service_pb2.TransactResponse:
         """Commit a transaction. Raises GuardFailed, AlreadyDone, ProducerFenced, InvalidRequest and others.
 
-        After OutcomeUnknown, either call open() to learn whether the transaction was applied, or repeat this
-        call with `again=True`, which resends the transaction only if it was not applied.
+        After an unknown outcome, either call open() to learn whether the transaction was applied, or repeat
+        this call with `again=True`, which resends the transaction only if it was not applied.
         """
         async with self._lock:
             pending = self.pending
@@ -107,8 +108,8 @@ class Transactor:
                 identity = await self._identified(batches, deadline)
                 try:
                     return await self._commit(identity, batches, conditions, deadline, mark)
-                except errors.ProducerFenced:
-                    if self.name:
+                except errors.ProducerFenced as error:
+                    if self.name or error.outcome_unknown:
                         raise
                     self._identity = None  # one of its own open requests arrived late; nobody else has the id
                 except errors.UnknownProducer as error:
@@ -158,8 +159,8 @@ class Transactor:
         """Get a new producer epoch; the response says whether the transaction in doubt was committed."""
         try:
             await self._open(deadline)
-        except (errors.OutcomeUnknown, errors.ProducerFenced):
-            raise
+        except (errors.OutcomeUnknown, errors.ProducerFenced, errors.ClientClosed, errors.LogFailed) as error:
+            raise in_doubt(error) from error.cause
         except QuorumlogError as error:
             problem = (
                 "an earlier attempt may or may not have been applied; the last attempt failed: "
@@ -192,12 +193,13 @@ class Transactor:
         try:
             response = await self._connection.call(request, write=True, deadline=deadline)
         except QuorumlogError as error:
-            if error.outcome_unknown:
+            if isinstance(error, errors.OutcomeUnknown):  # the deadline has passed
                 raise
-            if error.repeated:  # an earlier attempt may still be in flight: fence it
+            if error.outcome_unknown:  # an attempt may still be in flight: fence it
                 await self._learn_outcome(error, deadline)
                 if attempt.applied:
                     return without_offsets(attempt)
+                error.outcome_unknown = False
             self.pending = None  # rejected without effect, so its number can be reused
             attempt.applied = False
             raise

@@ -151,6 +151,8 @@ def print_error(error: QuorumlogError) -> None:
     if len(error.attempts) > 1 or not error.answered:
         for attempt in error.attempts:
             print_stderr(f"  tried {attempt}")
+    if error.outcome_unknown:
+        print_stderr("  outcome unknown: the write may or may not have been applied")
     if hint := hint_of(error):
         print_info(f"hint: {hint}")
 

@@ -11,6 +11,7 @@ from hypothesis import event, given, settings
 from hypothesis import strategies as st
 
 from quorumlog.client.base import errors
+from quorumlog.client.connection.link import refusal
 from quorumlog.client.producer.batch import Batch
 from quorumlog.client.producer.core import MAX_REQUESTS, ProducerCore, ProducerOptions
 from quorumlog.client.producer.stream import WINDOW
@@ -344,10 +345,24 @@ def test_a_denied_stream_fails_its_records_and_not_as_unknown() -> None:
     world = World(core=new_core(enable_idempotence=False))
     world.add(b"0")
     world.send()
-    world.core.on_lost(errors.PermissionDenied("no"), world.now_s)
+    world.core.on_lost(refusal("PERMISSION_DENIED", "no", {}, "node:1"), world.now_s)
     error = world.batches[b"0"][0].error
     assert isinstance(error, errors.PermissionDenied)
     assert not error.outcome_unknown
+
+
+@pytest.mark.parametrize("kept", [5, 100])
+@pytest.mark.parametrize("position", [0, 11])
+def test_one_unknown_outcome_among_many_failures_is_reported(monkeypatch, kept, position):
+    monkeypatch.setattr("quorumlog.client.producer.core.MAX_FAILED_KEPT", kept)
+    world = World(core=new_core(enable_idempotence=False))
+    for number in range(12):
+        world.add(b"%d" % number)
+        world.send()
+        world.answer("OUTCOME_UNKNOWN" if number == position else "BAD_BATCH")
+    failure = errors.DeliveryFailed(*world.core.take_undelivered())
+    assert (failure.count, failure.outcome_unknown) == (12, True)
+    assert len(failure.errors) <= 10
 
 
 def test_without_idempotence_nothing_ambiguous_is_sent_again() -> None:

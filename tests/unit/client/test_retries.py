@@ -6,7 +6,7 @@ import pytest
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt
-from quorumlog.client.base.retries import Backoff, Retry, may_be_applied, unique, was_silent
+from quorumlog.client.base.retries import Backoff, Retry, unique, was_silent
 
 
 def refused() -> errors.ConnectionFailed:
@@ -74,14 +74,6 @@ def test_a_write_that_may_have_arrived_ends_as_unknown_and_one_that_cannot_does_
     course.after(lost(), now_s=0)
     assert isinstance(course.verdict(refused(), write=True), errors.OutcomeUnknown)
     assert course.verdict(last, write=False) is last
-
-
-def test_only_a_lost_connection_or_an_unknown_outcome_may_have_been_applied() -> None:
-    assert may_be_applied(lost())
-    assert may_be_applied(errors.OutcomeUnknown("timed out"))
-    assert not may_be_applied(refused())
-    assert not may_be_applied(errors.Busy("full"))
-    assert not may_be_applied(errors.Dropped("dropped"))
 
 
 def test_a_connection_that_ends_is_no_silence() -> None:

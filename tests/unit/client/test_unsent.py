@@ -7,7 +7,7 @@ import pytest
 
 from quorumlog.client import AsyncClient, ConnectionFailed, OutcomeUnknown
 from quorumlog.client.base import forking
-from quorumlog.client.base.retries import may_be_applied
+from quorumlog.client.base.outcomes import may_be_applied
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import SMALL_BYTES
 from quorumlog.client.network.link import NetworkLink

@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.off_loop import awaited_off_loop, in_thread, off_loop
+from quorumlog.client.base.outcomes import in_doubt
 from quorumlog.client.base.retries import Backoff, Retry
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection.connection import Connection
@@ -310,17 +311,17 @@ class MemberPartitions:
         assignments = {partition: self._assignment(partition) for partition in offsets}
         deadline_s = time.monotonic() + self._connection.options.request_timeout_ms / 1000
         retry = Retry(deadline_s, self._connection.random)
-        unknown: errors.OutcomeUnknown | None = None
         with self._settling(offsets):
             async with self._committing:
                 while True:
                     try:
                         return await self._commit(assignments, offsets, is_explicit=True)
-                    except (errors.Unavailable, errors.OutcomeUnknown) as error:  # a repeat changes nothing
-                        unknown = error if isinstance(error, errors.OutcomeUnknown) else unknown
+                    except errors.QuorumlogError as error:  # a repeat changes nothing
                         pause_s = retry.after(error, time.monotonic())
+                        if not isinstance(error, errors.Unavailable | errors.OutcomeUnknown):
+                            raise (in_doubt(error) if retry.ambiguous else error) from None
                         if pause_s is None:
-                            raise unknown or error from None
+                            raise retry.verdict(error, write=True) from None
                         self._connection.meter.retried(error)
                     await asyncio.sleep(pause_s)
 

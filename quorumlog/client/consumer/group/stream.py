@@ -128,8 +128,11 @@ class MemberStream:
     async def send(self, message: service_pb2.MemberMessage) -> None:
         """Send a group member's message to the leader. Raises Unavailable."""
         async with self._sending:  # gRPC ends a stream with two writes at the same time
-            if self._open is None or not await self._open.write(message.SerializeToString()):
-                raise errors.Unavailable(f"group {self.group}: not connected to the leader")
+            stream = self._open
+            if stream is None or not await stream.write(message.SerializeToString()):
+                error = errors.Unavailable(f"group {self.group}: not connected to the leader")
+                error.unsent = stream is None
+                raise error
 
     @property
     def _timeout_s(self) -> float:
