@@ -280,6 +280,10 @@ class AddressBook:
         endpoint = self._table.get(address)
         return endpoint is not None and endpoint.reached and not endpoint.failures
 
+    def is_failing(self, address: str) -> bool:
+        """Return whether the last request to a member's own address failed, however long ago."""
+        return bool(self.member_at(address) and self._table[address].failures)
+
     def address_of(self, node: str) -> str | None:
         """Return the address of a node given by id or by address, or None if it is not known."""
         if node in self._table:

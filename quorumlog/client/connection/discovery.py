@@ -126,9 +126,11 @@ class Discovery:
         """See LinkUser."""
 
         def others(now_s: float) -> list[str]:
-            return [
-                each for each in self._candidates(now_s) if self._book.member_at(each) != (node_id or None)
-            ]
+            book = self._book
+            found = [each for each in self._candidates(now_s) if book.member_at(each) != (node_id or None)]
+            # A witness that waits looks slow, so the request is hedged. That must not dial a dead node.
+            working = [each for each in found if not book.is_failing(each)]
+            return working if any(map(book.member_at, working)) else found
 
         def is_another(status: Status) -> bool:
             return all(each.node_id != node_id for each in status.nodes)
@@ -182,4 +184,5 @@ class Discovery:
         return min(trips)[2]
 
     def _candidates(self, now_s: float) -> list[str]:
-        return [*self._book.for_reads(now_s), *self._book.externals()]
+        """Return the addresses to ask. Any node will do, so failed ones come last even after a backoff."""
+        return [*sorted(self._book.for_reads(now_s), key=self._book.is_failing), *self._book.externals()]

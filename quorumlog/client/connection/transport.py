@@ -109,16 +109,23 @@ class Watched(ABC):
         stakes = {request.stake for request in self._requests}
         if not stakes:
             self._set_timer(None)
+            self._end_inquiry()
             return
         if self._detector.look(max(stakes), interval_s, has_heard=self.heard != self._heard_at_look):
             self.ping()
         self._heard_at_look = self.heard
         self._set_timer(max(stakes))
-        is_asking = self._inquiry is not None and not self._inquiry.done()
         if self._detector.state is State.DEAD:
             self.close(self._silence(causes.NO_PONG))
-        elif not is_asking and any(self._detector.may_leave(each, is_leader=False) for each in stakes):
+        elif not any(self._detector.may_leave(each, is_leader=False) for each in stakes):
+            self._end_inquiry()
+        elif self._inquiry is None or self._inquiry.done():
             self._inquiry = self._tasks.start(self._inquire())
+
+    def _end_inquiry(self) -> None:
+        """Stop asking for a witness, which would else go on to other nodes after this one has responded."""
+        if self._inquiry is not None:
+            self._inquiry.cancel()
 
     async def _inquire(self) -> None:
         if (owner := self._owner()) is None:

@@ -201,7 +201,7 @@ class Reader:
         if pause_s is None:
             raise self._retry.verdict(error, write=False) from error.cause
         self._connection.meter.retried(error)
-        self._connection.discover()
+        self._connection.discover_after(error)
         await asyncio.sleep(pause_s)
 
     @asynccontextmanager
