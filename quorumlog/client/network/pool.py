@@ -58,7 +58,9 @@ class Dial(Watched):
         if self.error is not None:
             raise copy_of(self.error)
         pending = Pending()
-        pending.stake = stake
+        # The urgent stakes allow for one round trip, but a dial takes several. If they applied, a whole fleet
+        # that is slow to reconnect would dial a witness, too, and so become slower still.
+        pending.stake = min(stake, Stake.WRITE)
         self.watch(pending)
         try:
             await pending

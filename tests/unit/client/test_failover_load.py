@@ -90,7 +90,7 @@ async def test_a_failed_node_is_asked_as_a_witness_only_if_no_other_is_left(fail
 
 
 @pytest.mark.parametrize("progress", ["data", "connected"])
-async def test_the_search_for_a_witness_ends_when_the_slow_node_responds(progress):
+async def test_a_dial_needs_a_witness_only_while_its_node_is_silent(progress):
     class Owner:
         target, tasks = Target("n2:1"), Background()
 
@@ -101,6 +101,10 @@ async def test_the_search_for_a_witness_ends_when_the_slow_node_responds(progres
     inquiries, owner = [], Owner()
     dial = Dial(owner, "n2")
     waiting = owner.tasks.start(dial.wait(Stake.DIRECT_WRITE))
+    await asyncio.sleep(0)
+    for _ in range(7):
+        dial._look(0.125)
+    assert dial._inquiry is None, "a dial is not urgent"
     await until(lambda: inquiries)
     if progress == "data":
         dial.heard += 1
