@@ -46,9 +46,7 @@ class LocalLink(Link):
             cause = "request timed out"
             raise Timeout(cause, attempts=[Attempt(target.address, cause)]) from None
         except Exception as error:
-            failure = refusal_for(error, target.address)
-            failure.refused &= not self._closed  # closing also ends the calls in flight with SHUTTING_DOWN
-            raise failure from error
+            raise refusal_for(error, target.address) from error
         leader = listener.leader()
         return Response(decode(raw), Leader._make(leader) if leader is not None else None)
 
