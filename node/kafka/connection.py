@@ -419,8 +419,7 @@ class KafkaConnection(asyncio.Protocol):
         except BadRequest:  # or too large to parse here
             self._start(self._produce_slowly(request, call, kind, Cursor(cursor.data, start)))
             return
-        if not handler.begin_now():
-            self._start(handler.begin())
+        self._start(handler.begin())
 
     def _call(self, api: Api, version: int) -> KafkaCall:
         if api.handler is not None:  # the leader validates a write against its current state anyway

@@ -1,7 +1,6 @@
 """Handles Kafka's Produce requests.
 
-Every write is fsynced by a majority, whatever its `acks`; acks=0 only suppresses the response. For speed, a
-Produce request that can be proposed immediately is handled by callbacks instead of an asyncio task.
+Every write is fsynced by a majority, whatever its `acks`; acks=0 only suppresses the response.
 """
 
 from __future__ import annotations
@@ -38,7 +37,6 @@ from quorumlog.raft.base.proposal import Committed
 
 OLD_FORMATS: Final = "message formats 0 and 1 are not supported; configure the client for Kafka 0.11 or later"
 _MAGIC_AT: Final = 16  # in every message format
-_QUICK_BATCHES: Final = 64  # at most this many are validated without yielding to the event loop
 _CHECK_US: Final = 60
 _RECORD_ERRORS_MAX: Final = 1_000  # per response
 _RESULT: Final = struct.Struct(">ihqq")  # partition, error, base offset, log append time
@@ -81,27 +79,6 @@ class ProduceHandler:
         self._budget = YieldBudget()
         self._is_confirmed: bool | None = None
         self._guarded_records = self._record_errors = 0
-
-    def begin_now(self) -> bool:
-        """Propose the batches that need no waiting. Return False if `begin` must be awaited for the rest."""
-        call, consensus, given = self._call, self._raft_group.consensus, self._given
-        if len(given) > _QUICK_BATCHES or not consensus.is_leader or call.client.forwarder.is_busy:
-            return False
-        while given:
-            name, partition, batch = given[0]
-            try:
-                append = self._checked(name, partition, batch)
-            except Exception:  # noqa: BLE001 - `begin` reports it
-                return False
-            append.scan_now(self._raft_group)
-            if append.needs_contents(call.caller):
-                return False
-            if not self._admission.try_write(call, len(batch), Route.KAFKA):
-                return False
-            self._propose(append, batch)
-            del given[0]
-        self.end()
-        return True
 
     async def begin(self) -> None:
         """Validate and propose the batches, waiting for an election, buffer space or decoding if needed."""
