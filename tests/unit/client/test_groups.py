@@ -202,6 +202,19 @@ async def test_a_commit_waits_for_the_next_stream(log: AsyncEmbeddedLog) -> None
         assert (await log.describe_group("billing")).offsets == {ONE: 4}
 
 
+async def test_a_commit_stops_waiting_for_a_stream_when_its_consumer_closes(log: AsyncEmbeddedLog) -> None:
+    async with log.consumer("one", group="billing", commit="manual") as consumer:
+        await take(consumer, 4)
+        commit = asyncio.create_task(consumer._group.commit({ONE: 4}))
+        await consumer._group._committing.acquire()  # as an earlier commit would
+        await asyncio.sleep(0)
+        committing = consumer._group._committing
+    committing.release()
+    with pytest.raises(quorumlog.client.ClientClosed) as raised:
+        await commit
+    assert not raised.value.outcome_unknown
+
+
 async def test_a_commit_that_is_tried_again_does_not_undo_a_seek(log: AsyncEmbeddedLog) -> None:
     async with log.consumer("one", group="billing", commit="manual") as consumer:
         await take(consumer, 4)

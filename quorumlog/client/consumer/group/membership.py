@@ -378,6 +378,7 @@ class Membership(Generic[H]):
         self.holdings.stop()
 
     def _end(self) -> None:
+        self._stream.is_closed = True
         for task in self._tasks.values():
             task.cancel()
 

@@ -38,6 +38,7 @@ class MemberStream:
         self.joined_s = 0.0  # when it accepted the last one, by the event loop's clock
         self._connection = connection
         self.group = group
+        self.is_closed = False  # the member will open no further stream
         self._lease_s = lease_s
         self._take = take
         self._open: ProduceStream | None = None
@@ -108,11 +109,15 @@ class MemberStream:
     async def commit(
         self, offsets: Iterable[service_pb2.GroupOffset], *, release: bool = False, keep: bool = False
     ) -> None:
-        """Commit offsets. Raises GroupFenced, Unavailable, OutcomeUnknown.
+        """Commit offsets. Raises GroupFenced, Unavailable, OutcomeUnknown, ClientClosed.
 
         `release` also gives up the partitions, so that the group can reassign them. With both `release` and
         `keep`, the partitions are given up but their committed offsets stay unchanged.
         """
+        if self.is_closed:
+            error = errors.ClientClosed("the consumer was closed")
+            error.unsent = True
+            raise error
         number, self._next_number = self._next_number, self._next_number + 1
         commit = pb.MemberCommit(number=number, release=release, keep=keep, offsets=offsets)
         answered = self._commits[number] = asyncio.get_running_loop().create_future()
