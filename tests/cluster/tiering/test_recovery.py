@@ -91,8 +91,11 @@ async def check_gap(tiered, offsets):
         True,
         offsets.stop,
     )
-    page = await tiered.log.read_many("events", 0, offsets.stop + 1)
-    assert ([each.offset for each in page], page.next_offset) == (seen, offsets.start)
+    if seen:
+        page = await tiered.log.read_many("events", 0, offsets.stop + 1)
+        assert ([each.offset for each in page], page.next_offset) == (seen, offsets.start)
+    with pytest.raises(RecordLost):
+        await tiered.log.read_many("events", offsets.start, 1)
     with pytest.raises(RecordLost) as lost:
         await tiered.log.read("events", offsets.stop - 1)
     assert (await tiered.log.read("events", lost.value.earliest)).offset == offsets.stop
