@@ -17,6 +17,7 @@ from tests.support.waiting import UNIT_S, eventually
 _NOT_NOW = (
     grpc.StatusCode.UNAVAILABLE,
     grpc.StatusCode.DEADLINE_EXCEEDED,
+    grpc.StatusCode.CANCELLED,  # it waited for most of its time to start
     grpc.StatusCode.RESOURCE_EXHAUSTED,
 )
 

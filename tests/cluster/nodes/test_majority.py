@@ -106,7 +106,7 @@ def is_acknowledged(replica: Replica, value: bytes) -> bool:
     try:
         result = replica.produce(TOPIC, [value], timeout_s=3 * UNIT_S)
     except grpc.RpcError as error:
-        if error.code().name not in ("UNAVAILABLE", "DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED"):
+        if error.code().name not in ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "RESOURCE_EXHAUSTED"):
             raise
         return False
     if result.HasField("failure"):
