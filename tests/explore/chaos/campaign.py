@@ -26,7 +26,8 @@ def explore(options):
     directory = Path("var") / "chaos" / f"{time.strftime('%Y%m%d-%H%M%S')}-{seed}"
     directory.mkdir(parents=True)
     tiers = bool(WEED) and not options.kills
-    memory_bytes = 0 if options.kills else MEMORY_BYTES
+    is_overload = bool(options.cases) and all("overload" in each for each in options.cases)
+    memory_bytes = MEMORY_BYTES if is_overload else 0
     with _target(directory / "nodes", seed, options.on, tiers=tiers, memory_bytes=memory_bytes) as target:
         again = f"make chaos MINUTES={options.minutes:g} SEED={seed} ON={target.name}"
         if options.cases:

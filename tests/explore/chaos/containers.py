@@ -55,7 +55,11 @@ class Containers(Target):
             variables["CHAOS_MEMORY"] = str(memory_bytes)
         self.missing = dict.fromkeys(plan.STORES, "tiering is off: it needs ON=processes")
         self.small_disk, self._disk = "", None
-        if os.geteuid() == 0 and SmallDisk.works():
+        if memory_bytes and os.geteuid() == 0:
+            self.missing |= dict.fromkeys(
+                plan.DISKS, "the small disk is a tmpfs, which counts as the node's memory"
+            )
+        elif os.geteuid() == 0 and SmallDisk.works():
             self.small_disk = NODES[-1]
             self._disk = SmallDisk(self._directory / "disk", disk_bytes, owner=_USER)
             overrides.append(_HERE / "compose.disk.yaml")
