@@ -2,12 +2,12 @@
 
 import asyncio
 import math
-import time
 from collections import deque
 
 import grpc
 import pytest
 
+from quorumlog.node.grpc import accept_queue
 from quorumlog.node.grpc.accept_queue import LONG, SHORT, AcceptQueue
 from quorumlog.node.grpc.accepting import CHECKED_VERSIONS, create_server
 from quorumlog.proto import service_pb2
@@ -74,13 +74,13 @@ async def test_a_burst_on_one_channel_succeeds_although_it_arrives_while_the_nod
 
 
 @pytest.mark.parametrize("ending", ["late", "shutdown"])
-async def test_calls_that_wait_are_cancelled_without_their_handlers(ending):
+async def test_calls_that_wait_are_cancelled_without_their_handlers(ending, monkeypatch):
+    if ending == "late":
+        monkeypatch.setattr(accept_queue, "_LATE_SHARE", 0)  # every call that has to wait
     started, stopping = [], []
 
     async def handle(request, _context):
-        if not started and ending == "late":
-            time.sleep(0.3)  # noqa: ASYNC251 - the node is busy
-        elif not started:
+        if not started and ending == "shutdown":
             stopping.append(asyncio.create_task(server.stop(TIMEOUT_S)))
         started.append(request)
         return request
@@ -91,7 +91,7 @@ async def test_calls_that_wait_are_cancelled_without_their_handlers(ending):
     await server.start()
     async with grpc.aio.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel:
         await channel.channel_ready()
-        timeout_s = 0.3 if ending == "late" else None
+        timeout_s = TIMEOUT_S if ending == "late" else None
         calls = [channel.unary_unary("/s/m")(b"", timeout=timeout_s) for _ in range(1000)]
         await asyncio.gather(*calls, return_exceptions=True)
     await asyncio.gather(server.stop(0), *stopping)
