@@ -33,7 +33,7 @@ class RecordHeader(_message.Message):
     def __init__(self, name: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class ProduceRecordsRequest(_message.Message):
-    __slots__ = ("topic", "records", "partition", "expected_end_offset", "producer_id", "sequence", "open_producer")
+    __slots__ = ("topic", "records", "partition", "expected_end_offset", "producer_id", "sequence", "open_producer", "pipelined")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
@@ -41,6 +41,7 @@ class ProduceRecordsRequest(_message.Message):
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     OPEN_PRODUCER_FIELD_NUMBER: _ClassVar[int]
+    PIPELINED_FIELD_NUMBER: _ClassVar[int]
     topic: str
     records: _containers.RepeatedCompositeFieldContainer[Record]
     partition: int
@@ -48,7 +49,8 @@ class ProduceRecordsRequest(_message.Message):
     producer_id: bytes
     sequence: int
     open_producer: bool
-    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., partition: _Optional[int] = ..., expected_end_offset: _Optional[int] = ..., producer_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., open_producer: bool = ...) -> None: ...
+    pipelined: bool
+    def __init__(self, topic: _Optional[str] = ..., records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., partition: _Optional[int] = ..., expected_end_offset: _Optional[int] = ..., producer_id: _Optional[bytes] = ..., sequence: _Optional[int] = ..., open_producer: bool = ..., pipelined: bool = ...) -> None: ...
 
 class ProduceRecordsResponse(_message.Message):
     __slots__ = ("positions", "token", "duplicate", "producer_id")

@@ -67,7 +67,8 @@ class RecordsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ProduceStream(self, request_iterator, context):
-        """Runs `Produce` requests one after another. The first failure ends the stream, and no later request is stored.
+        """Stores `Produce` requests in their order, and responds to each. Set `pipelined`, and send without waiting.
+        The first failure ends the stream, and no later request is stored.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
