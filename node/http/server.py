@@ -37,6 +37,9 @@ MAX_CONNECTIONS: Final = 128  # probes, scrapers, and browsers with six each
 MAX_HEAD_BYTES: Final = 16 * 1024
 REQUEST_S: Final = 10.0
 WRITE_S: Final = 30.0
+# Pools and balancers keep an idle connection for 60 to 90 s. If the node closed first, a request could cross
+# the close, and its client would not know whether the write was stored.
+IDLE_S: Final = 120.0
 
 CERTIFICATE: Final = "certificate"  # key in a request's state: the client certificate as DER, or None
 CONNECTION: Final = "connection"  # another: a weak reference to its HttpConnection
@@ -44,7 +47,7 @@ _DESCRIPTOR_SHARE: Final = 2 / 3  # for clients; the rest is for probes, files a
 
 
 class Clients:
-    """The connections that write or read records. They have their own limit, so that probes still get in."""
+    """The connections that are writing or reading records. Their own limit lets probes still get in."""
 
     def __init__(self, limits: Limits) -> None:
         self.connections: set[HttpConnection] = set()
@@ -56,12 +59,32 @@ class Clients:
             self.count_max = min(self.count_max, int(descriptors * _DESCRIPTOR_SHARE))
 
 
+class PortState(ServerState):
+    """What the connections of one port share."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.idle: dict[HttpConnection, None] = {}  # those that wait for a request's first byte, oldest first
+
+    def close_oldest_idle(self) -> bool:
+        """Free a place for a new connection. Return False if all are in use."""
+        oldest = next((each for each in self.idle if not each.transport.get_write_buffer_size()), None)
+        if oldest is None:
+            return False
+        del self.idle[oldest]
+        self.connections.discard(oldest)  # now, because more connections may arrive in this turn of the loop
+        oldest.transport.abort()
+        return True
+
+
 class HttpConnection(H11Protocol):
     """uvicorn's h11 protocol, with the limits that it lacks.
 
     - Each request's headers must arrive within REQUEST_S, which disconnects slowloris clients.
     - A client that reads nothing for WRITE_S is disconnected.
-    - Connections beyond MAX_CONNECTIONS, plus the limit of `clients`, are closed immediately.
+    - Between requests, a connection may be idle for IDLE_S.
+    - A connection beyond MAX_CONNECTIONS, plus the limit of `clients`, replaces the one that has been idle
+      longest. If none is idle, it is closed immediately.
 
     The TLS handshake happens earlier: raft/network/acceptor.py limits the handshakes in progress.
     """
@@ -69,7 +92,7 @@ class HttpConnection(H11Protocol):
     def __init__(
         self,
         config: Config,
-        server_state: ServerState,
+        server_state: PortState,
         write_s: float = WRITE_S,
         clients: Clients | None = None,
     ) -> None:
@@ -78,15 +101,18 @@ class HttpConnection(H11Protocol):
         self.is_lost = False
         self.calls: set[asyncio.Task[object]] = set()  # cancelled when the connection is lost
         self._ignores_input = False
+        self._port = server_state
         self._clients = clients
         self._write_s = write_s
         self._head_timer: asyncio.TimerHandle | None = None
+        self._idle_timer: asyncio.TimerHandle | None = None
         self._write_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
         clients = self._clients
-        if len(self.connections) > MAX_CONNECTIONS + (clients.count_max if clients else 0):
+        is_full = len(self.connections) > MAX_CONNECTIONS + (clients.count_max if clients else 0)
+        if is_full and not self._port.close_oldest_idle():
             transport.abort()
             return
         self.peer = peer_name(self.client)
@@ -98,9 +124,10 @@ class HttpConnection(H11Protocol):
         self.app_state = {CERTIFICATE: tls.getpeercert(binary_form=True) if tls is not None else None}
         self.app_state[CONNECTION] = weakref.ref(self)  # a cycle would keep its buffers after it closes
         self._await_head()
+        self._port.idle[self] = None
 
     def count_as_client(self) -> bool:
-        """Count this connection among the clients, until it closes. Return False if there are too many."""
+        """Count this connection among the clients until it is idle. Return False if there are too many."""
         clients = self._clients
         assert clients is not None, "only a port with http.records has clients"
         if len(clients.connections) < clients.count_max:
@@ -112,14 +139,22 @@ class HttpConnection(H11Protocol):
         if self._ignores_input:  # closing with unread bytes would reset the connection, and lose the response
             return
         super().data_received(data)
-        if self._is_responding:
-            _cancel(self._head_timer)
+        self._follow_state()
+
+    def handle_events(self) -> None:
+        """Keep reading after a whole request, because only a read shows that the caller has left.
+
+        uvicorn pauses after an offer to upgrade, a large body, or the first byte of a pipelined request.
+        """
+        super().handle_events()
+        if self.flow.read_paused and self._has_whole_request and self._unparsed_bytes <= MAX_HEAD_BYTES:
+            self.flow.resume_reading()
 
     def on_response_complete(self) -> None:
-        """Restart the header timeout for the next request."""
         super().on_response_complete()
-        if not self._is_responding:
-            self._await_head()
+        # uvicorn's idle timer ends with any byte, and keeps a connection in memory after a reset.
+        _cancel(self.timeout_keep_alive_task)
+        self._follow_state()
 
     def send_400_response(self, msg: str) -> None:
         """End a malformed request. If its body is at fault, uvicorn would respond twice and log an error.
@@ -127,14 +162,15 @@ class HttpConnection(H11Protocol):
         Stray bytes after a whole request only close the connection, after that request's response. Its
         handler may be storing records, and 400 would deny that.
         """
-        if self._is_responding and not self.cycle.more_body:
+        self._ignores_input = True
+        if self._has_whole_request:
             self.cycle.keep_alive = False
-            self._ignores_input = True
             return
         if self.cycle is not None:
             self.cycle.disconnected = True
         if self.conn.our_state in (h11.IDLE, h11.SEND_RESPONSE):
-            super().send_400_response(msg)
+            is_head = self._is_responding and self.scope["method"] == "HEAD"  # its response has no body
+            super().send_400_response("" if is_head else msg)
         else:
             self.transport.close()
 
@@ -145,8 +181,10 @@ class HttpConnection(H11Protocol):
     def resume_writing(self) -> None:
         super().resume_writing()
         _cancel(self._write_timer)
+        self._follow_state()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self._end_idle()
         _cancel(self._head_timer)
         _cancel(self._write_timer)
         super().connection_lost(exc)
@@ -160,8 +198,42 @@ class HttpConnection(H11Protocol):
     def _is_responding(self) -> bool:
         return self.cycle is not None and not self.cycle.response_complete
 
+    @property
+    def _has_whole_request(self) -> bool:
+        return self._is_responding and not self.cycle.more_body
+
+    @property
+    def _unparsed_bytes(self) -> int:
+        return len(self.conn.trailing_data[0])
+
+    def _follow_state(self) -> None:
+        """Run the timeout that applies to what the connection now waits for."""
+        self._end_idle()
+        if self._is_responding or self.flow.write_paused:
+            self._end_head()
+        elif self.conn.their_state is h11.IDLE and not self._unparsed_bytes:
+            self._end_head()
+            self._become_idle()
+        else:  # the rest of a head, or of a refused request's body, or the end of a close
+            self._await_head()
+
+    def _become_idle(self) -> None:
+        self._idle_timer = self._after(IDLE_S, self._idle_timer)
+        self._port.idle[self] = None
+        if self._clients is not None:
+            self._clients.connections.discard(self)
+
+    def _end_idle(self) -> None:
+        _cancel(self._idle_timer)
+        self._port.idle.pop(self, None)
+
     def _await_head(self) -> None:
-        self._head_timer = self._after(REQUEST_S, self._head_timer)
+        if self._head_timer is None:  # further bytes do not extend it
+            self._head_timer = self.loop.call_later(REQUEST_S, self.transport.abort)
+
+    def _end_head(self) -> None:
+        _cancel(self._head_timer)
+        self._head_timer = None
 
     def _after(self, delay_s: float, running: asyncio.TimerHandle | None) -> asyncio.TimerHandle:
         _cancel(running)
@@ -197,10 +269,9 @@ class HttpServer:
             server_header=False,
             date_header=False,
             h11_max_incomplete_event_size=MAX_HEAD_BYTES,
-            timeout_keep_alive=int(REQUEST_S),
         )
         config.load()
-        self._state = ServerState()
+        self._state = PortState()
         connect = partial(HttpConnection, config, self._state, clients=clients)
         if clients is None:
             self._acceptor = Acceptor(connect, tls)

@@ -316,7 +316,9 @@ async def test_who_does_not_finish_a_head_in_time_is_cut_off(
 async def test_connections_are_bounded(web: LocalNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_server, "MAX_CONNECTIONS", 2)
     held = [await asyncio.open_connection(*address(web).split(":")) for _ in range(2)]
-    await until(lambda: len(web.http._server._state.connections) == 2, pause_s=0)
+    for reader, writer in held:
+        writer.write(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\nGET /unfinished")
+        await reader.readline()
     assert await raw(web, b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n") == b""
     for _, writer in held:
         writer.close()
