@@ -22,6 +22,7 @@ from quorumlog.node.http.sites import Sites
 from quorumlog.node.http.viewers import Viewers
 from quorumlog.node.logs.request import begin_request
 from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.requests.call import CallerGone
 from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.requests.response_budget import ResponseBudget
 from quorumlog.node.service.services import Services
@@ -42,7 +43,7 @@ _CORS_HEADERS: Final = (
     (b"access-control-allow-methods", b"GET, POST"),
     (
         b"access-control-allow-headers",
-        b"Content-Type, Last-Event-ID, Cache-Control, X-Request-ID, traceparent",
+        b"Content-Type, Content-Encoding, Last-Event-ID, Cache-Control, X-Request-ID, traceparent",
     ),
     (b"access-control-expose-headers", b"Retry-After"),
     (b"access-control-max-age", b"600"),
@@ -98,6 +99,8 @@ class RecordsApi:
         try:
             if not connection.is_lost:
                 await self._handle(exchange)
+        except CallerGone:
+            pass  # after a malformed body, the connection has responded and is still closing
         except asyncio.CancelledError:
             if not connection.is_lost:
                 raise
@@ -182,10 +185,8 @@ class RecordsApi:
         # A browser sends this type to another site only after a preflight.
         if exchange.header(b"content-type").partition(";")[0].strip().lower() != "application/json":
             raise HttpRefusal(415, "Content-Type: expected application/json")
-        if exchange.header(b"content-encoding") not in ("", "identity"):
-            raise HttpRefusal(415, "Content-Encoding: expected an uncompressed body")
         encoding = parse_query(exchange.query, query).get("encoding", call.encoding)
-        body = await exchange.read_body()
+        body = await exchange.read_body(self._raft_group.conversions.writes)
         async with self._raft_group.conversions.writes.permit(work_us(body)) as permit:
             await parse_body(body, fields, encoding, request, permit)
             return request.SerializeToString()

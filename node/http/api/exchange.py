@@ -8,8 +8,10 @@ from typing import Final
 
 from starlette.types import Receive, Scope, Send
 
+from quorumlog.node.base.conversion_budget import ConversionQueue
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.http.api.errors import HttpRefusal
+from quorumlog.node.http.api.gzip_body import inflate, inflated_bytes_max
 from quorumlog.node.http.server import CONNECTION, REQUEST_S, HttpConnection
 from quorumlog.node.requests.call import CallerGone
 from quorumlog.node.requests.request_budget import SMALL_BYTES, Awaiting, Charge, RequestBudget
@@ -62,25 +64,29 @@ class Exchange:
             return BODY_BYTES_MAX
         return int(self._headers.get(b"content-length", 0))
 
-    async def read_body(self) -> bytearray:
-        """Return the body, which stays charged until `close`. Raises Refusal, CallerGone.
+    async def read_body(self, conversions: ConversionQueue) -> bytearray:
+        """Return the body, inflated if need be. It stays charged until `close`. Raises Refusal, CallerGone.
 
         As on the fast wire, SMALL_BYTES may arrive before the charge, unless the client offers to wait.
+        One charge covers both forms of a gzip body: requests that each waited for a second could deadlock.
         """
-        size = self.body_bytes_max
-        _check_size(size)
+        is_gzip = self._is_gzip()
+        _check_size(self.body_bytes_max)
         body = bytearray()
         has_more = b"expect" in self._headers or await self._read_part(body)
-        charge = self._charge = self._requests.charge(size if has_more else len(body), self)
+        size = self.body_bytes_max if has_more else len(body)
+        if is_gzip:
+            size += BODY_BYTES_MAX if has_more else inflated_bytes_max(body, BODY_BYTES_MAX)
+        charge = self._charge = self._requests.charge(size, self)
         if charge.is_waiting:
             await self._wait_for_memory(REQUEST_S)
         if has_more:
-            charge.awaiting = Awaiting.REST
-            charge.note_progress(len(body))
-            while await self._read_part(body):
-                if charge.is_waiting:  # it is parked; after a timeout, its retry would lose its place
-                    await self._wait_for_memory(None)
-            charge.awaiting = None
+            await self._read_rest(body, charge)
+        if is_gzip:
+            if charge.is_waiting:  # it was parked just before its last bytes
+                await self._wait_for_memory(None)
+            body = await inflate(body, BODY_BYTES_MAX, conversions)
+        if has_more or is_gzip:
             charge.correct(len(body), charge.pool)
         return body
 
@@ -90,6 +96,21 @@ class Exchange:
 
     def abort(self) -> None:
         self.connection.transport.abort()
+
+    def _is_gzip(self) -> bool:
+        coding = self.header(b"content-encoding").lower()
+        if coding not in ("", "identity", "gzip"):
+            self.response_headers.append((b"accept-encoding", b"gzip"))
+            raise HttpRefusal(415, "Content-Encoding: expected gzip, or an uncompressed body")
+        return coding == "gzip"
+
+    async def _read_rest(self, body: bytearray, charge: Charge) -> None:
+        charge.awaiting = Awaiting.REST
+        charge.note_progress(len(body))
+        while await self._read_part(body):
+            if charge.is_waiting:  # it is parked; after a timeout, its retry would lose its place
+                await self._wait_for_memory(None)
+        charge.awaiting = None
 
     async def _read_part(self, body: bytearray) -> bool:
         """Read about SMALL_BYTES more, or until the charge is parked. Return whether the body continues."""
@@ -115,7 +136,8 @@ class Exchange:
 
     async def _wait_for_memory(self, timeout_s: float | None) -> None:
         self._granted = asyncio.Event()
-        self.connection.flow.pause_reading()
+        if self.connection.cycle.more_body:  # otherwise a pause would only hide that the caller has left
+            self.connection.flow.pause_reading()
         try:
             async with asyncio.timeout(timeout_s):
                 await self._granted.wait()

@@ -22,7 +22,6 @@ class Kind(enum.Enum):
     ENCODING = enum.auto()
     NAME = enum.auto()  # text in every encoding
     BYTES = enum.auto()  # in the request's encoding
-    KEY = enum.auto()  # the same, or null
     VALUE = enum.auto()  # the same, or any JSON
     BASE64 = enum.auto()  # stands for the field without BASE64_SUFFIX
     OPAQUE = enum.auto()  # URL-safe base64 without padding
@@ -39,8 +38,11 @@ UINT64: Final = range(2**64)
 INT64: Final = range(-(2**63), 2**63)
 
 HEADER: Final[Fields] = {"name": Kind.NAME, "value": Kind.BYTES, "value_base64": Kind.BASE64}
+# Where a record was read. A write accepts the two together, and does not use them.
+POSITION: Final[Fields] = {"partition": UINT32, "offset": UINT64}
 RECORD: Final[Fields] = {
-    "key": Kind.KEY,
+    **POSITION,
+    "key": Kind.BYTES,
     "key_base64": Kind.BASE64,
     "value": Kind.VALUE,
     "value_base64": Kind.BASE64,
@@ -54,7 +56,7 @@ PRODUCE_BODY: Final[Fields] = {
     "producer_id": Kind.OPAQUE,
     "sequence": UINT32,
 }
-REQUIRED: Final = frozenset(("records", "name"))  # in each table that has them
+REQUIRED: Final = frozenset(("records", "name"))  # in each table that has them; the others may be null
 
 PRODUCE_QUERY: Final[Fields] = {"encoding": Kind.ENCODING}
 STARTS: Final[Fields] = {

@@ -22,7 +22,6 @@ _KINDS: Final[dict[Kind, _Json]] = {
     Kind.ENCODING: {**_STRING, "enum": list(Encoding), "default": Encoding.TEXT},
     Kind.NAME: _STRING,
     Kind.BYTES: _STRING,
-    Kind.KEY: {"type": ["string", "null"]},
     Kind.VALUE: {"description": "A string, or any JSON with encoding=json. Absent in a tombstone."},
     Kind.BASE64: _STRING
     | {"description": "Replaces the plain field, for bytes that do not fit the encoding."},
@@ -62,8 +61,9 @@ def _consume() -> _Json:
 
 
 def _schemas() -> _Json:
-    position = _properties({"partition": UINT32, "offset": UINT64})
-    record = _object(position | _properties(fields.RECORD), [*position, "timestamp_ms", "headers"])
+    position = _properties(fields.POSITION)
+    headers = {"headers": _array(_object(_properties(fields.HEADER), ["name"]))}
+    record = _object(_properties(fields.RECORD) | headers, [*position, "timestamp_ms", "headers"])
     offsets = _properties(dict.fromkeys(("next_offset", "start_offset", "end_offset"), UINT64))
     topic = {"partition_count": _schema(UINT32), "topic_id": _STRING, "token": _OPAQUE}
     produced = {"positions": _array(_object(position)), "token": _OPAQUE, "duplicate": _schema(Kind.SWITCH)}
@@ -105,7 +105,20 @@ def _properties(table: Fields) -> _Json:
 
 
 def _request(table: Fields) -> _Json:
-    return _object(_properties(table), fields.REQUIRED & set(table)) | {"additionalProperties": False}
+    properties = {
+        name: schema if name in fields.REQUIRED else _nullable(schema)
+        for name, schema in _properties(table).items()
+    }
+    if table is fields.RECORD:
+        for name in fields.POSITION:
+            properties[name] |= {
+                "description": "Set by reads. A write ignores the pair, and refuses one alone."
+            }
+    return _object(properties, fields.REQUIRED & set(table)) | {"additionalProperties": False}
+
+
+def _nullable(schema: _Json) -> _Json:
+    return schema | {"type": [schema["type"], "null"]} if "type" in schema else schema
 
 
 def _object(properties: _Json, required: Collection[str] | None = None) -> _Json:

@@ -13,7 +13,17 @@ from google.protobuf.message import Message
 
 from quorumlog.node.base.conversion_budget import Permit
 from quorumlog.node.http.api.errors import invalid
-from quorumlog.node.http.api.fields import BASE64_SUFFIX, REQUIRED, STARTS, Encoding, Field, Fields, Kind
+from quorumlog.node.http.api.fields import (
+    BASE64_SUFFIX,
+    POSITION,
+    RECORD,
+    REQUIRED,
+    STARTS,
+    Encoding,
+    Field,
+    Fields,
+    Kind,
+)
 from quorumlog.node.http.api.scanner import STEP_US, Scanner
 from quorumlog.proto.request_limits import FIELD_ELEMENTS_MAX
 
@@ -62,11 +72,16 @@ class _Body:
         self._permit = permit
 
     async def fill(self, message: Message, fields: Fields, path: str) -> None:
+        written: set[str] = set()  # with their suffixes, and even if they are null
         seen: set[str] = set()
         for given in self._scanner.members():
             name = given.removesuffix(BASE64_SUFFIX)
             try:
                 kind = _kind_of(given, fields, "field")
+                _check_new(given, written)
+                written.add(given)
+                if self._skip_null(kind):
+                    continue
                 _check_new(name, seen)
                 seen.add(name)
                 await self._set(message, name, kind, path)
@@ -75,7 +90,16 @@ class _Body:
         for name in REQUIRED:
             if name in fields and name not in seen:
                 raise invalid(path + name, "this field is required")
-        await self._permit.spend(STEP_US * (1 + len(seen)))
+        if fields is RECORD and not seen.isdisjoint(POSITION):
+            _drop_position(message, seen, path)
+        await self._permit.spend(STEP_US * (1 + len(written)))
+
+    def _skip_null(self, kind: Field) -> bool:
+        """Skip a null that stands for an absent field, and return whether there was one."""
+        if self._scanner.peek() != "n" or (kind is Kind.VALUE and self._encoding is Encoding.JSON):
+            return False
+        self._scanner.literal("null")
+        return True
 
     async def _set(self, message: Message, name: str, kind: Field, path: str) -> None:
         scanner = self._scanner
@@ -88,8 +112,6 @@ class _Body:
                 await self.fill(getattr(message, name).add(), kind, f"{path}{name}[{number}].")
         elif kind is Kind.VALUE and self._encoding is Encoding.JSON:
             setattr(message, name, await scanner.value())
-        elif scanner.peek() == "n" and kind in (Kind.KEY, Kind.VALUE):
-            scanner.literal("null")
         else:
             setattr(message, name, self._bytes(kind))
 
@@ -100,6 +122,15 @@ class _Body:
         if kind is Kind.BASE64 or (self._encoding is Encoding.BASE64 and kind is not Kind.NAME):
             return _base64(data)
         return data
+
+
+def _drop_position(record: Message, seen: set[str], path: str) -> None:
+    """Forget where a record was read. No read returns half a position, so that is meant as a destination."""
+    for name in POSITION:
+        if name in seen and not seen.issuperset(POSITION):
+            fix = "to choose where records go, set the request's partition or expected_end_offset"
+            raise invalid(path + name, f"only reads set this; {fix}")
+        record.ClearField(name)
 
 
 def _kind_of(name: str, fields: Fields, noun: str) -> Field:

@@ -80,6 +80,8 @@ def test_the_http_page_does_what_it_says(tmp_path: Path) -> None:
     with LocalCluster(tmp_path / "nodes", settings={"http.records": True}) as cluster:
         http = [cluster.http_address(node_id) for node_id in ("n1", "n2", "n3")]
         run_page(HTTP_PAGE, cluster.servers, tmp_path, http=http)
+        prices = cluster.client().consumer("prices", end="latest", consistency="linearizable")
+        assert {each.key: each.value for each in prices} == dict.fromkeys([b"tea", b"milk", b"cake"])
 
 
 # Blocks that are only parsed.

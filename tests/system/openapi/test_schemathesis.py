@@ -43,7 +43,9 @@ def without_conditions(node):
     if not isinstance(node, dict):
         return node
     if "sequence" in node:
-        return {"records": node["records"]}
+        node = {"records": node["records"]}
+    if "headers" in node and "null" in node["headers"]["type"]:  # a record that is written
+        return {name: each for name, each in node.items() if name not in CONDITIONS}
     return {name: without_conditions(each) for name, each in node.items()}
 
 

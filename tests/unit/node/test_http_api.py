@@ -35,11 +35,7 @@ def test_every_field_of_the_service_has_its_name_over_http():
     for table, message, elsewhere in (
         (fields.PRODUCE_BODY, records_pb2.ProduceRecordsRequest, {"topic", "open_producer"}),
         (fields.CONSUME_QUERY, records_pb2.ConsumeRecordsRequest, {"topic", "encoding", *for_libraries}),
-        (
-            fields.RECORD,
-            records_pb2.Record,
-            {"partition", "offset", "append_time_ms", "key_base64", "value_base64"},
-        ),
+        (fields.RECORD, records_pb2.Record, {"append_time_ms", "key_base64", "value_base64"}),
     ):
         assert set(table) ^ set(message.DESCRIPTOR.fields_by_name) == elsewhere
 
@@ -128,6 +124,12 @@ async def test_bad_input_is_refused_with_the_name_of_its_field(api):
         (b'{"records":[{}]} x', "body"),
         (b'{"records":[{}],"records":[{}]}', "records"),
         ({}, "records"),
+        ({"records": None}, "records"),
+        ({"records": [None]}, "records"),
+        (b'{"records":[{"value":"a","value":null}]}', "records[0].value"),
+        ({"records": [{"headers": [{"name": None}]}]}, "records[0].headers[0].name"),
+        ({"records": [{"partition": 0, "offset": None}]}, "records[0].partition"),
+        ({"records": [{"offset": 0}]}, "records[0].offset"),
         (values(), "records"),
         (values("a", 1), "records[1].value"),
         (values("\ud800"), "records[0].value"),
