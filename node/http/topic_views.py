@@ -89,7 +89,7 @@ class TopicSizes:
         try:
             async for number in paced(range(len(topic.partitions))):
                 place = TopicPartition(topic, number)
-                self._reader.check_topic(place)
+                self._reader.check_topic(place.topic)
                 size += await self._lookups.size(place)
         except (Refusal, StorageError):  # deleted meanwhile, or a file is awaiting repair
             self._sizes.pop(topic.topic_id, None)

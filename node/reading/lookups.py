@@ -71,7 +71,7 @@ class Lookups:
         offset_indexes = self._offset_indexes
 
         def lookup(offset: int) -> tuple[int, int, Sequence[Located]]:
-            self._reader.check_topic(place)
+            self._reader.check_topic(place.topic)
             start = max(offset, self._reader.stored_start(place))
             if not (found := offset_indexes.offset_at_time(*place.key, time_ms, start, is_local=or_earlier)):
                 return place.partition.next_offset, 0, ()
@@ -168,7 +168,7 @@ class Lookups:
         )
 
     def _measure(self, place: TopicPartition) -> service_pb2.PartitionMeasure:
-        self._reader.check_topic(place)
+        self._reader.check_topic(place.topic)
         retained, dead = self._offset_indexes.sizes(*place.key, self._reader.stored_start(place))
         return service_pb2.PartitionMeasure(partition=place.number, bytes=retained, dead_bytes=dead)
 

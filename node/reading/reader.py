@@ -118,13 +118,18 @@ class Reader:
 
     def check_offset(self, place: TopicPartition, offset: int) -> None:
         """Raise Refusal if the offset is outside the readable range. The partition's end is valid."""
-        self.check_topic(place)
+        self.check_topic(place.topic)
         if not place.partition.start_offset <= offset <= place.partition.next_offset:
             raise self._out_of_range(place, offset)
 
-    def check_topic(self, place: TopicPartition) -> None:
+    def check_not_lost(self, place: TopicPartition, offset: int) -> None:
+        """Raise Refusal if the offset is among records that were declared lost."""
+        lost_records = self._machine.lost_records
+        if lost_records.gaps and (gap := lost_records.next_gap(place.key, offset)) and offset in gap:
+            raise self._lost(place, gap)
+
+    def check_topic(self, topic: Topic) -> None:
         """Raise Refusal (UNKNOWN_TOPIC, TOPIC_REPLACED) if the topic was deleted."""
-        topic = place.topic
         if self._machine.topics.with_id(topic.topic_id) is None:
             later = self._machine.topics.named(topic.name)
             if later is not None:

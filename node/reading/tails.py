@@ -1,7 +1,8 @@
 """Readers that wait at the end of a partition, and are woken when a batch is appended to it.
 
 One Signal per partition that has waiters: an entry wakes only the readers it concerns, so a thousand idle
-consumers cost nothing while another topic is written.
+consumers cost nothing while another topic is written. A reader of a whole topic waits on one Signal for
+the topic, which also covers the partitions that are added later.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ class Tails:
         """Start with no waiting readers. `catch_up` is a callback that applies committed log entries."""
         self.has_queues = False  # this node delivers jobs, so it waits for appends too
         self._catch_up = catch_up
-        self._signals: dict[PartitionKey, Signal] = {}
+        self._signals: dict[PartitionKey | int, Signal] = {}  # by partition, or by topic id
         # The futures returned by `watch`.
         self._watchers: dict[PartitionKey, dict[asyncio.Future[None], None]] = {}
         self._ended = False
@@ -34,6 +35,9 @@ class Tails:
         """Wake the readers that wait at one of these partitions: it grew, or its topic was deleted."""
         for key in changed:
             signal = self._signals.get(key)
+            if signal is not None:
+                signal.fire()
+            signal = self._signals.get(key[0])
             if signal is not None:
                 signal.fire()
             for watcher in self._watchers.get(key, ()):
@@ -73,9 +77,9 @@ class Tails:
                 del self._watchers[key]
 
     async def wait(
-        self, key: PartitionKey, timeout_s: float | None = None, serve: Serve | None = None
+        self, key: PartitionKey | int, timeout_s: float | None = None, serve: Serve | None = None
     ) -> bool:
-        """Return True when the partition changes, or False on timeout.
+        """Return True when the partition, or any of the topic with this id, changes, or False on timeout.
 
         To miss no change, do not await anything else between checking the partition and this call.
         """

@@ -33,6 +33,7 @@ from quorumlog.node.service.records.consume import RecordConsumeService
 from quorumlog.node.service.records.produce import RecordProduceService
 from quorumlog.node.service.settings import QuotaService, SettingsService
 from quorumlog.node.service.tiering import TieringService
+from quorumlog.node.service.topic_read import Reads
 from quorumlog.node.service.topics import TopicService
 from quorumlog.node.service.upgrade import UpgradeService
 from quorumlog.node.tiering.bucket_setting import BucketSetting
@@ -110,6 +111,7 @@ class Services:
         self.group_manager = group_manager = GroupManager(raft_group)
         self.queues = QueueInspection(raft_group, group_manager.queues, router)
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
+        self.reads = Reads(raft_group, admission)
         self.fetch = FetchService(raft_group, throttle)
         self._records = RecordProduceService(raft_group, router, config.limits, admission)
         self.record_reads = RecordConsumeService(raft_group, self.fetch, throttle)
@@ -162,6 +164,7 @@ class Services:
     def stop(self) -> None:
         """Refuse new calls, and end long polls and streams. Requests already received are still answered."""
         self.runner.is_open = False
+        self.reads.stop()
         self.fetch.stop()
         self.produce_streams.stop()
         self._records.stop()

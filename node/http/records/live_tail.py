@@ -119,7 +119,7 @@ class LiveTails:
         skipped = 0
         share = max(1, EVENT_RECORDS // len(places))
         for number, place in enumerate(places):
-            self._reader.check_topic(place)
+            self._reader.check_topic(place.topic)
             end = place.partition.stable_offset
             first = max(positions[number], end - share)
             if first >= end:

@@ -1,0 +1,247 @@
+"""TopicRead: one caller's read of a topic, with the rules that all ways of reading share.
+
+Log/Fetch, Log/Consume, Records, event streams and the status page's live tail each hold a TopicRead, and only
+choose the form of their responses. A Kafka fetch spans topics and has an outcome for each partition, so it
+has its own loop, and takes its rules from `Reads`. No other code waits for appends: tools/lint.py checks
+that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Iterator, Sequence
+from itertools import chain
+from typing import Final
+
+from quorumlog.node.base.decoding import longest_us
+from quorumlog.node.base.refusal import shutting_down
+from quorumlog.node.base.reserved_topics import queue_id_of
+from quorumlog.node.base.signal import Serve
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.reading.freshness import COMMITTED_READ, Read, why_no_reads
+from quorumlog.node.reading.selection import MAX_BATCHES, Isolation, OnLost, Selection, TopicPartition
+from quorumlog.node.requests.admission import Admission
+from quorumlog.node.requests.call import Call, Caller
+from quorumlog.node.service.authorization import is_restricted_in, require_job_topics, require_topic
+from quorumlog.node.service.read_quota import ReadQuota
+from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.service_pb2 import ConsumeRequest, FetchedBatch, FetchRequest
+from quorumlog.raft.base.errors import NotConfirmed
+from quorumlog.raft.base.status import Role
+from quorumlog.storage.format.offset_index import PartitionKey
+
+MAX_WAIT_S: Final = 60.0  # bounds a long poll, so that a node eventually notices a lost caller
+# A stale node ends a stream that is idle for this long, even without `require_current`.
+STALE_STREAM_S: Final = 10.0
+
+
+class Reads:
+    """Admits the reads of one node, and ends them when it stops."""
+
+    def __init__(self, raft_group: RaftGroup, admission: Admission) -> None:
+        self.raft_group = raft_group
+        self.scheduler = admission.scheduler
+        self.is_stopping = False
+        self._throttle = admission.throttle
+
+    def stop(self) -> None:
+        """End all streams and waits with SHUTTING_DOWN."""
+        self.is_stopping = True
+        self.raft_group.tails.end()
+
+    def wake(self) -> None:
+        """Make all waiting reads repeat their checks."""
+        self.raft_group.tails.wake()
+
+    def authorize(self, caller: Caller, topic: str) -> None:
+        """Raise Refusal unless the caller may read the topic now."""
+        require_topic(caller, self.raft_group.machine, topic)
+
+    def quota(self, call: Call) -> ReadQuota:
+        return ReadQuota(self._throttle, lambda: call.owner)
+
+    async def open(self, request: FetchRequest | ConsumeRequest, call: Call, deadline: Deadline) -> TopicRead:
+        """Authorize a read of one partition, and wait until this node meets its consistency."""
+        freshness, reader = self.raft_group.freshness, self.raft_group.reader
+        self.authorize(call.caller, request.topic)
+        await freshness.admit(request, deadline, catches_up=False)
+        place = await freshness.find(
+            lambda: reader.place(request.topic, request.partition, request.topic_id), deadline
+        )
+        if request.offset > place.partition.next_offset:
+            await freshness.admit(request, deadline)  # only an up-to-date node may report it as out of range
+        return TopicRead(self, call, place, request.offset, request)
+
+    def why_redirect(self) -> Exception | None:
+        """Return the error for a reader that cannot choose a consistency, or None if this node serves it."""
+        consensus = self.raft_group.consensus
+        if self.is_stopping:
+            return shutting_down()
+        if problem := why_no_reads(consensus):
+            return NotConfirmed(problem)
+        if self.raft_group.readiness.is_stale and consensus.role is not Role.LEADER:
+            # The client falls back to the leader, which always serves it.
+            return NotConfirmed("this node is stale: it may lack recent writes")
+        return None
+
+    def watch(self, keys: Collection[PartitionKey], timeout_s: float) -> asyncio.Future[None]:
+        """Wait at partitions of several topics. Afterwards, call `why_redirect` and `authorize` again."""
+        return self.raft_group.tails.watch(keys, timeout_s)
+
+
+class TopicRead:
+    """A position in one partition of a topic, or in all of them.
+
+    - The caller is authorized after each wait for records, and by `release` after a response's other waits.
+    - A read does not wait on a node that is stopping, or on a stale one if it requires a current one.
+    - Trimmed and lost offsets are refused; reading/reader.py has the rules for gaps.
+    - Only committed records are read.
+    """
+
+    def __init__(
+        self, reads: Reads, call: Call, place: TopicPartition, offset: int, consistency: Read = COMMITTED_READ
+    ) -> None:
+        self.call = call
+        self.topic = place.topic
+        self.partition: int | None = place.number  # None: all, including those that are added later
+        self.offsets = {place.number: offset}  # by ascending partition; the holder advances them
+        self.turn = 0  # the partition at which `unread` starts
+        self.quota = reads.quota(call)
+        self.holds_jobs = queue_id_of(place.topic) is not None
+        self.check_listener: Callable[[], None] | None = None  # raises if the listener has to end the read
+        self._reads = reads
+        self._raft_group = reads.raft_group
+        self._reader = reads.raft_group.reader
+        self._consistency = consistency
+
+    # The position.
+
+    def cover_topic(self, offsets: Sequence[int]) -> None:
+        """Read all partitions, from these offsets. Any further partition is read from offset 0."""
+        self.partition = None
+        self.offsets = dict(enumerate(offsets))
+        self._add_new_partitions()
+
+    def place(self, number: int) -> TopicPartition:
+        return TopicPartition(self.topic, number)
+
+    def end_of(self, number: int) -> int:
+        """Return the offset up to which a partition can be read now."""
+        return self.topic.partitions[number].stable_offset
+
+    def unread(self) -> Iterator[int]:
+        """Yield the partitions that have offsets to read, in a circle from `turn`."""
+        offsets, numbers = self.offsets, iter(self.offsets)
+        if self.partition is None:
+            self._add_new_partitions()
+            numbers = chain(range(self.turn, len(offsets)), range(self.turn))
+        return (number for number in numbers if offsets[number] < self.end_of(number))
+
+    @property
+    def is_caught_up(self) -> bool:
+        if self.partition is not None:
+            return self.offsets[self.partition] >= self.end_of(self.partition)
+        return next(self.unread(), None) is None
+
+    def _add_new_partitions(self) -> None:
+        for number in range(len(self.offsets), len(self.topic.partitions)):
+            self.offsets[number] = 0
+
+    # The checks.
+
+    def check_offsets(self, *, skips_lost: bool = False) -> None:
+        """Raise Refusal if the topic was deleted, or an offset is trimmed, lost or after the end."""
+        self._reader.check_topic(self.topic)
+        for number, offset in self.offsets.items():
+            if offset != self.topic.partitions[number].next_offset:
+                place = self.place(number)
+                self._reader.check_offset(place, offset)
+                if not skips_lost:
+                    self._reader.check_not_lost(place, offset)
+
+    def check_running(self) -> None:
+        """Raise Refusal if the node or the listener is stopping. A stream calls this for each response."""
+        if self._reads.is_stopping:
+            raise shutting_down()
+        if self.check_listener is not None:
+            self.check_listener()
+
+    def check_idle(self) -> None:
+        """Raise NotConfirmed if a stream may be idle only because this node is stale."""
+        readiness = self._raft_group.readiness
+        if readiness.is_stale:
+            raise NotConfirmed(f"this node is stale ({readiness.why_stale}); resume on another node")
+
+    async def release(self, jobs: Sequence[FetchedBatch] = ()) -> None:
+        """Raise Refusal unless the caller may have a response. With `holds_jobs`, pass its batches."""
+        if jobs and self.is_restricted:
+            work_us = sum(longest_us(each.header, each.body) for each in jobs)
+            async with self._raft_group.conversions.reads.permit(work_us) as permit:
+                await require_job_topics(self.call.caller, jobs, permit)
+        self._reads.authorize(self.call.caller, self.topic.name)
+
+    @property
+    def is_restricted(self) -> bool:
+        """Whether the topic holds delayed jobs, some of which the caller may not read."""
+        return self.holds_jobs and is_restricted_in(self.call.caller, self.topic)
+
+    # Waiting and selecting.
+
+    async def wait_for_turn(self) -> None:
+        """Queue like a request, because hundreds of reads may have work at once."""
+        await self._reads.scheduler.wait(TopicRead)
+
+    async def wait_for_records(self, wait_s: float) -> bool:
+        """Return True as soon as there are offsets to read, or False after `wait_s`."""
+        deadline = Deadline.after(wait_s, asyncio.get_running_loop().time)
+        while self.is_caught_up:
+            if deadline.is_over:
+                return False
+            await self._wait(deadline.left_s)
+        return True
+
+    async def follow(self, push: Serve | None = None) -> None:
+        """Wait without a time limit for offsets to read. Each append is first offered to `push`."""
+        while self.is_caught_up:
+            if not await self._wait(STALE_STREAM_S if self._raft_group.readiness.is_stale else None, push):
+                self.check_idle()
+
+    async def _wait(self, timeout_s: float | None, push: Serve | None = None) -> bool:
+        """Return True after a change, or False on timeout."""
+        freshness, topic_id = self._raft_group.freshness, self.topic.topic_id
+        self.check_running()
+        self._reader.check_topic(self.topic)
+        freshness.check_current(self._consistency)
+        key = topic_id if self.partition is None else (topic_id, self.partition)
+        has_changed = await self._raft_group.tails.wait(key, timeout_s, push)
+        if self.partition is None:
+            await self.wait_for_turn()  # before it looks at up to a thousand partitions
+        freshness.check_current(self._consistency)
+        self._reads.authorize(self.call.caller, self.topic.name)
+        return has_changed
+
+    async def select(
+        self, number: int, max_bytes: int, max_batches: int = MAX_BATCHES, on_lost: OnLost | None = None
+    ) -> Selection:
+        """Return a partition's next batches. Raises as Reader.select does."""
+        return await self._reader.select(
+            self.place(number),
+            self.offsets[number],
+            min(max_bytes, self.call.share()),
+            Isolation.COMMITTED,
+            max_batches=max_batches,
+            on_lost=on_lost,
+        )
+
+    def select_for_push(self, place: TopicPartition, max_bytes: int) -> Selection | None:
+        """Return all of a partition's new batches, or None if any rule needs a wait or a closer look."""
+        if self._reads.is_stopping or self._raft_group.readiness.is_stale or self.quota.is_exceeded:
+            return None
+        # The grants for delayed jobs depend on each record, so `release` checks those.
+        if self.holds_jobs or not self.call.caller.sees(self.topic.name):
+            return None
+        max_bytes = min(max_bytes, self.call.share())
+        found = self._reader.select_now(place, self.offsets[place.number], max_bytes, Isolation.COMMITTED)
+        if found is None or not found.located or found.next_offset != place.partition.stable_offset:
+            return None
+        return found
