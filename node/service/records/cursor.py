@@ -1,0 +1,93 @@
+"""Cursor: a position in one or all partitions of a topic, as text. Only this module knows its form.
+
+    CLUSTER.TOPIC.2.12            the ids of the cluster and the topic, a partition, and its next offset
+    CLUSTER.TOPIC.all.7-0-12      the next offset of each partition
+
+These are the released ids of event streams. They need no escaping in a URL, a header, JSON or a shell.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.session_tokens import check_cluster_id
+from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
+from quorumlog.node.reading.freshness import why_no_reads
+from quorumlog.proto.reason import Reason
+from quorumlog.raft.consensus import Consensus
+
+_ALL: Final = "all"
+_OFFSET: Final = "[0-9]{1,19}"  # it fits 64 bits
+# Every part is bounded, so a cursor has at most about 20 kB, and longer text is not even scanned.
+PATTERN: Final = re.compile(
+    rf"([0-9a-f]{{32}}|)\.([1-9][0-9]{{0,18}})\.(?:([0-9]{{1,9}})\.({_OFFSET})|"
+    rf"{_ALL}\.({_OFFSET}(?:-{_OFFSET}){{0,{MAX_PARTITIONS_PER_TOPIC - 1}}}))"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Cursor:
+    """Where a read continues."""
+
+    cluster_id: bytes  # empty for a cluster without one
+    topic_id: int
+    partition: int | None  # None: all
+    offsets: Sequence[int]
+
+    @classmethod
+    def parse(cls, text: str, field: str = "cursor") -> Cursor:
+        """Raise Refusal (BAD_REQUEST), which names `field`, unless the text is a cursor."""
+        match = PATTERN.fullmatch(text)
+        if match is None:
+            raise _malformed(field)
+        cluster_id, topic_id, partition, offset, offsets = match.groups()
+        ids = bytes.fromhex(cluster_id), int(topic_id)
+        if partition:
+            return cls(*ids, int(partition), [int(offset)])
+        return cls(*ids, None, list(map(int, offsets.split("-"))))
+
+    def __str__(self) -> str:
+        return self._head + "-".join(map(str, self.offsets))
+
+    def template(self, partition: int) -> bytes:
+        """Return the text with `%d` for one partition's offset, to format many cursors cheaply."""
+        offsets = list(map(str, self.offsets))
+        offsets[partition if self.partition is None else 0] = "%d"
+        return (self._head + "-".join(offsets)).encode()
+
+    @property
+    def _head(self) -> str:
+        return (
+            f"{self.cluster_id.hex()}.{self.topic_id}.{_ALL if self.partition is None else self.partition}."
+        )
+
+    @property
+    def last_partition(self) -> int:
+        return len(self.offsets) - 1 if self.partition is None else self.partition
+
+    def check_scope(self, partition: int | None, field: str = "cursor") -> None:
+        """Raise Refusal (BAD_REQUEST) unless it comes from a read of this partition, or of all for None."""
+        if partition != self.partition:
+            problem = f"it is for {_scope(self.partition)}, but the request is for {_scope(partition)}"
+            raise Refusal(Reason.BAD_REQUEST, f"{field}: {problem}")
+
+    def check_cluster(self, consensus: Consensus) -> None:
+        """Raise Refusal unless it comes from this cluster. Looking the topic up checks `topic_id`."""
+        if problem := why_no_reads(consensus):  # such a node must not refuse the cursor for good
+            raise Refusal(Reason.NOT_CONFIRMED, problem)
+        if self.cluster_id and self.cluster_id != consensus.machine.birth_id:
+            check_cluster_id(consensus, self.cluster_id, "the cursor belongs to another cluster")
+
+
+def _scope(partition: int | None) -> str:
+    return "all partitions" if partition is None else f"partition {partition}"
+
+
+def _malformed(field: str) -> Refusal:
+    return Refusal(
+        Reason.BAD_REQUEST, f"{field}: expected an earlier response's cursor or event id, unchanged"
+    )

@@ -1,0 +1,105 @@
+"""Admits a read of records, and finds the offsets at which it starts."""
+
+from __future__ import annotations
+
+from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.machine.topics import Topic
+from quorumlog.node.raft_group.raft_group import RaftGroup
+from quorumlog.node.reading.freshness import LINEARIZABLE_READ, WAIT_S
+from quorumlog.node.requests.call import Call, deadline_of
+from quorumlog.node.service.records.cursor import Cursor
+from quorumlog.node.service.topic_read import Reads, TopicRead
+from quorumlog.proto import service_pb2
+from quorumlog.proto.reason import Reason
+from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
+
+
+async def start_read(
+    reads: Reads,
+    request: ConsumeRecordsRequest,
+    call: Call,
+    cursor: Cursor | None = None,
+    *,
+    covers_topic: bool = False,
+) -> TopicRead:
+    """Wait until this node meets the request's consistency, and return the read. Raises Refusal."""
+    raft_group = reads.raft_group
+    if request.exact and not request.HasField("offset"):
+        raise Refusal(Reason.BAD_REQUEST, "exact: set `offset` too")
+    fetch = _as_fetch(raft_group, request)
+    if cursor is not None:
+        cursor.check_cluster(raft_group.consensus)
+        # A node that does not know this topic or partition yet catches up.
+        fetch.topic_id, fetch.partition = cursor.topic_id, cursor.last_partition
+    deadline = deadline_of(call, WAIT_S)
+    read = await reads.open(fetch, call, deadline)
+    if request.single_partition:
+        _require_single_partition(read.topic)
+    if cursor is None:
+        if covers_topic:
+            read.cover_topic(())
+        await _seek(raft_group, request, read)
+    elif cursor.partition is None:
+        read.cover_topic(cursor.offsets)
+    else:
+        read.offsets[cursor.partition] = cursor.offsets[0]
+    is_default = not request.HasField("require_current")
+    if _may_lag_behind(request, read):
+        await raft_group.freshness.admit(LINEARIZABLE_READ if is_default or cursor else fetch, deadline)
+    if is_default:
+        fetch.require_current = not request.allow_stale  # for the waits at the end of the partition
+    read.check_offsets()
+    return read
+
+
+def is_linearizable(request: ConsumeRecordsRequest) -> bool:
+    return request.linearizable or not (request.allow_stale or any(request.after))
+
+
+def _as_fetch(raft_group: RaftGroup, request: ConsumeRecordsRequest) -> service_pb2.FetchRequest:
+    fetch = service_pb2.FetchRequest(
+        topic=request.topic,
+        topic_id=request.topic_id,
+        partition=request.partition,
+        after=request.after,
+        require_current=request.require_current,
+    )
+    if is_linearizable(request):
+        fetch.consistency = service_pb2.CONSISTENCY_LINEARIZABLE
+    if not request.HasField("require_current"):
+        # If a slow cluster has made even its leader stale, there is no better node for the caller.
+        fetch.require_current = not (request.allow_stale or raft_group.consensus.is_leader)
+    return fetch
+
+
+async def _seek(raft_group: RaftGroup, request: ConsumeRecordsRequest, read: TopicRead) -> None:
+    """Move each partition of the read to the request's `start`."""
+    offsets, start = read.offsets, request.WhichOneof("start")
+    if request.offset and len(offsets) > 1:
+        problem = f"offset: read one `partition`, because the topic has {len(offsets)} partitions"
+        raise Refusal(Reason.BAD_REQUEST, problem)
+    for number in offsets:
+        if start == "offset":
+            offsets[number] = request.offset
+        elif start == "from_time_ms":
+            if read.partition is None:
+                await read.wait_for_turn()
+            place = read.place(number)
+            offsets[number], _ = await raft_group.lookups.position_at_time(place, request.from_time_ms)
+        else:
+            partition = read.topic.partitions[number]
+            offsets[number] = partition.next_offset if request.from_end else partition.start_offset
+
+
+def _may_lag_behind(request: ConsumeRecordsRequest, read: TopicRead) -> bool:
+    """Return whether this node would refuse an offset, which may come from a node that is ahead of it."""
+    if request.exact and not request.max_wait_ms:
+        return read.is_caught_up
+    partitions = read.topic.partitions
+    return any(offset > partitions[number].next_offset for number, offset in read.offsets.items())
+
+
+def _require_single_partition(topic: Topic) -> None:
+    if (count := len(topic.partitions)) > 1:
+        problem = f"partition: topic {topic.name} has {count} partitions; choose one from 0 to {count - 1}"
+        raise Refusal(Reason.BAD_REQUEST, problem, partitions=count)
