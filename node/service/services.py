@@ -114,7 +114,7 @@ class Services:
         self.reads = Reads(raft_group, admission)
         self.fetch = FetchService(raft_group, throttle)
         self._records = RecordProduceService(raft_group, router, config.limits, admission)
-        self.record_reads = RecordConsumeService(raft_group, self.fetch, throttle)
+        self.record_reads = RecordConsumeService(raft_group, self.reads)
         self.cleaner = Cleaner(raft_group, config, lambda: Custody(raft_group, config))
         self.topics = TopicService(
             raft_group, router, self.cleaner, is_auditing=config.audit_topic_bytes is not None

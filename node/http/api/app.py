@@ -85,7 +85,7 @@ class RecordsApi:
     def drain(self) -> None:
         """End the event streams, so that their clients move to another node."""
         self._is_draining = True
-        self._raft_group.tails.wake()
+        self._services.reads.wake()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if not f"{scope['path']}/".startswith("/v1/"):

@@ -9,9 +9,10 @@ from typing import Any, Final
 
 from quorumlog.node.http.api import fields
 from quorumlog.node.http.api.errors import CODES
-from quorumlog.node.http.api.events import EVENT_ID, MEDIA_TYPE
+from quorumlog.node.http.api.events import MEDIA_TYPE
 from quorumlog.node.http.api.fields import UINT32, UINT64, Encoding, Field, Fields, Kind
 from quorumlog.node.http.api.requests import OPAQUE
+from quorumlog.node.service.records import cursor
 
 _Json = dict[str, Any]
 
@@ -54,7 +55,7 @@ def document() -> bytes:
 def _consume() -> _Json:
     summary = f"Read one partition, or follow the topic with Accept: {MEDIA_TYPE}."
     operation = _operation("consume", summary, fields.CONSUME_QUERY, "Consumed")
-    event_id = _STRING | {"pattern": f"^({EVENT_ID.pattern})?$"}
+    event_id = _STRING | {"pattern": f"^({cursor.PATTERN.pattern})?$"}
     operation["parameters"].append({"name": "Last-Event-ID", "in": "header", "schema": event_id})
     operation["responses"]["200"]["content"][MEDIA_TYPE] = {}
     return operation

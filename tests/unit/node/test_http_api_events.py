@@ -51,13 +51,13 @@ async def test_a_stream_follows_new_partitions_up_to_its_limit(api):
     assert (await resume(api, stream.last_id)).status == 400
 
 
-async def test_a_stream_queues_for_each_partition_and_page(api):
+async def test_a_stream_queues_for_each_lookup_and_page(api):
     async with AsyncClient(api.address) as client:
         await client.add_partitions("orders", 5)
     await post(api, values(*"abcde", partition=0))
     scheduler = api.http._api._runner.scheduler
     with patch.object(scheduler, "wait", wraps=scheduler.wait) as wait:
-        async with Stream(api, max_records=1) as stream:
+        async with Stream(api, max_records=1, from_time_ms=0) as stream:
             assert [(await stream.next())["value"] for _ in range(5)] == list("abcde")
     assert wait.call_count >= 10
 
