@@ -106,13 +106,13 @@ class Services:
         requests addressed to another node are forwarded there.
         """
         self.admission = admission = Admission(raft_group)
-        self.throttle = throttle = admission.throttle
+        self.throttle = admission.throttle
         self.produce = ProduceService(raft_group, router, config.limits, admission)
         self.group_manager = group_manager = GroupManager(raft_group)
         self.queues = QueueInspection(raft_group, group_manager.queues, router)
         self.produce_streams = ProduceStreams(raft_group, self.produce, router)
         self.reads = Reads(raft_group, admission)
-        self.fetch = FetchService(raft_group, throttle)
+        self.fetch = FetchService(raft_group, self.reads)
         self._records = RecordProduceService(raft_group, router, config.limits, admission)
         self.record_reads = RecordConsumeService(raft_group, self.reads)
         self.cleaner = Cleaner(raft_group, config, lambda: Custody(raft_group, config))
@@ -165,7 +165,6 @@ class Services:
         """Refuse new calls, and end long polls and streams. Requests already received are still answered."""
         self.runner.is_open = False
         self.reads.stop()
-        self.fetch.stop()
         self.produce_streams.stop()
         self._records.stop()
         self.group_streams.stop()

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from quorumlog.node.base.leadership import depends_on_state
-from quorumlog.node.base.refusal import Refusal, shutting_down
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.yield_budget import YieldBudget, yield_now
 from quorumlog.node.kafka import batches
 from quorumlog.node.kafka.call import KafkaCall
@@ -22,14 +22,11 @@ from quorumlog.node.kafka.codec.schema import Fields
 from quorumlog.node.kafka.handlers.items import ReadBarrier, by_partition
 from quorumlog.node.machine.leader_epochs import NO_EPOCH
 from quorumlog.node.machine.topics import MAX_PARTITIONS
-from quorumlog.node.reading.freshness import why_no_reads
 from quorumlog.node.reading.remote_cache import Download, StillDownloading
 from quorumlog.node.reading.selection import MAX_BYTES, Isolation, Selection, TopicPartition
-from quorumlog.node.requests.throttle import READING
-from quorumlog.node.service.fetch import MAX_WAIT_S
+from quorumlog.node.service.topic_read import MAX_WAIT_S
 from quorumlog.proto.batch import BatchError
 from quorumlog.raft.base.errors import NotConfirmed
-from quorumlog.raft.base.status import Role
 
 logger = logging.getLogger(__name__)
 
@@ -129,7 +126,7 @@ class _IdleFetch:
         self._keys = {place.key for place, _ in self._seen}
 
     def is_current(self, call: KafkaCall) -> bool:
-        if call.throttled_ms or _redirect_error(call) is not None:
+        if call.throttled_ms or call.context.services.reads.why_redirect() is not None:
             return False
         if any(map(call.context.brokers.epoch_error, self._epochs)):
             return False
@@ -142,25 +139,12 @@ class _IdleFetch:
         return True
 
     def watch(self, call: KafkaCall) -> asyncio.Future[None]:
-        return call.context.raft_group.tails.watch(self._keys, _left_s(call, self._wait_s))
+        return call.context.services.reads.watch(self._keys, _left_s(call, self._wait_s))
 
 
 def _bounds(place: TopicPartition) -> _Bounds:
     partition = place.partition
     return tuple.__new__(_Bounds, (partition.start_offset, partition.stable_offset, partition.next_offset))
-
-
-def _redirect_error(call: KafkaCall) -> Exception | None:
-    """Return the error that redirects the client to another node, or None if this one can serve it."""
-    context = call.context
-    if not context.services.runner.is_open:
-        return shutting_down()
-    if why_no_reads(context.raft_group.consensus):
-        return NotConfirmed("this node is still fetching its data from its peers; use another node")
-    if context.raft_group.readiness.is_stale and context.raft_group.consensus.role is not Role.LEADER:
-        # The client falls back to the leader, which always serves it.
-        return NotConfirmed("this node is stale: it may lack recent writes")
-    return None
 
 
 def _left_s(call: KafkaCall, wait_s: float) -> float:
@@ -173,7 +157,7 @@ def _left_s(call: KafkaCall, wait_s: float) -> float:
 
 async def _resolve(call: KafkaCall, wanted: list[_Wanted]) -> list[_Wanted]:
     """Look up a Fetch's partitions. Return those whose topic or offset this node does not have (yet)."""
-    redirect, doubtful, budget = _redirect_error(call), [], YieldBudget()
+    redirect, doubtful, budget = call.context.services.reads.why_redirect(), [], YieldBudget()
     for each in wanted:
         await budget.spend(_PARTITION_US)
         each.error = redirect
@@ -212,7 +196,7 @@ def _preferred_replica(call: KafkaCall, rack: str) -> int:
 async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s: float) -> int:
     """Wait for records and select the batches to send. Return the response's size limit."""
     keys = {each.place.key for each in wanted if each.place is not None}
-    burst = call.context.services.throttle.burst(call.owner, READING) or MAX_BYTES
+    burst = call.context.services.reads.quota(call).burst_bytes or MAX_BYTES
     while True:
         bytes_left = max(0, min(request["max_bytes"], MAX_BYTES, burst, call.share()))
         downloads: set[Download] = set()
@@ -220,7 +204,7 @@ async def _wait(call: KafkaCall, wanted: list[_Wanted], request: Fields, wait_s:
         if is_ready or not keys or (left_s := _left_s(call, wait_s)) <= 0:
             return bytes_left
         if all(each.place is None or _bounds(each.place) == each.bounds for each in wanted):  # _select yields
-            watcher = call.context.raft_group.tails.watch(keys, min(left_s, _POLL_S))
+            watcher = call.context.services.reads.watch(keys, min(left_s, _POLL_S))
             try:
                 await (
                     asyncio.wait([watcher, *downloads], return_when=FIRST_COMPLETED) if downloads else watcher
@@ -238,9 +222,10 @@ async def _select(
     it waits for is added to `downloads`.
     """
     size, rows, is_ready, budget = 0, 0, False, YieldBudget()
-    reader, redirect = call.context.raft_group.reader, _redirect_error(call)
+    reader, redirect = call.context.raft_group.reader, call.context.services.reads.why_redirect()
     lost_records = call.context.raft_group.machine.lost_records
     on_lost = partial(_report_lost, call)
+    authorized = None  # the last topic; the partitions of each follow one another
     for each in wanted:
         await budget.spend(_PARTITION_US)
         each.selected, each.error = None, each.error or redirect
@@ -248,11 +233,13 @@ async def _select(
             is_ready = True
             continue
         try:
+            if place.topic is not authorized:  # the permission may have been revoked during the wait
+                call.context.services.reads.authorize(call.caller, place.topic.name)
+                authorized = place.topic
             each.bounds = _bounds(place)
             if each.offset >= each.limit or rows >= _ROWS_MAX:
                 reader.check_offset(place, each.offset)
                 continue
-            call.caller.require(place.topic.name)  # the permission may have been revoked during the wait
             most = min(each.max_bytes, bytes_left - size)
             selected = await reader.select(
                 place, each.offset, max(0, most), each.isolation, waits=False, on_lost=on_lost
@@ -306,9 +293,11 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
     if not chosen:
         return
     is_first, call.client.has_fetched = not call.client.has_fetched, True
-    if is_first and call.context.services.throttle.debt_s(call.owner, READING):
+    reads = call.context.services.reads
+    quota = reads.quota(call)
+    if is_first and quota.is_exceeded:
         # Later requests have already waited, because the connection is muted after each throttled response.
-        call.charge(READING, 0)
+        quota.owe_through(call.charge, 0)
         return
     raft_group, budget, size = call.context.raft_group, YieldBudget(), 0
     await call.reserve(sum(selected.size for _, selected in chosen))
@@ -320,6 +309,7 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
             given = found, each.offset, selected.next_offset, selected.next_offset == each.limit, most
             async with raft_group.conversions.reads.permit(batches.framing_us(found)) as permit:
                 records = await batches.framed(*given, framing, permit)
+            reads.authorize(call.caller, selected.place.topic.name)  # it may have waited for buffer space
         except BatchError as error:
             first = max(each.offset, selected.located[0][1].base_offset)
             where = f"{selected.place.topic.name} {each.number} {first}"
@@ -339,7 +329,7 @@ async def _read(call: KafkaCall, wanted: list[_Wanted], bytes_left: int) -> None
                 size += sum(map(len, records))
                 selected.count()
         await budget.spend(_ROW_US * len(selected.located))
-    call.charge(READING, size)
+    quota.owe_through(call.charge, size)
 
 
 def _framing(call: KafkaCall, selected: Selection) -> batches.Framing:
