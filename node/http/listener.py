@@ -50,7 +50,7 @@ class HttpListener:
         self._statuses = statuses
         self._tls = certificates is not None
         self._checks = Checks(raft_group.consensus, raft_group.readiness)
-        self._live_tails = LiveTails(raft_group)
+        self._live_tails = LiveTails(raft_group, services.reads)
         metrics = Metrics(
             raft_group, services.runner.calls, statuses, certificates, str(config.data), services
         )

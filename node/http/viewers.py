@@ -101,10 +101,10 @@ class HttpCall:
     """Adapts an HTTP request to the Call interface, so that it can use the same handlers as gRPC."""
 
     may_forward: Final = False
-    owner: Final = "http"
 
     def __init__(self, caller: Caller) -> None:
         self.caller = caller
+        self.owner = "http" if caller.identity is None else caller.identity.name
         self.writes = Writes()
 
     def time_left_s(self, default_s: float) -> float:

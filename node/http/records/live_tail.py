@@ -13,24 +13,27 @@ from __future__ import annotations
 import asyncio
 import heapq
 import json
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import Final
 
 from quorumlog.node.base.decoding import usual_us
-from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.refusal import Refusal, shutting_down
 from quorumlog.node.http.records.record_json import Json, record_preview
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.reading.selection import Isolation, TopicPartition
+from quorumlog.node.reading.selection import TopicPartition
+from quorumlog.node.requests.call import Call
 from quorumlog.node.requests.refusal_table import refused_for
+from quorumlog.node.service.authorization import require_all_records
+from quorumlog.node.service.topic_read import Reads, TopicRead
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import BatchError, decode_batch
 from quorumlog.proto.reason import Reason
-from quorumlog.proto.tasks import spawn
 from quorumlog.storage.catalogue.located import Located
 
 MAX_TAILS: Final = 8  # per node
-MAX_PARTITIONS: Final = 16  # per tail: each needs its own task and reads
+MAX_PARTITIONS: Final = 16  # per tail: each needs its own reads
 EVENT_RECORDS: Final = 50
 PACE_S: Final = 0.5
 LIFE_S: Final = 600.0  # the browser then reconnects, and resumes after its last record
@@ -42,24 +45,25 @@ _BATCH_BYTES: Final = 1024 * 1024  # a larger batch, compressed or not, is shown
 class LiveTails:
     """Streams the newest records of topics to the status page, as server-sent events."""
 
-    def __init__(self, raft_group: RaftGroup) -> None:
+    def __init__(self, raft_group: RaftGroup, reads: Reads) -> None:
+        self._reads = reads
         self._reader = raft_group.reader
         self._encoder = raft_group.encoder
-        self._tails = raft_group.tails
+        self._machine = raft_group.machine
         self._count = 0
         self._stopping = False
 
     def stop(self) -> None:
-        """Tell all of the status page's live record streams to end when they next wake up."""
+        """End all of the status page's live record streams."""
         self._stopping = True
+        self._reads.wake()
 
     def open(
-        self, places: Sequence[TopicPartition], last: int, resume: str | None, check: Callable[[], None]
+        self, places: Sequence[TopicPartition], last: int, resume: str | None, call: Call
     ) -> AsyncIterator[bytes]:
         """Return the event stream, starting with the `last` newest records. Raises Refusal.
 
-        `resume` is the id of the last event that the browser received. `check` raises Refusal once the viewer
-        has lost access.
+        `places` are one partition or all. `resume` is the id of the last event that the browser received.
         """
         if len(places) > MAX_PARTITIONS:
             problem = f"the topic has more than {MAX_PARTITIONS} partitions; select one"
@@ -74,64 +78,63 @@ class LiveTails:
             place = places[number]
             if place.partition.start_offset <= offset <= place.partition.next_offset:
                 positions[number] = offset
-        return self._events(places, positions, check)
+        read = TopicRead(self._reads, call, places[0], positions[0])
+        if len(places) > 1:
+            read.cover_topic(positions)
+        read.check_listener = partial(self._check, call, read.topic)
+        return self._events(read)
 
-    async def _events(
-        self, places: Sequence[TopicPartition], positions: list[int], check: Callable[[], None]
-    ) -> AsyncIterator[bytes]:
+    def _check(self, call: Call, topic: Topic) -> None:
+        if self._stopping:
+            raise shutting_down()
+        require_all_records(call.caller, self._machine, topic)  # the page looks at no job's destination
+
+    async def _events(self, read: TopicRead) -> AsyncIterator[bytes]:
         self._count += 1
         deadline = asyncio.get_running_loop().time() + LIFE_S
-        partitions = len(places[0].topic.partitions)
+        partitions = len(read.topic.partitions)
         try:
             yield b"retry: 2000\n\n"
-            while not self._stopping and asyncio.get_running_loop().time() < deadline:
-                check()
-                if len(places[0].topic.partitions) > partitions:
+            while asyncio.get_running_loop().time() < deadline:
+                has_records = await read.wait_for_records(SILENCE_S)
+                if len(read.topic.partitions) > partitions:
                     return  # the browser reconnects, and gets the new ones
-                records, skipped = await self._next(places, positions)
-                if records:
-                    yield _event("records", {"records": records, "skipped": skipped}, positions)
-                    await asyncio.sleep(PACE_S)
-                elif not await self._changed(places, positions):
+                if not has_records:
                     yield b":\n\n"
+                    continue
+                await read.quota.wait()
+                records, skipped = await self._next(read)
+                await read.release()
+                read.check_running()
+                if records:
+                    positions = list(read.offsets.values())
+                    yield _event("records", {"records": records, "skipped": skipped}, positions)
+                await asyncio.sleep(PACE_S if records else 0)
         except Exception as error:  # noqa: BLE001 - the boundary: errors.py knows each, or logs it
             refused = refused_for(error)
-            yield _event("refused", {"reason": refused.reason.value, "message": refused.message}, ())
+            if refused.reason is not Reason.SHUTTING_DOWN:  # after a refusal, the page does not reconnect
+                yield _event("refused", {"reason": refused.reason.value, "message": refused.message}, ())
         finally:
             self._count -= 1
 
-    async def _changed(self, places: Sequence[TopicPartition], positions: Sequence[int]) -> bool:
-        """Wait for one of the partitions to grow. Return False after SILENCE_S."""
-        waiting = [spawn(self._tails.wait(place.key, SILENCE_S)) for place in places]
-        try:
-            await asyncio.sleep(0)  # let all tasks start waiting, so that no append is missed
-            if any(place.partition.stable_offset > at for place, at in zip(places, positions, strict=True)):
-                return True
-            done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for task in waiting:
-                task.cancel()
-        return any(task.result() for task in done)
-
-    async def _next(self, places: Sequence[TopicPartition], positions: list[int]) -> tuple[list[Json], int]:
+    async def _next(self, read: TopicRead) -> tuple[list[Json], int]:
         """Read each partition's newest records for display. Also return how many older ones were skipped."""
         by_partition: list[list[Json]] = []
         skipped = 0
-        share = max(1, EVENT_RECORDS // len(places))
-        for number, place in enumerate(places):
-            self._reader.check_topic(place.topic)
-            end = place.partition.stable_offset
-            first = max(positions[number], end - share)
-            if first >= end:
-                continue
-            first = max(first, await self._reader.earliest(place))
-            skipped += first - positions[number]
-            found, positions[number] = await self._read(place, first, share)
+        share = max(1, EVENT_RECORDS // len(read.offsets))
+        for number in read.unread():
+            self._reader.check_topic(read.topic)
+            place = read.place(number)
+            first = max(read.offsets[number], read.end_of(number) - share, await self._reader.earliest(place))
+            skipped += first - read.offsets[number]
+            read.offsets[number] = first
+            found, read.offsets[number] = await self._read(read, place, share)
             by_partition.append(found)
         # Merge by timestamp, but keep each partition's order even if its timestamps decrease.
         return list(heapq.merge(*by_partition, key=lambda record: record["time_ms"])), skipped
 
-    async def _read(self, place: TopicPartition, first: int, count: int) -> tuple[list[Json], int]:
+    async def _read(self, read: TopicRead, place: TopicPartition, count: int) -> tuple[list[Json], int]:
+        first = read.offsets[place.number]
         notes: list[Json] = []
 
         def on_lost(_place: TopicPartition, lost: range) -> None:
@@ -139,12 +142,13 @@ class LiveTails:
                 _note(place.number, first, place.topic.created_ms, f"{place.describe(lost)} are lost")
             )
 
-        selected = await self._reader.select(place, first, _READ_BYTES, Isolation.COMMITTED, on_lost=on_lost)
+        selected = await read.select(place.number, _READ_BYTES, on_lost=on_lost)
         if not selected.located:
             return notes, selected.gap_end or first
         oldest = selected.located[0]
         if oldest[1].body_size > _BATCH_BYTES:
             return [_unread(place, oldest)], oldest[1].next_offset
+        read.quota.owe(selected.size)
         message = await self._encoder.message(selected)
         work_us = usual_us(selected.records, selected.body_bytes)
         async with self._encoder.conversions.reads.permit(work_us) as permit:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import partial
 from typing import Final
 
 from starlette.requests import Request
@@ -17,10 +16,11 @@ from quorumlog.node.http.records.record_filter import RecordFilter
 from quorumlog.node.http.records.record_json import record_detail, record_preview
 from quorumlog.node.http.records.scan import PartitionCursor, Scan
 from quorumlog.node.http.viewers import HttpCall
+from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.requests.call import Caller
-from quorumlog.node.requests.throttle import ASKING, READING
+from quorumlog.node.requests.throttle import ASKING
 from quorumlog.node.service.authorization import require_all_records
 from quorumlog.node.service.services import Services
 from quorumlog.proto import service_pb2
@@ -42,6 +42,7 @@ class RecordViews:
         self._topics = services.topics
         self._fetch = services.fetch
         self._throttle = services.throttle
+        self._quota_of = services.reads.quota
         self._live_tails = live_tails
         self._scans = 0
 
@@ -68,7 +69,7 @@ class RecordViews:
             for place, position in zip(places, positions, strict=True)
         ]
         scan = Scan(self._reads, wanted, limit, record_preview)
-        await self._run(viewer, scan, cursors)
+        await self._run(viewer, places[0].topic, scan, cursors)
         left = sum(cursor.left for cursor in cursors)
         numbers = places[0].topic.topic_id, *(cursor.position for cursor in cursors)
         return JSONResponse(
@@ -88,7 +89,8 @@ class RecordViews:
         partition, offset = (query.as_number(name, given[name]) for name in ("partition", "offset"))
         (place,) = await self._places(request, viewer, partition)
         scan = Scan(self._reads, RecordFilter({}), 1, record_detail)
-        await self._run(viewer, scan, [PartitionCursor(self._raft_group, place, offset, backwards=False)])
+        cursor = PartitionCursor(self._raft_group, place, offset, backwards=False)
+        await self._run(viewer, place.topic, scan, [cursor])
         if not scan.records or scan.records[0]["offset"] != offset:
             problem = f"{place.topic.name}/{partition} has no readable record at offset {offset}"
             raise Refusal(Reason.OFFSET_OUT_OF_RANGE, problem)
@@ -98,15 +100,17 @@ class RecordViews:
         places = await self._places(request, viewer, query.number(request, "partition"))
         last = min(query.as_number("last", request.query_params.get("last", str(_LAST))), EVENT_RECORDS)
         resume = request.headers.get("last-event-id")
-        check = partial(require_all_records, viewer, self._raft_group.machine, places[0].topic)
-        events = self._live_tails.open(places, last, resume, check)
+        events = self._live_tails.open(places, last, resume, HttpCall(viewer))
         return StreamingResponse(events, media_type="text/event-stream")
 
-    async def _run(self, viewer: Caller, scan: Scan, cursors: Sequence[PartitionCursor]) -> None:
+    async def _run(
+        self, viewer: Caller, topic: Topic, scan: Scan, cursors: Sequence[PartitionCursor]
+    ) -> None:
         """Run a record search, and charge all bytes that it reads to the user's read quota."""
-        owner = viewer.identity.name if viewer.identity is not None else HttpCall.owner
-        await self._throttle.allow(owner, ASKING, 1)
-        await self._throttle.allow(owner, READING, 0)
+        call = HttpCall(viewer)
+        quota = self._quota_of(call)
+        await self._throttle.allow(call.owner, ASKING, 1)
+        await quota.allow()
         if self._scans >= SCANS_MAX:
             raise Refusal(
                 Reason.BUSY, f"too many searches are running on this node ({self._scans}); try again"
@@ -116,7 +120,8 @@ class RecordViews:
             await scan.run(cursors)
         finally:
             self._scans -= 1
-            self._throttle.owe(owner, READING, sum(cursor.read_bytes for cursor in cursors))
+            quota.owe(sum(cursor.read_bytes for cursor in cursors))
+        require_all_records(viewer, self._raft_group.machine, topic)  # it may have been revoked meanwhile
 
     async def _places(self, request: Request, viewer: Caller, partition: int | None) -> list[TopicPartition]:
         """Return one partition of the requested topic, or all of them, if the viewer may read its records."""
