@@ -25,6 +25,8 @@ FEATURES: Final = "proto/features.py"
 CONVERSIONS: Final = "node/base/conversion_budget.py"
 FORKING: Final = "quorumlog/client/base/forking.py"
 ARGUMENTS: Final = "quorumlog/client/base/arguments.py"
+TOPIC_READ: Final = "node/service/topic_read.py"
+READ_QUOTA: Final = "node/service/read_quota.py"
 SUPPORT: Final = "tests/support"
 WAITING: Final = "tests/support/waiting.py"
 # They check the limits of a request before they parse it.
@@ -133,6 +135,17 @@ def unadmitted_writes(name: str, source: str) -> Iterator[str]:
             yield f"{name}:{function.lineno}: {function.name} proposes for a call: use Writes of {OUTCOMES}"
 
 
+def private_read_rules(name: str, source: str) -> Iterator[str]:
+    """Yield a message for each place in a file of the node that waits for appends or uses the read quota."""
+    for node in ast.walk(ast.parse(source)):
+        match node:
+            case ast.Attribute(attr="wait" | "watch") if name != TOPIC_READ:
+                if ast.unparse(node.value).endswith("tails"):
+                    yield f"{name}:{node.lineno}: waits at a partition's end: use {TOPIC_READ}"
+            case ast.alias(name="READING") | ast.Attribute(attr="READING") if name != READ_QUOTA:
+                yield f"{name}:{node.lineno}: charges the read quota: use {READ_QUOTA}"
+
+
 def _definitions(
     parent: ast.Module | ast.ClassDef,
 ) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef]:
@@ -210,7 +223,7 @@ def main() -> int:
     for path in sorted({*paths, *(ROOT / "quorumlog").rglob("*.py")}):
         found += text_matches(path.relative_to(ROOT).as_posix(), path.read_text())
     for path in sorted((ROOT / "node").rglob("*.py")):
-        for rule in (unbudgeted_conversions, unadmitted_writes):
+        for rule in (unbudgeted_conversions, unadmitted_writes, private_read_rules):
             found += rule(path.relative_to(ROOT).as_posix(), path.read_text())
     for path in sorted((ROOT / "tests").rglob("*.py")):
         found += imports_of_tests(path.relative_to(ROOT).as_posix(), path.read_text())
