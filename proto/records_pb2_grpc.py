@@ -75,14 +75,14 @@ class RecordsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Consume(self, request, context):
-        """Returns the next records of a partition.
+        """Returns the next records of a partition, or of all partitions.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ConsumeStream(self, request, context):
-        """Follows a partition. The first response comes at once, even if it has no records.
+        """Follows a partition, or all partitions. The first response comes at once, even if it has no records.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -354,7 +354,14 @@ class Reader:
         earliest, latest = place.partition.start_offset, place.partition.next_offset
         problem = f"{place.topic.name}/{place.number}: offset: expected {earliest} to {latest}, got {offset}"
         token = token_at(self._machine, self._machine.applied_index)
-        return Refusal(Reason.OFFSET_OUT_OF_RANGE, problem, earliest=earliest, latest=latest, token=token)
+        return Refusal(
+            Reason.OFFSET_OUT_OF_RANGE,
+            problem,
+            earliest=earliest,
+            latest=latest,
+            partition=place.number,
+            token=token,
+        )
 
 
 def _not_here(place: TopicPartition, offset: int) -> Refusal:

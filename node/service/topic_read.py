@@ -113,6 +113,7 @@ class TopicRead:
         self._raft_group = reads.raft_group
         self._reader = reads.raft_group.reader
         self._consistency = consistency
+        self._ends: dict[int, int] | None = None
 
     # The position.
 
@@ -122,11 +123,17 @@ class TopicRead:
         self.offsets = dict(enumerate(offsets))
         self._add_new_partitions()
 
+    def fix_end(self) -> None:
+        """Leave out all records that become readable from now on."""
+        self._ends = {number: self.end_of(number) for number in self.offsets}
+
     def place(self, number: int) -> TopicPartition:
         return TopicPartition(self.topic, number)
 
     def end_of(self, number: int) -> int:
         """Return the offset up to which a partition can be read now."""
+        if self._ends is not None:
+            return self._ends.get(number, 0)
         return self.topic.partitions[number].stable_offset
 
     def unread(self) -> Iterator[int]:

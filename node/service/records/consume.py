@@ -10,9 +10,10 @@ from quorumlog.node.base.yield_budget import yield_now
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
 from quorumlog.node.requests.call import Call, StreamCall, deadline_of, handles, parse
+from quorumlog.node.service.records.cursor import Cursor
 from quorumlog.node.service.records.immediate import select_immediately
 from quorumlog.node.service.records.pager import Draft, Pager, max_records
-from quorumlog.node.service.records.start import is_linearizable, start_read
+from quorumlog.node.service.records.start import is_linearizable, start_read, wants_cursor
 from quorumlog.node.service.topic_read import MAX_WAIT_S, Reads, TopicRead
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
@@ -35,6 +36,10 @@ class RecordConsumeService:
     async def consume(self, raw: bytes, call: Call) -> bytes:
         """Return the next records. If there are none, wait up to max_wait_ms for new ones."""
         request = await parse(ConsumeRecordsRequest, raw)
+        if request.until_end:
+            raise Refusal(
+                Reason.BAD_REQUEST, "until_end: only a stream has an end; check `caught_up` instead"
+            )
         if (message := await self._one_record(request, call)) is not None:
             return message
         read = await start_read(self._reads, request, call)
@@ -43,7 +48,7 @@ class RecordConsumeService:
 
     @handles(Method.RECORDS_CONSUME_STREAM)
     async def consume_stream(self, raw: bytes, call: StreamCall) -> None:
-        """Stream records until the caller ends the call. The consistency applies to the first response."""
+        """Stream records, without end unless `until_end`. The consistency applies to the first response."""
         request = await parse(ConsumeRecordsRequest, raw)
         check_streamable(request)
         read = await start_read(self._reads, request, call)
@@ -51,6 +56,8 @@ class RecordConsumeService:
             await read.quota.wait()
             # A slow reader holds only the bytes, which the response budget counts.
             await call.write(await self._next(read, request, 0.0))
+            if request.until_end and read.is_caught_up:
+                return
             read.check_running()
             if not request.max_wait_ms:
                 await read.follow()
@@ -61,7 +68,7 @@ class RecordConsumeService:
         """Return the response to a read of one record by its offset, if it has nothing to wait for."""
         if max_records(request) > 1 or not request.HasField("offset") or is_linearizable(request):
             return None
-        if request.single_partition and request.partition:
+        if (request.single_partition and request.partition) or wants_cursor(request):
             return None
         self._reads.authorize(call.caller, request.topic)
         partition = None if request.single_partition else request.partition
@@ -106,6 +113,11 @@ class RecordConsumeService:
             response.next_offset = read.offsets[read.partition]
             response.start_offset = partition.start_offset
             response.end_offset = partition.stable_offset
+        if wants_cursor(request):
+            response.caught_up = read.is_caught_up
+            offsets = list(read.offsets.values())
+            cursor = Cursor(self._machine.birth_id, topic.topic_id, read.partition, offsets, read.turn)
+            response.cursor = str(cursor)
         response.token = token_at(self._machine, self._machine.applied_index)
         response.topic_id = topic.topic_id
         response.partition_count = len(topic.partitions)

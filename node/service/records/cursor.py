@@ -2,8 +2,10 @@
 
     CLUSTER.TOPIC.2.12            the ids of the cluster and the topic, a partition, and its next offset
     CLUSTER.TOPIC.all.7-0-12      the next offset of each partition
+    CLUSTER.TOPIC.all.7-0-12.1    the same, and the partition whose turn is next, unless that is 0
 
-These are the released ids of event streams. They need no escaping in a URL, a header, JSON or a shell.
+The first two are the released ids of event streams. Event ids have no turn, so older nodes accept them too.
+No form needs escaping in a URL, a header, JSON or a shell.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ _OFFSET: Final = "[0-9]{1,19}"  # it fits 64 bits
 # Every part is bounded, so a cursor has at most about 20 kB, and longer text is not even scanned.
 PATTERN: Final = re.compile(
     rf"([0-9a-f]{{32}}|)\.([1-9][0-9]{{0,18}})\.(?:([0-9]{{1,9}})\.({_OFFSET})|"
-    rf"{_ALL}\.({_OFFSET}(?:-{_OFFSET}){{0,{MAX_PARTITIONS_PER_TOPIC - 1}}}))"
+    rf"{_ALL}\.({_OFFSET}(?:-{_OFFSET}){{0,{MAX_PARTITIONS_PER_TOPIC - 1}}})(?:\.([0-9]{{1,9}}))?)"
 )
 
 
@@ -37,6 +39,7 @@ class Cursor:
     topic_id: int
     partition: int | None  # None: all
     offsets: Sequence[int]
+    turn: int = 0  # it travels with the reader, so that separate calls on any nodes starve no partition
 
     @classmethod
     def parse(cls, text: str, field: str = "cursor") -> Cursor:
@@ -44,17 +47,20 @@ class Cursor:
         match = PATTERN.fullmatch(text)
         if match is None:
             raise _malformed(field)
-        cluster_id, topic_id, partition, offset, offsets = match.groups()
+        cluster_id, topic_id, partition, offset, offsets, turn = match.groups()
         ids = bytes.fromhex(cluster_id), int(topic_id)
         if partition:
             return cls(*ids, int(partition), [int(offset)])
-        return cls(*ids, None, list(map(int, offsets.split("-"))))
+        cursor = cls(*ids, None, list(map(int, offsets.split("-"))), int(turn or 0))
+        if cursor.turn > cursor.last_partition:
+            raise _malformed(field)
+        return cursor
 
     def __str__(self) -> str:
-        return self._head + "-".join(map(str, self.offsets))
+        return self._head + "-".join(map(str, self.offsets)) + (f".{self.turn}" if self.turn else "")
 
     def template(self, partition: int) -> bytes:
-        """Return the text with `%d` for one partition's offset, to format many cursors cheaply."""
+        """Return an event id with `%d` for one partition's offset, to format many of them cheaply."""
         offsets = list(map(str, self.offsets))
         offsets[partition if self.partition is None else 0] = "%d"
         return (self._head + "-".join(offsets)).encode()
@@ -81,6 +87,11 @@ class Cursor:
             raise Refusal(Reason.NOT_CONFIRMED, problem)
         if self.cluster_id and self.cluster_id != consensus.machine.birth_id:
             check_cluster_id(consensus, self.cluster_id, "the cursor belongs to another cluster")
+
+
+def covers_topic(text: str) -> bool:
+    """Return whether a cursor that this node has made is for all partitions."""
+    return f".{_ALL}." in text
 
 
 def _scope(partition: int | None) -> str:

@@ -14,18 +14,11 @@ from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
 
 
-async def start_read(
-    reads: Reads,
-    request: ConsumeRecordsRequest,
-    call: Call,
-    cursor: Cursor | None = None,
-    *,
-    covers_topic: bool = False,
-) -> TopicRead:
+async def start_read(reads: Reads, request: ConsumeRecordsRequest, call: Call) -> TopicRead:
     """Wait until this node meets the request's consistency, and return the read. Raises Refusal."""
     raft_group = reads.raft_group
-    if request.exact and not request.HasField("offset"):
-        raise Refusal(Reason.BAD_REQUEST, "exact: set `offset` too")
+    _check_fields(request)
+    cursor = _cursor_in(request)
     fetch = _as_fetch(raft_group, request)
     if cursor is not None:
         cursor.check_cluster(raft_group.consensus)
@@ -36,24 +29,44 @@ async def start_read(
     if request.single_partition:
         _require_single_partition(read.topic)
     if cursor is None:
-        if covers_topic:
-            read.cover_topic(())
         await _seek(raft_group, request, read)
-    elif cursor.partition is None:
-        read.cover_topic(cursor.offsets)
     else:
-        read.offsets[cursor.partition] = cursor.offsets[0]
+        await _resume(cursor, read)
     is_default = not request.HasField("require_current")
     if _may_lag_behind(request, read):
         await raft_group.freshness.admit(LINEARIZABLE_READ if is_default or cursor else fetch, deadline)
     if is_default:
         fetch.require_current = not request.allow_stale  # for the waits at the end of the partition
     read.check_offsets()
+    if request.until_end:
+        read.fix_end()
     return read
 
 
 def is_linearizable(request: ConsumeRecordsRequest) -> bool:
     return request.linearizable or not (request.allow_stale or any(request.after))
+
+
+def wants_cursor(request: ConsumeRecordsRequest) -> bool:
+    return request.all_partitions or request.until_end or request.HasField("cursor")
+
+
+def _check_fields(request: ConsumeRecordsRequest) -> None:
+    if request.exact and not request.HasField("offset"):
+        raise Refusal(Reason.BAD_REQUEST, "exact: set `offset` too")
+    if request.exact and wants_cursor(request):
+        raise Refusal(Reason.BAD_REQUEST, "exact: it cannot be combined with `cursor` or `all_partitions`")
+    if request.all_partitions and request.partition:
+        raise Refusal(Reason.BAD_REQUEST, "partition, all_partitions: expected only one of these")
+
+
+def _cursor_in(request: ConsumeRecordsRequest) -> Cursor | None:
+    if not request.cursor:
+        return None
+    cursor = Cursor.parse(request.cursor)
+    if request.all_partitions or request.partition:  # protobuf cannot tell partition 0 from none
+        cursor.check_scope(None if request.all_partitions else request.partition)
+    return cursor
 
 
 def _as_fetch(raft_group: RaftGroup, request: ConsumeRecordsRequest) -> service_pb2.FetchRequest:
@@ -72,8 +85,20 @@ def _as_fetch(raft_group: RaftGroup, request: ConsumeRecordsRequest) -> service_
     return fetch
 
 
+async def _resume(cursor: Cursor, read: TopicRead) -> None:
+    if cursor.partition is None:
+        await read.wait_for_turn()
+        read.cover_topic(cursor.offsets)
+        read.turn = cursor.turn
+    else:
+        read.offsets[cursor.partition] = cursor.offsets[0]
+
+
 async def _seek(raft_group: RaftGroup, request: ConsumeRecordsRequest, read: TopicRead) -> None:
     """Move each partition of the read to the request's `start`."""
+    if request.all_partitions:
+        await read.wait_for_turn()
+        read.cover_topic(())
     offsets, start = read.offsets, request.WhichOneof("start")
     if request.offset and len(offsets) > 1:
         problem = f"offset: read one `partition`, because the topic has {len(offsets)} partitions"

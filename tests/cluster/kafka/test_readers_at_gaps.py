@@ -213,6 +213,19 @@ def records(read, *, streams):
                 offset = read.resumes_at(int(info.metadata["earliest"]))
 
 
+def whole_topic(read):
+    with Records(read.node.address("n1")) as caller:
+        cursor = caller.consume(read.topic, all_partitions=True).cursor if read.kind == "trimmed" else ""
+        read.begin()
+        try:
+            for page in caller.stream(read.topic, all_partitions=True, cursor=cursor, until_end=True):
+                read.offsets += [each.offset for each in page.records]
+        except grpc.RpcError as error:
+            _, info = error_details.unpack(dict(error.trailing_metadata())[error_details.DETAILS_KEY])
+            end = read.resumes_at(int(info.metadata["earliest"]))
+            read.expected = [each for each in read.expected if each < end]
+
+
 def http_pages(read):
     read.begin()
     offset = 0
@@ -309,6 +322,7 @@ READERS = {
     "table": (table, False),
     "Records.Consume": (partial(records, streams=False), True),
     "Records.ConsumeStream": (partial(records, streams=True), True),
+    "Records, whole topic": (whole_topic, True),
     "HTTP pages": (http_pages, True),
     "HTTP events": (http_events, True),
     "scan from an offset": (partial(scan, start=0), True),

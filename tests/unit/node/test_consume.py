@@ -142,7 +142,12 @@ async def test_an_offset_beyond_the_tail_is_refused_with_the_range(node: LocalNo
         assert caught.value.code() is grpc.StatusCode.OUT_OF_RANGE
         info = error_info(caught.value)
         assert info.reason == "OFFSET_OUT_OF_RANGE"
-        assert dict(info.metadata) == {"earliest": "0", "latest": "3", "token": info.metadata["token"]}
+        assert dict(info.metadata) == {
+            "earliest": "0",
+            "latest": "3",
+            "partition": "0",
+            "token": info.metadata["token"],
+        }
 
 
 @pytest.mark.parametrize(

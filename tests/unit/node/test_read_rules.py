@@ -85,6 +85,8 @@ WAYS = {
     "consume": partial(by_grpc, method=Method.CONSUME, request=ConsumeRequest(topic="orders")),
     "records": records(Method.RECORDS_CONSUME),
     "records-stream": records(Method.RECORDS_CONSUME_STREAM),
+    "topic": records(Method.RECORDS_CONSUME, all_partitions=True),
+    "topic-stream": records(Method.RECORDS_CONSUME_STREAM, all_partitions=True),
     "http": partial(by_http, path=f"{RECORDS}?offset=0&max_wait_ms={WAIT_MS}", headers={}),
     "events": partial(by_http, path=f"{RECORDS}?offset=0", headers=EVENTS),
     "page": partial(by_http, path="/topics/orders/tail", headers={}),
@@ -174,7 +176,7 @@ async def test_every_read_is_charged_and_then_held_back(shop):
     assert await outcomes(reads) == all_of(SERVED)
     assert {name for name in WAYS if throttle.debt_s(name, READING)} == set(WAYS)
     reads = start(shop)
-    unary = dict.fromkeys(("fetch", "records", "http"), "BUSY") | {"kafka": ENDED}
+    unary = dict.fromkeys(("fetch", "records", "topic", "http"), "BUSY") | {"kafka": ENDED}
     await asyncio.gather(*(reads[name] for name in unary))
     await until(lambda: len(throttle._waiters) == len(WAYS) - len(unary))
     await shop.ops.revoke(shop.grant)  # the streams must notice that when the quota lets them continue

@@ -82,7 +82,7 @@ async def test_below_the_start_every_reader_gets_the_range(start_node: StartNode
     """Whether the files are gone yet or not."""
     node = await started(start_node)
     start = await move_start(node, drop=drop)
-    expected = {"earliest": str(start), "latest": "30"}
+    expected = {"earliest": str(start), "latest": "30", "partition": "0"}
     for offset in (0, start - 1):
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await node.fetch("orders", offset)
@@ -122,7 +122,7 @@ async def test_an_overtaken_consumer_gets_an_error_and_one_that_is_ahead_goes_on
     overtaken.set()
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await _read_on(behind)
-    assert range_in(caught.value) == {"earliest": str(start), "latest": "30"}
+    assert range_in(caught.value) == {"earliest": str(start), "latest": "30", "partition": "0"}
     await node.produce(batch_of("orders", [b"new"]))
     assert (await ahead.read()).batches[0].base_offset == 30
     behind.cancel()
