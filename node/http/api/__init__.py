@@ -8,4 +8,5 @@ decides nothing about routing, retries, consistency, grants or quotas.
     fields      lists what it may contain; `requests` parses by these tables, and `openapi` publishes them
     responses   converts the handlers' responses to JSON, and `errors` their refusals
     events      follows a topic as server-sent events
+    dump        streams it to its current end as JSON Lines
 """

@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Final
+from typing import Any, Final
+from urllib.parse import parse_qsl
 
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from quorumlog.node.base.refusal import Refusal, shutting_down
 from quorumlog.node.http.api import openapi
 from quorumlog.node.http.api.call import JsonCall, work_us
+from quorumlog.node.http.api.dump import DumpCall
 from quorumlog.node.http.api.errors import HttpRefusal, invalid
-from quorumlog.node.http.api.events import MEDIA_TYPE, EventCall, EventStream
+from quorumlog.node.http.api.events import MEDIA_TYPE, EventCall, EventStreams, FiniteEventCall
 from quorumlog.node.http.api.exchange import CLOSE, Exchange
 from quorumlog.node.http.api.fields import CONSUME_QUERY, PRODUCE_BODY, PRODUCE_QUERY, Fields
 from quorumlog.node.http.api.requests import parse_body, parse_query
@@ -25,6 +27,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import CallerGone
 from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.requests.response_budget import ResponseBudget
+from quorumlog.node.service.records.cursor import Cursor
 from quorumlog.node.service.services import Services
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
@@ -71,6 +74,7 @@ class RecordsApi:
         self._viewers = viewers
         self._sites = sites
         self._others = others
+        self._events = EventStreams(raft_group, services, self._check_serving)
         self._has_started = False
         self._is_draining = False
         self._routes: Mapping[str, Mapping[str, Callable[[JsonCall, str], Awaitable[None]]]] = {
@@ -112,8 +116,7 @@ class RecordsApi:
         kind = JsonCall
         if exchange.method == "GET":
             exchange.response_headers += _GET_HEADERS
-            if MEDIA_TYPE in exchange.header(b"accept").lower():
-                kind = EventCall
+            kind = _kind_of_read(exchange)
         call = kind(exchange, self._runner, self._raft_group.conversions)
         try:
             self._check_site(exchange)
@@ -193,19 +196,39 @@ class RecordsApi:
 
     async def _consume(self, call: JsonCall, topic: str) -> None:
         exchange = call.exchange
-        method = Method.RECORDS_CONSUME_STREAM if isinstance(call, EventCall) else Method.RECORDS_CONSUME
+        method = Method.RECORDS_CONSUME if type(call) is JsonCall else Method.RECORDS_CONSUME_STREAM
         self._admit(call, method)
         if exchange.body_bytes_max:
             raise invalid("body", "a read takes query parameters instead")
         query = parse_query(exchange.query, CONSUME_QUERY)
         call.encoding = query.pop("encoding", call.encoding)
-        raw = ConsumeRecordsRequest(topic=topic, **query).SerializeToString()
-        if method.is_stream:
-            stream = EventStream(
-                self._raft_group, self._services, self._check_serving, query.get("partition")
+        if method.is_stream and "partition" not in query:
+            query["all_partitions"] = True
+        event_id = exchange.header(b"last-event-id")
+        if event_id and not isinstance(call, EventCall):
+            raise invalid(
+                "Last-Event-ID", f"it needs Accept: {MEDIA_TYPE}; use the parameter `cursor` instead"
             )
-            await self._runner.run(method, raw, call, handler=stream.follow)
-        elif exchange.header(b"last-event-id"):
-            raise invalid("Last-Event-ID", f"it needs Accept: {MEDIA_TYPE}")
-        else:
-            await self._runner.run(method, raw, call)
+        if event_id:  # a browser reconnects with its first URL, whose cursor is older
+            query["cursor"] = event_id
+        _check_scope(query, "Last-Event-ID" if event_id else "cursor")
+        raw = ConsumeRecordsRequest(topic=topic, **query).SerializeToString()
+        handler = self._events.follow if isinstance(call, EventCall) else None
+        await self._runner.run(method, raw, call, handler=handler)
+
+
+def _kind_of_read(exchange: Exchange) -> type[JsonCall]:
+    """Choose the form of the response. It applies to refusals too, so the query is not validated yet."""
+    query = exchange.query.decode("latin-1")
+    is_finite = ("until_end", "true") in parse_qsl(query)
+    if MEDIA_TYPE in exchange.header(b"accept").lower():
+        return FiniteEventCall if is_finite else EventCall
+    return DumpCall if is_finite else JsonCall
+
+
+def _check_scope(query: Mapping[str, Any], cursor_field: str) -> None:
+    """Check what the handler cannot see: whether `partition=0` was given, and where the cursor came from."""
+    if "partition" in query and "all_partitions" in query:
+        raise invalid("partition, all_partitions", "expected only one of these")
+    if query.get("cursor") and ("partition" in query or cursor_field != "cursor"):
+        Cursor.parse(query["cursor"], cursor_field).check_scope(query.get("partition"), cursor_field)

@@ -61,14 +61,31 @@ class JsonCall:
         await self.exchange.reserve(min(size * _GROWTH, size + spare) + self.framing_bytes)
 
     async def respond(self, response: bytes | None) -> None:
-        assert response is not None, "a stream ends only with a refusal"
+        if response is None:  # a stream has reached its end
+            await self.exchange.write(b"", is_last=True)
+            return
         if self.exchange.method == "POST":
             async with self._conversions.writes.permit(work_us(response)) as permit:
                 body = await produced_json(response, permit)
         else:
-            async with self._conversions.reads.permit(work_us(response)) as permit:
-                body = await consumed_json(response, self.encoding, permit)
+            body = await self.page_json(response)
         await self.exchange.send_json(200, body)
+
+    async def page_json(self, response: bytes) -> bytearray:
+        async with self._conversions.reads.permit(work_us(response)) as permit:
+            return await consumed_json(response, self.encoding, permit)
+
+    async def begin_stream(self, media_type: str) -> None:
+        await self.exchange.begin(
+            200, ((b"content-type", media_type.encode()), (b"x-accel-buffering", b"no"))
+        )
+
+    async def cut_short(self, last: bytes) -> None:
+        """End a stream without HTTP's final chunk, so that clients report it as incomplete."""
+        await self.exchange.write(last)
+        connection = self.exchange.connection
+        connection.cycle.disconnected = True  # or uvicorn logs an error
+        connection.transport.close()
 
     async def refuse(self, refused: Refused) -> None:
         code = code_of(refused.reason)

@@ -29,9 +29,9 @@ from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, ConsumeRecordsRes
 MEDIA_TYPE: Final = "text/event-stream"
 PARTITIONS_MAX: Final = 256  # an id then fits the 8 KiB that proxies allow for a header
 _HEARTBEAT_S: Final = 5.0  # well within the idle timeouts of proxies
+_HEARTBEAT_S_MIN: Final = 1.0  # each has an id of up to 5 kB, which no quota counts
 _IDS_BYTES: Final = 64 * 1024  # of one page's events
 _OFFSETS_PER_US: Final = 8  # to format an id
-_HEADERS: Final = (b"content-type", MEDIA_TYPE.encode()), (b"x-accel-buffering", b"no")
 _RETRY: Final = b"retry: 500\n"  # in milliseconds: about one election
 
 
@@ -39,7 +39,7 @@ class EventCall(JsonCall):
     """A call whose refusals suit EventSource, which never reconnects after a status other than 200."""
 
     async def begin(self) -> None:
-        await self.exchange.begin(200, _HEADERS)
+        await self.begin_stream(MEDIA_TYPE)
         await self.exchange.write(_RETRY)
 
     async def refuse(self, refused: Refused) -> None:
@@ -54,35 +54,38 @@ class EventCall(JsonCall):
         else:
             await super().refuse(refused)
             return
-        await self.exchange.write(last, is_last=True)
+        await self._end_with(last)
+
+    async def _end_with(self, error: bytes) -> None:
+        await self.exchange.write(error, is_last=True)
 
 
-class EventStream:
-    """Serves one stream. `partition` is None if it follows all."""
+class FiniteEventCall(EventCall):
+    """An event stream with `until_end`, whose refusal must not look like its end."""
 
-    def __init__(
-        self,
-        raft_group: RaftGroup,
-        services: Services,
-        check_serving: Callable[[], None],
-        partition: int | None,
-    ) -> None:
+    async def _end_with(self, error: bytes) -> None:
+        await self.cut_short(error)
+
+
+class EventStreams:
+    """Serves the event streams of one listener."""
+
+    def __init__(self, raft_group: RaftGroup, services: Services, check_serving: Callable[[], None]) -> None:
         self._raft_group = raft_group
         self._reads = services.reads
         self._pager = services.record_reads.pager
         self._check_serving = check_serving
-        self._partition = partition
 
     async def follow(self, raw: bytes, call: EventCall) -> None:
-        """Handle a ConsumeRecordsRequest, until it is refused or the client leaves."""
+        """Handle a ConsumeRecordsRequest, until its end, a refusal, or the client leaves."""
         request = ConsumeRecordsRequest()
         request.ParseFromString(raw)
         read = await self._open(request, call)
         first = _event(b"position", self._id(read))
         await call.begin()
         await call.exchange.write(first)
-        heartbeat_s = min(request.max_wait_ms / 1000, _HEARTBEAT_S) or _HEARTBEAT_S
-        while True:
+        heartbeat_s = min(max(request.max_wait_ms / 1000 or _HEARTBEAT_S, _HEARTBEAT_S_MIN), _HEARTBEAT_S)
+        while not (request.until_end and read.is_caught_up):
             if await read.wait_for_records(heartbeat_s):
                 await read.quota.wait()
                 await read.wait_for_turn()
@@ -90,18 +93,14 @@ class EventStream:
                 await call.exchange.write(await self._page(read, request.max_records, call))
             else:
                 read.check_idle()
-                self._id(read)
-                await call.exchange.write(b": heartbeat\n\n")
+                await call.exchange.write(_event(b"position", self._id(read)))
+        await call.exchange.write(_event(b"end", self._id(read)))
 
     async def _open(self, request: ConsumeRecordsRequest, call: EventCall) -> TopicRead:
         check_streamable(request)
         await self._reads.scheduler.wait(TopicRead)
         self._check_serving()
-        cursor = None
-        if event_id := call.exchange.header(b"last-event-id"):
-            cursor = Cursor.parse(event_id, "Last-Event-ID")
-            cursor.check_scope(self._partition, "Last-Event-ID")
-        read = await start_read(self._reads, request, call, cursor, covers_topic=self._partition is None)
+        read = await start_read(self._reads, request, call)
         read.check_listener = self._check_serving
         return read
 

@@ -26,6 +26,7 @@ class Kind(enum.Enum):
     BASE64 = enum.auto()  # stands for the field without BASE64_SUFFIX
     OPAQUE = enum.auto()  # URL-safe base64 without padding
     TOKENS = enum.auto()  # the same, repeated
+    CURSOR = enum.auto()  # text that the handler parses
 
 
 # A range stands for an integer in it, and a table for a list of objects with those fields.
@@ -75,4 +76,7 @@ CONSUME_QUERY: Final[Fields] = {
     "allow_stale": Kind.SWITCH,
     "topic_id": UINT64,
     "exact": Kind.SWITCH,
+    "all_partitions": Kind.SWITCH,
+    "cursor": Kind.CURSOR,
+    "until_end": Kind.SWITCH,
 }

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from http import HTTPStatus
 from typing import Any, Final
 
-from quorumlog.node.http.api import fields
+from quorumlog.node.http.api import dump, fields
 from quorumlog.node.http.api.errors import CODES
 from quorumlog.node.http.api.events import MEDIA_TYPE
 from quorumlog.node.http.api.fields import UINT32, UINT64, Encoding, Field, Fields, Kind
@@ -27,6 +27,7 @@ _KINDS: Final[dict[Kind, _Json]] = {
     Kind.BASE64: _STRING
     | {"description": "Replaces the plain field, for bytes that do not fit the encoding."},
     Kind.OPAQUE: _OPAQUE,
+    Kind.CURSOR: _STRING | {"pattern": f"^({cursor.PATTERN.pattern})?$", "description": "Opaque."},
     Kind.TOKENS: {"type": "array", "items": _OPAQUE},
 }
 _EXAMPLE: Final = {"records": [{"key": "table-7", "value": "espresso"}]}
@@ -53,11 +54,11 @@ def document() -> bytes:
 
 
 def _consume() -> _Json:
-    summary = f"Read one partition, or follow the topic with Accept: {MEDIA_TYPE}."
+    summary = f"Read a page, dump the topic with until_end, or follow it with Accept: {MEDIA_TYPE}."
     operation = _operation("consume", summary, fields.CONSUME_QUERY, "Consumed")
-    event_id = _STRING | {"pattern": f"^({cursor.PATTERN.pattern})?$"}
+    event_id = _schema(Kind.CURSOR)
     operation["parameters"].append({"name": "Last-Event-ID", "in": "header", "schema": event_id})
-    operation["responses"]["200"]["content"][MEDIA_TYPE] = {}
+    operation["responses"]["200"]["content"] |= {MEDIA_TYPE: {}, dump.MEDIA_TYPE: {}}
     return operation
 
 
@@ -67,12 +68,14 @@ def _schemas() -> _Json:
     record = _object(_properties(fields.RECORD) | headers, [*position, "timestamp_ms", "headers"])
     offsets = _properties(dict.fromkeys(("next_offset", "start_offset", "end_offset"), UINT64))
     topic = {"partition_count": _schema(UINT32), "topic_id": _STRING, "token": _OPAQUE}
+    progress = _properties({"cursor": Kind.CURSOR, "caught_up": Kind.SWITCH})
     produced = {"positions": _array(_object(position)), "token": _OPAQUE, "duplicate": _schema(Kind.SWITCH)}
     metadata = {"type": "object", "additionalProperties": _STRING}
     return {
         "Produce": _request(fields.PRODUCE_BODY) | {"examples": [_EXAMPLE]},
         "Produced": _object(produced),
-        "Consumed": _object({"records": _array(record), **offsets, **topic}),
+        "Consumed": _object({"records": _array(record), **offsets, **topic, **progress}, ["records", *topic])
+        | {"description": "The three offsets are absent only in a read of all partitions."},
         "OpenProducer": _request({}),
         "Producer": _object({"producer_id": _OPAQUE}),
         "Error": _object({"reason": _STRING, "message": _STRING, "metadata": metadata}),

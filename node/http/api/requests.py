@@ -147,6 +147,8 @@ def _check_new(name: str, seen: Collection[str]) -> None:
 def _parameter(text: str, kind: Field) -> object:
     if isinstance(kind, range):
         return _integer(text, kind)
+    if kind is Kind.CURSOR:
+        return text
     choices: dict[str, object] = {"true": True, "false": False}
     if kind is Kind.ENCODING:
         choices = {each.value: each for each in Encoding}

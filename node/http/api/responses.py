@@ -9,6 +9,7 @@ from typing import Final
 from quorumlog.node.base.conversion_budget import Permit
 from quorumlog.node.http.api.fields import BASE64_SUFFIX, Encoding
 from quorumlog.node.http.api.scanner import STEP_US, Scanner
+from quorumlog.node.service.records.cursor import covers_topic
 from quorumlog.proto.records_pb2 import ConsumeRecordsResponse, ProduceRecordsResponse, Record
 
 _SLICE_CHARACTERS: Final = 1 << 16
@@ -46,8 +47,12 @@ async def consumed_json(raw: bytes, encoding: Encoding, permit: Permit) -> bytea
         await add_record(out, record, encoding, permit)
         out += b","
     _end_list(out)
-    for name in ("next_offset", "start_offset", "end_offset", "partition_count"):
+    offsets = () if covers_topic(response.cursor) else ("next_offset", "start_offset", "end_offset")
+    for name in (*offsets, "partition_count"):
         out += b',"%b":%d' % (name.encode(), getattr(response, name))
+    if response.cursor:
+        caught_up = b"true" if response.caught_up else b"false"
+        out += b',"cursor":"%b","caught_up":%b' % (response.cursor.encode(), caught_up)
     out += b',"topic_id":"%d","token":"%b"}\n' % (response.topic_id, _opaque(response.token))
     return out
 

@@ -90,7 +90,8 @@ class Stream(Raw):
         """Return the next event's data. Lines are split as the most careless client would."""
         fields = {}
         async with asyncio.timeout(TIMEOUT_S):
-            while "data" not in fields:
+            # Heartbeats may come at any time.
+            while "data" not in fields or fields.get("event") == "position" != name:
                 lines = (await self.until(b"\n\n")).decode().splitlines()
                 fields = dict(line.split(": ", 1) for line in lines if line)
         assert fields.get("event", "message") == name, fields

@@ -15,7 +15,16 @@ CONFIG = """
 "path.topic" = "orders"
 "query.max_wait_ms" = 0
 """
-CONDITIONS = {"partition", "offset", "from_end", "from_time_ms", "after", "topic_id", "Last-Event-ID"}
+CONDITIONS = {
+    "partition",
+    "offset",
+    "from_end",
+    "from_time_ms",
+    "after",
+    "topic_id",
+    "cursor",
+    "Last-Event-ID",
+}
 
 
 def fuzz(document, address, directory, phases):

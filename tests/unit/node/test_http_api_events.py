@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from contextlib import AsyncExitStack
+from http.client import IncompleteRead
 from unittest.mock import patch
 
 import pytest
 
 from quorumlog.client import AsyncClient
 from quorumlog.node.http.api import events
+from quorumlog.node.service.topic_read import TopicRead
 from tests.support.local_node import batch_of
 from tests.support.node.http_api import ENABLED, EVENTS, Stream, api, post, read, refusal, values
 from tests.support.waiting import until
@@ -40,15 +43,54 @@ async def test_a_stream_resumes_after_each_event_on_another_node(api, start_node
     assert (await resume(api, "", offset=1)).status == 400
 
 
-async def test_a_stream_follows_new_partitions_up_to_its_limit(api):
+async def test_a_stream_follows_new_partitions_up_to_its_limit(api, monkeypatch):
+    monkeypatch.setattr(events, "_HEARTBEAT_S_MIN", 0.02)
     async with Stream(api, max_wait_ms=20) as stream, AsyncClient(api.address) as client:
-        assert await stream.until(b"\n\n") == b": heartbeat\n\n"
         await client.add_partitions("orders", events.PARTITIONS_MAX)
         await post(api, values("a", partition=200))
         assert (await stream.next())["partition"] == 200
         await client.add_partitions("orders", events.PARTITIONS_MAX + 1)
         assert (await stream.next("refused"))["reason"] == "BAD_REQUEST"
     assert (await resume(api, stream.last_id)).status == 400
+
+
+async def test_heartbeats_are_position_events_at_a_bounded_rate(api):
+    waits_s = []
+
+    async def no_records(_, wait_s):
+        waits_s.append(wait_s)
+        if len(waits_s) > 1:
+            await asyncio.Future()
+        return False
+
+    for asked_ms, expected_s in ((1, 1), (2000, 2), (0, 5), (60_000, 5)):
+        waits_s.clear()
+        with patch.object(TopicRead, "wait_for_records", no_records):
+            async with Stream(api, max_wait_ms=asked_ms) as stream:
+                event = await stream.until(b"\n\n")
+        assert event.decode() == f"event: position\nid: {stream.last_id}\ndata: {{}}\n\n"
+        assert waits_s[0] == expected_s
+
+
+async def test_a_stream_starts_at_its_cursor_unless_it_has_a_last_event_id(api):
+    await post(api, values(*"abc"))
+    cursor = (await read(api, all_partitions="true", max_records=1)).json["cursor"]
+    async with Stream(api, cursor=cursor, from_end="true") as first:
+        assert (await first.next())["value"] == "b"
+    async with Stream(api, first.last_id, cursor=cursor) as second:
+        assert (await second.next())["value"] == "c"
+    assert [each["value"] for each in (await read(api, cursor=first.last_id)).json["records"]] == ["c"]
+
+
+async def test_a_finite_stream_ends_with_an_event_or_is_cut_short(api):
+    await post(api, values("a"))
+    async with Stream(api, until_end="true") as stream:
+        assert (await stream.next())["value"] == "a"
+        await stream.next("end")
+        assert await stream.rest() == b""
+    api.http.drain()
+    with pytest.raises(IncompleteRead):
+        await resume(api, stream.last_id, until_end="true")
 
 
 async def test_a_stream_queues_for_each_lookup_and_page(api):
