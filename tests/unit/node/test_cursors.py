@@ -1,0 +1,223 @@
+"""Reads of a whole topic with a cursor, over gRPC and HTTP."""
+
+import asyncio
+import json
+from collections import Counter
+from http.client import IncompleteRead
+
+import grpc
+import pytest
+
+from quorumlog.client import AsyncClient
+from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
+from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
+from quorumlog.proto.records_pb2_grpc import RecordsStub
+from tests.support.local_node import TIMEOUT_S, error_info
+from tests.support.node.http_api import ENABLED, Stream, read, refusal
+from tests.support.records import values, write
+from tests.support.waiting import until
+
+
+@pytest.fixture
+async def node(start_node):
+    node = await start_node(**ENABLED)
+    await node.create("orders", 3)
+    return node
+
+
+@pytest.fixture
+async def follower(node, start_node):
+    follower = await start_node("n2", leads=False, **ENABLED)
+    follower.follow(node)
+    return follower
+
+
+@pytest.fixture
+async def admin(node):
+    async with AsyncClient(node.address) as client:
+        yield client
+
+
+async def append(node, partition, *records):
+    await RecordsStub(node.channel).Produce(write("orders", *records, partition=partition))
+
+
+async def consume(node, **fields):
+    request = ConsumeRecordsRequest(topic="orders", **fields)
+    return await RecordsStub(node.channel).Consume(request, timeout=TIMEOUT_S)
+
+
+def stream(node, **fields):
+    request = ConsumeRecordsRequest(topic="orders", **fields)
+    return RecordsStub(node.channel).ConsumeStream(request, timeout=TIMEOUT_S)
+
+
+async def error_of(call):
+    with pytest.raises(grpc.aio.AioRpcError) as raised:
+        await call
+    return error_info(raised.value)
+
+
+async def released_id(node, position):
+    return f"{node.raft_group.machine.birth_id.hex()}.{(await consume(node)).topic_id}.{position}"
+
+
+async def test_one_call_reads_all_partitions_and_its_cursor_continues_on_any_node(node, follower):
+    for partition, value in enumerate((b"a", b"b", b"c")):
+        await append(node, partition, value)
+    first = await consume(node, all_partitions=True, max_records=2)
+    assert (values(first.records), first.caught_up) == ([b"a", b"b"], False)
+    await append(node, 0, b"d")
+    rest = (await read(follower, cursor=first.cursor)).json
+    assert ([each["value"] for each in rest["records"]], rest["caught_up"]) == (["c", "d"], True)
+    assert "next_offset" not in rest
+    last = await consume(node, cursor=rest["cursor"], from_start=True)
+    assert (values(last.records), last.cursor, last.caught_up) == ([], rest["cursor"], True)
+    for start, count in (({"from_end": True}, 0), ({"from_time_ms": 0}, 4), ({"from_time_ms": 2**62}, 0)):
+        assert len((await consume(node, all_partitions=True, **start)).records) == count
+
+
+async def test_a_read_of_one_partition_has_a_cursor_only_if_it_asks(node):
+    await append(node, 1, b"a", b"b")
+    plain = await consume(node)
+    assert (values(plain.records), plain.cursor, plain.caught_up) == ([], "", False)
+    assert "cursor" not in (await read(node)).json
+    first = (await read(node, partition=1, cursor="", max_records=1)).json
+    assert (first["next_offset"], first["caught_up"]) == (1, False)
+    second = await consume(
+        node, partition=1, cursor=first["cursor"], offset=0, max_records=1, allow_stale=True
+    )
+    assert (values(second.records), second.next_offset, second.caught_up) == ([b"b"], 2, True)
+
+
+async def test_released_event_ids_are_cursors_and_events_keep_that_form(node):
+    await append(node, 1, b"a", b"b")
+    for position in ("all.0-1-0", "all.0-1", "1.1"):
+        assert values((await consume(node, cursor=await released_id(node, position))).records) == [b"b"]
+    async with Stream(node, await released_id(node, "all.0-1")) as events:
+        assert (await events.next())["value"] == "b"
+    assert events.last_id == await released_id(node, "all.0-2-0")
+
+
+@pytest.mark.parametrize("max_records", [1, 3])
+async def test_no_partition_starves_across_calls_and_nodes(node, follower, max_records):
+    for partition in range(3):
+        await append(node, partition, *[b"x"] * 50)
+    cursor, served = "", Counter()
+    for each in (node, follower) * 3:
+        page = await consume(each, all_partitions=True, cursor=cursor, max_records=max_records)
+        cursor = page.cursor
+        served.update(record.partition for record in page.records)
+    assert served == dict.fromkeys(range(3), 2 * max_records)
+
+
+async def test_a_record_that_does_not_fit_a_page_begins_the_next(node):
+    for partition in range(3):
+        await append(node, partition, bytes(600_000))
+    pages = [page async for page in stream(node, all_partitions=True, until_end=True)]
+    assert [[each.partition for each in page.records] for page in pages] == [[0], [1], [2]]
+
+
+async def test_a_waiting_read_notices_a_new_partition(node, admin):
+    following = stream(node, all_partitions=True)
+    cursor = (await following.read()).cursor
+    polling = asyncio.ensure_future(consume(node, cursor=cursor, max_wait_ms=60_000))
+    await admin.add_partitions("orders", 5)
+    await append(node, 4, b"new")
+    for page in (await following.read(), await polling, await consume(node, cursor=cursor, from_end=True)):
+        assert (values(page.records), page.partition_count, page.caught_up) == ([b"new"], 5, True)
+    following.cancel()
+
+
+@pytest.mark.parametrize("lacks", ["record", "partition", "topic"])
+async def test_a_lagging_node_catches_up_with_a_cursor(node, follower, admin, lacks):
+    follower.engine.hold()
+    if lacks == "partition":
+        await admin.add_partitions("orders", 4)
+    if lacks == "topic":
+        await admin.delete_topic("orders")
+        await node.create("orders", 3)
+    await append(node, 1, b"a")
+    cursor = (await consume(node, all_partitions=True)).cursor
+    asked = follower.engine.reads_asked
+    reading = asyncio.ensure_future(consume(follower, cursor=cursor, allow_stale=True, require_current=False))
+    await until(lambda: reading.done() or follower.engine.reads_asked > asked)
+    follower.engine.release()
+    assert (await reading).cursor == cursor
+
+
+async def test_a_finite_stream_leaves_later_records_to_its_cursor(node, admin):
+    await append(node, 0, bytes(1000))
+    await append(node, 1, b"old")
+    await admin.set_quota("*", consume_bytes_per_s=1)  # it holds the stream after its first response
+    dump = stream(node, all_partitions=True, until_end=True, max_records=1)
+    assert not (await dump.read()).caught_up
+    await admin.add_partitions("orders", 4)
+    for partition in (1, 3):
+        await append(node, partition, b"new")
+    await admin.set_quota("*")
+    last = await dump.read()
+    assert (values(last.records), last.caught_up, await dump.read()) == ([b"old"], True, grpc.aio.EOF)
+    assert values((await consume(node, cursor=last.cursor)).records) == [b"new"] * 2
+
+
+async def test_a_trim_cuts_a_dump_short_and_refuses_its_cursor(node, admin, caplog):
+    await append(node, 0, b"a" * 1000)
+    await append(node, 2, b"b")
+    await admin.set_quota("*", consume_bytes_per_s=1)
+    dump = asyncio.ensure_future(read(node, until_end="true", max_records=1))
+    await until(lambda: node.admission.throttle._waiters)
+    await admin.trim_topic("orders", before=1, partition=2)
+    await admin.set_quota("*")
+    with pytest.raises(IncompleteRead) as cut:
+        await dump
+    page, error = map(json.loads, cut.value.partial.splitlines())
+    assert (page["caught_up"], error["reason"]) == (False, "OFFSET_OUT_OF_RANGE")
+    assert (error["metadata"]["partition"], error["metadata"]["earliest"]) == ("2", "1")
+    assert refusal(await read(node, until_end="true", cursor=page["cursor"])) == (416, "OFFSET_OUT_OF_RANGE")
+    assert not [each for each in caplog.records if each.levelname == "ERROR"]
+
+
+@pytest.mark.slow
+async def test_http_reads_the_widest_topic(node, admin):
+    await admin.add_partitions("orders", MAX_PARTITIONS_PER_TOPIC)
+    keyed = [{"key": b"%d" % number} for number in range(2000)]
+    await append(node, None, *keyed)
+    pages = [json.loads(line) for line in (await read(node, until_end="true")).body.splitlines()]
+    assert sorted(int(each["key"]) for page in pages for each in page["records"]) == list(range(2000))
+    assert [page["caught_up"] for page in pages] == [False] * (len(pages) - 1) + [True]
+    assert (await read(node, cursor=pages[-1]["cursor"])).json["records"] == []
+    longest = await released_id(node, "all." + "-".join(["9" * 14] * MAX_PARTITIONS_PER_TOPIC))
+    assert refusal(await read(node, cursor=longest)) == (416, "OFFSET_OUT_OF_RANGE")  # so it was understood
+
+
+async def test_a_cursor_is_refused_where_it_does_not_belong(node, admin):
+    whole, one = await released_id(node, "all.0-0-0"), await released_id(node, "1.0")
+    malformed = [
+        "7",
+        "é",
+        f"{whole}.3",
+        f"{one}-0",
+        f"{one}.0",
+        whole + "-0" * 998,
+        whole + "0" * 19,
+        "0" * 2**20,
+    ]
+    for fields in (
+        *({"cursor": each} for each in malformed),
+        {"cursor": whole, "partition": 1},
+        {"cursor": one, "partition": 2},
+        {"cursor": one, "all_partitions": True},
+        {"cursor": one, "exact": True, "offset": 0},
+        {"all_partitions": True, "partition": 1},
+        {"all_partitions": True, "offset": 1},
+        {"until_end": True},
+    ):
+        assert (await error_of(consume(node, **fields))).reason == "BAD_REQUEST", fields
+    for query in ({"cursor": whole}, {"cursor": one}, {"all_partitions": "true"}):
+        assert refusal(await read(node, partition=0, **query)) == (400, "BAD_REQUEST")
+    assert refusal(await read(node, cursor=f"{whole}-0")) == (404, "UNKNOWN_PARTITION")
+    assert refusal(await read(node, cursor="1" * 32 + whole[32:])) == (409, "WRONG_CLUSTER")
+    await admin.delete_topic("orders")
+    await node.create("orders", 3)
+    assert refusal(await read(node, cursor=whole)) == (404, "TOPIC_REPLACED")
