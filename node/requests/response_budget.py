@@ -4,8 +4,9 @@ A response counts against the limit from before its records are read from disk u
 or the call has ended.
 
 - When buffer space is low, responses get smaller. When there is none, they wait.
-- If a client reads nothing for the write timeout, its stream ends with SLOW_READER when it reads again.
-  Ending the stream earlier would free nothing, because the transport keeps unread responses.
+- A slow reader looks stalled while it works through the megabytes that its own gRPC library has buffered. So
+  a stream ends with SLOW_READER only if it stalled for the write timeout while others waited for space.
+  It ends when its client reads again: earlier would free nothing, as the transport keeps unread responses.
 - Only closing the connection frees that memory. The node closes the connection that has been stalled longest
   when other responses wait for space, or when too many have exceeded the write timeout.
 """
@@ -14,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -72,6 +74,7 @@ class ResponseBudget:
         self._disconnect = disconnect
         self._slots: dict[ResponseSlot, None] = {}  # the oldest first
         self._released = Signal()
+        self._scarce_at_s = -math.inf  # when a response last waited for space
 
     def share(self) -> int:
         """Return the size limit for the next response."""
@@ -90,6 +93,7 @@ class ResponseBudget:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self.write_timeout_s
         while not self._has_capacity(size):
+            self._scarce_at_s = loop.time()
             if loop.time() >= deadline_s:
                 raise Refusal(
                     Reason.BUSY,
@@ -114,8 +118,8 @@ class ResponseBudget:
             self._released.fire()
 
     def check_pace(self, late_s: float) -> None:
-        """Raise Refusal (SLOW_READER) if `late_s`, the time a client read nothing, exceeds the timeout."""
-        if late_s > self.write_timeout_s:
+        """Raise Refusal (SLOW_READER) if a stall of `late_s` was too long, and others needed the space."""
+        if late_s > self.write_timeout_s and asyncio.get_running_loop().time() - late_s <= self._scarce_at_s:
             raise Refusal(
                 Reason.SLOW_READER,
                 f"the client read nothing for {late_s:.0f} s; resume from the last offset received",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+from contextlib import suppress
 from typing import Final
 
 from quorumlog.node.base.conversion_budget import ConversionBudget
@@ -19,6 +21,9 @@ from quorumlog.proto.methods import Method
 _GROWTH: Final = 6  # of a response as JSON: a control character becomes \u0000
 # The part of the budget that one response may reserve for that. Few need it, and all are charged once built.
 _GROWTH_SHARE: Final = 1 / 8
+# The kernel buffers megabytes for a stream, and asks for more only when a third is gone. A slow reader
+# would thus seem stalled, and meet the write timeout. This does not limit the bytes in flight.
+_UNSENT_BYTES_MAX: Final = 64 * 1024
 _CONVERSION_US: Final = 20
 _BYTES_PER_US: Final = 4  # of small records
 
@@ -76,6 +81,10 @@ class JsonCall:
             return await consumed_json(response, self.encoding, permit)
 
     async def begin_stream(self, media_type: str) -> None:
+        sock = self.exchange.connection.transport.get_extra_info("socket")
+        if sock is not None and (option := getattr(socket, "TCP_NOTSENT_LOWAT", None)) is not None:
+            with suppress(OSError):  # the kernel lacks the option, or the client has left
+                sock.setsockopt(socket.IPPROTO_TCP, option, _UNSENT_BYTES_MAX)
         await self.exchange.begin(
             200, ((b"content-type", media_type.encode()), (b"x-accel-buffering", b"no"))
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from contextlib import AsyncExitStack
 from http.client import IncompleteRead
 from unittest.mock import patch
@@ -161,3 +162,17 @@ async def test_streams_fill_their_own_limit_and_leave_the_probes_alone(start_nod
         assert {(await each.next())["value"] for each in streams} == {"value"}
     await until(lambda: not (node.http._server._state.tasks or node.raft_group.tails.is_awaited()))
     assert (await read(node)).status == 200
+
+
+@pytest.mark.slow
+async def test_a_steady_reader_renews_its_write_timeout_after_few_bytes(api):
+    for _ in range(8):
+        await api.produce(batch_of("orders", [b"x" * 100_000] * 9))
+    async with Stream(api) as stream:
+        stream.writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
+        (connection,) = api.http._server._state.connections
+        for _ in range(4):
+            await until(lambda: connection.flow.write_paused)
+            timer = connection._write_timer
+            await stream.reader.readexactly(600_000)  # far less than a third of a full send buffer
+            await until(timer.cancelled)

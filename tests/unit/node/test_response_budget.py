@@ -15,6 +15,8 @@ from quorumlog.node.grpc.listener import close_connection
 from quorumlog.node.requests import response_budget as module
 from quorumlog.node.requests.response_budget import ResponseBudget
 from quorumlog.proto import service_pb2
+from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
+from quorumlog.proto.records_pb2_grpc import RecordsStub
 from tests.support import raw_http2
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
 from tests.support.node.fixtures import StartNode
@@ -61,7 +63,19 @@ async def until_overdue(budget: ResponseBudget, count: int) -> None:
 
 
 @pytest.mark.slow
-async def test_a_stream_that_is_not_read_ends_and_says_why(node: LocalNode) -> None:
+async def test_a_slow_stream_continues_while_nobody_needs_its_memory(node: LocalNode) -> None:
+    for _ in range(100):
+        await node.produce(batch_of("orders", [bytes(200_000)]))
+    request = ConsumeRecordsRequest(topic="orders", until_end=True)
+    stream = RecordsStub(node.channel).ConsumeStream(request, timeout=TIMEOUT_S)
+    await until_overdue(budget_of(node), 1)
+    assert [each.offset async for page in stream for each in page.records] == list(range(101))
+
+
+@pytest.mark.slow
+async def test_a_stream_that_is_not_read_while_others_wait_ends_and_says_why(
+    node: LocalNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The status is there when the reader comes back; other readers notice nothing."""
     for _ in range(100):
         await node.produce(batch_of("orders", [bytes(200_000)]))
@@ -71,6 +85,9 @@ async def test_a_stream_that_is_not_read_ends_and_says_why(node: LocalNode) -> N
     budget = budget_of(node)
     await until_overdue(budget, 1)
     assert len((await node.fetch("orders", 0)).batches) > 0
+    monkeypatch.setattr(module, "_SHORT_S", TIMEOUT_S)  # it keeps its connection, as if another had to go
+    with pytest.raises(Refusal):
+        await budget.reserve(budget.limit_bytes)
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await read_on(stream)
     assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
