@@ -33,6 +33,7 @@ _DEBIAN: Final = {
     "haproxy": "haproxy",
     "iproute2": "ip",
     "iptables": "iptables",
+    "jq": "jq",
     "kcat": "kcat",
     "libc6-dev": "/usr/include/stdio.h",
     "make": "make",

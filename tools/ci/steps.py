@@ -25,8 +25,8 @@ _GO: Final = (
 SUITES: Final = {
     "abuse": (),
     "aged": (),
-    "browser": ("chromium", "haproxy"),
-    "docs": ("python3-venv", "curl", "docker-compose", *_PROMETHEUS),
+    "browser": ("chromium", "haproxy", "nginx", "curl", "jq"),
+    "docs": ("python3-venv", "curl", "jq", "docker-compose", *_PROMETHEUS),
     "install": ("python3-venv",),
     "kafka_suites": ("python3-venv",),
     "kubernetes": (*_DOCKER, "kubernetes", "containernetworking-plugins"),

@@ -16,7 +16,7 @@ from tests.support.docs.page_run import SHELL
 from tests.support.docs.pages import blocks, indented_blocks, name_of, pages
 
 READ = ("toml", "yaml", "json")
-SHOWN = ("text",)  # drawings, bytes, protocols: there is nothing to run
+SHOWN = ("text", "html")  # drawings, bytes, protocols; tests/system/browser runs the web page
 LANGUAGES = ("python", *SHELL, *READ, *SHOWN)
 
 # Blocks that are not run, by page; each says why. Keep them few.

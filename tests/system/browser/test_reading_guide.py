@@ -1,0 +1,135 @@
+"""The script and the page of docs/how-to/read-a-topic.md read each record once, whatever happens to nodes."""
+
+import json
+import socket
+import subprocess
+from contextlib import closing, contextmanager
+
+import pytest
+
+from quorumlog.local.addresses import free_ports
+from quorumlog.testing.cluster import LocalCluster
+from tests.support.docs.pages import DOCS, blocks
+from tests.support.docs.translation import to_nodes
+from tests.support.programs import found
+from tests.support.waiting import eventually
+
+PARTITIONS = 8
+# n1 serves whenever it can, so the test knows which node to kill.
+NGINX = """
+daemon off;
+master_process off;
+pid nginx.pid;
+events {{}}
+http {{
+  log_format short '$status $upstream_addr';
+  access_log access.log short;
+  client_body_temp_path tmp; proxy_temp_path tmp;
+  fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
+  upstream nodes {{ server {0} max_fails=0; server {1} max_fails=0 backup; server {2} max_fails=0 backup; }}
+  server {{
+    listen 127.0.0.1:{port};
+    root .;
+    location /v1/ {{
+      proxy_pass http://nodes;
+      proxy_set_header Host $http_host;
+    }}
+  }}
+}}
+"""
+
+
+@pytest.fixture(scope="module")
+def _nodes(tmp_path_factory):
+    with LocalCluster(tmp_path_factory.mktemp("nodes"), settings={"http.records": True}) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def nodes(_nodes):
+    yield _nodes
+    _nodes.reset()
+
+
+def save(name, nodes, directory):
+    (text,) = (each.text for each in blocks(DOCS / "how-to" / "read-a-topic.md") if each.argument == name)
+    assert len(text.splitlines()) <= 20
+    (directory / name).write_text(to_nodes("", list(map(nodes.http_address, nodes.node_ids)))(text))
+
+
+def send(nodes, topic, sent, count):
+    """Append `count` new values to each partition."""
+    with nodes.client() as client, client.producer() as producer:
+        for partition in range(PARTITIONS):
+            values = [str(len(sent) + number) for number in range(count)]
+            producer.send_many(topic, [each.encode() for each in values], partition=partition)
+            sent += values
+
+
+@contextmanager
+def nginx(nodes, directory):
+    (port,) = free_ports(1)
+    (directory / "nginx.conf").write_text(NGINX.format(*map(nodes.http_address, nodes.node_ids), port=port))
+
+    def listens():
+        with socket.socket() as probe:
+            return not probe.connect_ex(("127.0.0.1", port))
+
+    with subprocess.Popen([found("nginx"), "-p", directory, "-c", "nginx.conf", "-e", "stderr"]) as process:
+        try:
+            eventually(listens, "nginx listens")
+            yield f"http://127.0.0.1:{port}"
+        finally:
+            process.kill()
+
+
+def test_the_script_reads_through_the_death_of_its_node(nodes, tmp_path):
+    found("curl"), found("jq")
+    topic, sent = nodes.topic(partitions=PARTITIONS), []
+    send(nodes, topic, sent, 500)
+    save("read.sh", nodes, tmp_path)
+    with subprocess.Popen(["sh", "read.sh", topic], cwd=tmp_path, stdout=subprocess.PIPE) as script:
+        try:
+            lines = [script.stdout.readline()]  # the full pipe holds the script back
+            nodes.kill("n1")
+            send(nodes, topic, sent, 1)
+            lines += script.stdout
+            assert script.wait() == 0
+        finally:
+            script.kill()
+    assert sorted((json.loads(line)["value"] for line in lines), key=int) == sent
+
+
+def test_the_page_reads_through_a_reload_a_freeze_a_death_and_a_restart_of_all_nodes(
+    browser, nodes, tmp_path
+):
+    nodes.client().create_topic("visits", PARTITIONS)
+    save("visits.html", nodes, tmp_path)
+    sent = []
+
+    def shows_new_records_once():
+        send(nodes, "visits", sent, 2)
+        eventually(lambda: set(page.text().split()) >= set(sent), "the page has all records", 60)
+        assert sorted(page.text().split(), key=int) == sent
+
+    with nginx(nodes, tmp_path) as site, closing(browser.page(800, 600)) as page:
+        page.go(f"{site}/visits.html")
+        shows_new_records_once()
+
+        page.ask("window.isOld = true")
+        page.call("Page.reload")
+        eventually(lambda: not page.ask("window.isOld"), "the page reloads")
+        shows_new_records_once()
+
+        page.ask("new Promise((done) => source.addEventListener('position', () => done()))", awaits=True)
+        page.ask("void (window.frozen = source)")
+        nodes.pause("n1")
+        eventually(lambda: page.ask("source !== frozen"), "the page misses the heartbeats")
+        nodes.kill("n1")
+        shows_new_records_once()
+
+        nodes.kill("n2")
+        nodes.kill("n3")
+        eventually(lambda: "\n502 " in (tmp_path / "access.log").read_text(), "the page gets a 502")
+        nodes.start(*nodes.node_ids)
+        shows_new_records_once()
