@@ -13,11 +13,14 @@
 
 x-node: &node
   # The tag changes with the version and with the settings below, which an older image would refuse.
-  image: ${QUORUMLOG_IMAGE:-quorumlog:0.6.0-2ce23177}
+  image: ${QUORUMLOG_IMAGE:-quorumlog:0.6.0-09d94703}
   restart: unless-stopped
   # To stop, a node transfers leadership, finishes its requests and syncs. That takes less than a second, unless the
   # disk is slow.
   stop_grace_period: 60s
+  networks:
+    default:
+      aliases: [quorumlog]  # resolves to all running nodes, for gRPC and HTTP clients that take only one name
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]
@@ -33,6 +36,7 @@ x-environment: &environment
   QUORUMLOG_CLUSTER: ${QUORUMLOG_CLUSTER:-compose}
   QUORUMLOG_HTTP__LISTEN: 0.0.0.0:9652
   QUORUMLOG_HTTP__RECORDS: "true"
+  QUORUMLOG_HTTP__HOSTS: quorumlog
   QUORUMLOG_WIRE__LISTEN: 0.0.0.0:9653
   QUORUMLOG_CLIENT__EXTERNAL_LISTEN: 0.0.0.0:19650
   QUORUMLOG_WIRE__EXTERNAL_LISTEN: 0.0.0.0:19653

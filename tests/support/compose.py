@@ -93,7 +93,7 @@ class Project(ComposeCluster):
 
     def connect_again(self, node_id: str) -> None:
         """Undo `cut_off`; the node may get another IP address under its old name."""
-        self.network().connect(self.container(node_id), aliases=[node_id])
+        self.network().connect(self.container(node_id), aliases=[node_id, "quorumlog"])
 
 
 def left_of(engine: docker.DockerClient, project: str) -> list[Any]:

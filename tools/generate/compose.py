@@ -19,8 +19,8 @@ def files() -> Files:
     text = re.sub(r"(QUORUMLOG_IMAGE:-quorumlog:)[^}]+", rf"\g<1>{version}-{digest}", text)
     yield path, text
     without_build = re.sub(r"(?m)^    # Only n1 builds.*\n    build:\n(?:      .*\n)+", "", text)
-    # The copy also runs images before 0.5.0, which refuse this variable. So the user has to set it.
-    without_build = without_build.replace('QUORUMLOG_HTTP__RECORDS: "true"', "QUORUMLOG_HTTP__RECORDS:")
+    # The copy also runs images before 0.5.0, which refuse these variables. So the user has to set them.
+    without_build = re.sub(r"(QUORUMLOG_HTTP__(?:RECORDS|HOSTS):) .*", r"\1", without_build)
     header = "# Generated from deploy/compose.yaml by `make generate`.\n\n"
     yield (
         ROOT / "quorumlog" / "testing" / "compose.yaml",

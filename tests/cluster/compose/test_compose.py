@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
 import subprocess
 import sys
 import zipfile
@@ -23,6 +25,7 @@ from quorumlog.testing.compose import UnsupportedFault
 from tests.support.compose import NODES, Project, left_of
 from tests.support.docs.pages import DOCS, blocks
 from tests.support.load import Load, check_replica
+from tests.support.records import failover_options
 from tests.support.reports import SHOWN_ON_FAILURE
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import eventually
@@ -31,12 +34,14 @@ from tests.support.web import fetch
 pytestmark = pytest.mark.timeout(1200)
 
 TOPIC = "events"
+GUIDE = (DOCS / "how-to" / "compose.md").read_text()
 
 
 @pytest.fixture(scope="module")
 def project(image: str) -> Iterator[Project]:
     """The cluster, started once for all tests here: each leaves it whole."""
-    with Project(image) as project:
+    for_http = dict(re.findall(r"`(QUORUMLOG_HTTP__\w+)=(\w+)`", GUIDE))
+    with Project(image, variables=for_http) as project:
         yield project
 
 
@@ -140,6 +145,52 @@ with socket.create_connection(("n2", 9092), 30) as connection, connection.makefi
 """
     response = nodes.container("n1").exec_run(["python3", "-c", program]).output
     assert [name for name in NODES if name.encode() + (9092).to_bytes(4) not in response] == []
+
+
+@pytest.mark.sample(2)
+def test_a_container_fails_over_by_the_shared_name(nodes: Project, image: str) -> None:
+    """Each node dies in turn, so the channel must also find those that have returned."""
+    topic = nodes.topic()
+    target, url = re.findall(r"\| `((?:dns|http)://\S+)` \|", GUIDE)
+    program = Path(__file__).with_name("neighbour.py").read_text()
+    command = [
+        "docker",
+        "run",
+        "--rm",
+        "--interactive",
+        "--no-healthcheck",
+        "--network",
+        nodes.network().name,
+    ]
+    command += [
+        "--entrypoint",
+        "python3",
+        image,
+        "-c",
+        program,
+        target,
+        url,
+        json.dumps(failover_options()),
+        topic,
+    ]
+    expected = []
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as neighbour:
+
+        def write() -> None:
+            for _ in NODES:  # the channel takes them in turn
+                line = b"%d" % len(expected)
+                neighbour.stdin.write(line + b"\n")
+                assert neighbour.stdout.readline() == b"stored\n"
+                expected.extend([b"grpc " + line, b"http " + line])
+
+        write()
+        for name in NODES:
+            nodes.kill(name)
+            write()
+            nodes.start(name)
+            nodes.wait_caught_up()
+    records = nodes.client().consumer(topic, end="latest", consistency="linearizable")
+    assert [record.value for record in records] == expected
 
 
 def is_ready(address: str) -> bool:
