@@ -30,6 +30,7 @@ func connect(servers string) (pb.RecordsClient, error) {
 	nodes.InitialState(state)
 	channel, err := grpc.Dial("nodes:///quorumlog", grpc.WithInsecure(), grpc.WithResolvers(nodes),
 		grpc.WithDefaultServiceConfig(serviceConfig), grpc.WithUnaryInterceptor(retry),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(20<<20)), // a record can exceed the default of 4 MiB
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 2 * time.Second}))
 	return pb.NewRecordsClient(channel), err
 }

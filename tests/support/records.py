@@ -8,6 +8,7 @@ import pytest
 
 from quorumlog.client.grpc.credentials import credentials
 from quorumlog.proto import error_details
+from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, ProduceRecordsRequest
 from quorumlog.proto.records_pb2_grpc import RecordsStub
 from tests.support.docs.pages import DOCS, TOP, blocks
@@ -15,6 +16,7 @@ from tests.support.waiting import UNIT_S
 
 TIMEOUT_S = 30 * UNIT_S
 SERVICE_CONFIG = TOP / "proto" / "records_service_config.json"
+LARGEST_RECORDS = dict.fromkeys(("limits.record_bytes", "limits.batch_bytes"), str(BATCH_BYTES_MAX))
 _OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)]
 
 
@@ -88,3 +90,12 @@ def refused(reason, **metadata):
     _, info = error_details.unpack(trailers[error_details.DETAILS_KEY])
     assert info.reason == reason, raised.value
     assert {name: info.metadata[name] for name in metadata} == {k: str(v) for k, v in metadata.items()}
+
+
+def store_largest_record(records, topic):
+    """Store the longest value that a node with LARGEST_RECORDS accepts, and return it."""
+    value = b"x" * (BATCH_BYTES_MAX - 5)  # its tag and length are part of the batch
+    with refused("BATCH_TOO_LARGE"):
+        records.produce(topic, value + b"x")
+    records.produce(topic, value)
+    return value

@@ -20,6 +20,16 @@ _GO: Final = (
     "protoc-gen-go",
     "protoc-gen-go-grpc",
 )
+_JAVA: Final = (
+    "default-jdk-headless",
+    "libgeronimo-annotation-1.3-spec-java",
+    "libgrpc-java",
+    "libguava-java",
+    "libnetty-java",
+    "libperfmark-java",
+    "libprotobuf-java",
+    "protobuf-compiler-grpc-java-plugin",
+)
 
 # The folders of tests/system, and what each needs.
 SUITES: Final = {
@@ -30,7 +40,7 @@ SUITES: Final = {
     "install": ("python3-venv",),
     "kafka_suites": ("python3-venv",),
     "kubernetes": (*_DOCKER, "kubernetes", "containernetworking-plugins"),
-    "languages": (*_GO, "protobuf-compiler", "nodejs", "grpcurl"),
+    "languages": (*_GO, *_JAVA, "protobuf-compiler", "nodejs", "grpcurl"),
     "monitoring": (*_COMPILER, *_PROMETHEUS),
     "openapi": (),
     "postgres": ("postgresql",),

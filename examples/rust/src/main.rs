@@ -56,6 +56,8 @@ async fn run(arguments: &[String]) -> Outcome {
         return Err(USAGE.into());
     };
     let client = Client::connect(format!("http://{server}")).await?;
+    // A record can exceed the default limit of 4 MiB.
+    let client = client.max_decoding_message_size(20 << 20);
     match (verb.as_str(), rest) {
         ("produce", [_, ..]) => produce(client, topic, rest).await,
         ("consume", [from]) => consume(client, topic, from.parse()?).await,

@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from importlib import resources
 from pathlib import Path
 
 import grpc
@@ -17,6 +18,11 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from tests.support.docs.pages import TOP
 from tests.support.records import SERVICE_CONFIG, Records, failover_options, refused, values
 from tests.support.waiting import eventually
+
+
+def go_build(top, program, package):
+    variables = {"GO111MODULE": "off", "GOPATH": f"{top}:/usr/share/gocode", "GOCACHE": str(TOP / "build/go")}
+    subprocess.run(["go", "build", "-o", program, package], cwd=top, env=os.environ | variables, check=True)
 
 
 @pytest.fixture(scope="module")
@@ -33,8 +39,7 @@ def go_program(tmp_path_factory):
     ):
         shutil.copy(TOP / file, source)
     subprocess.run(["protoc", "--go_out=..", "--go-grpc_out=..", "records.proto"], cwd=source, check=True)
-    variables = {"GO111MODULE": "off", "GOPATH": f"{top}:/usr/share/gocode", "GOCACHE": str(TOP / "build/go")}
-    subprocess.run(["go", "build", "-o", "echo"], cwd=source, env=os.environ | variables, check=True)
+    go_build(top, source / "echo", "quorumlog")
     return source / "echo"
 
 
@@ -57,6 +62,18 @@ def test_the_file_alone_generates_python_and_java(tmp_path):
     ):
         subprocess.run(command, cwd=tmp_path, check=True)
     assert (tmp_path / "quorumlog/v1/Record.java").exists()
+
+
+@pytest.mark.sample(2)
+def test_the_other_files_compile_for_go_and_keep_their_released_java_classes(go_program, tmp_path):
+    source = go_program.parents[1]
+    files = [f"quorumlog/proto/{name}.proto" for name in ("service", "batch", "entry", "error_details")]
+    paths = f"-Iquorumlog/proto={TOP / 'proto'}", f"-I{resources.files('grpc_tools') / '_proto'}"
+    outputs = f"--go_out={source}", f"--go-grpc_out={source}", f"--java_out={tmp_path}"
+    subprocess.run(["protoc", *paths, *outputs, *files], cwd=tmp_path, check=True)
+    go_build(source.parent, tmp_path / "offsets", TOP / "examples/go/offsets/main.go")
+    classes = {each.stem for each in (tmp_path / "quorumlog/v1").iterdir()}
+    assert classes == {"Service", "Batch", "Entry", "ErrorDetails"}
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause", "isolate"])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,7 +14,8 @@ from quorumlog.client import Client, ProducerRecord
 from tests.support.docs.pages import DOCS, TOP, blocks
 from tests.support.docs.running import shell_environment
 from tests.support.docs.shell import Shell, commands
-from tests.support.nodes import NodeCluster
+from tests.support.nodes import StartCluster
+from tests.support.records import LARGEST_RECORDS, Records, store_largest_record
 
 pytestmark = [
     pytest.mark.long,
@@ -22,6 +24,7 @@ pytestmark = [
 
 TOOLS = {
     "Go": ("go", "protoc", "protoc-gen-go", "protoc-gen-go-grpc"),
+    "Java": ("javac", "protoc", "grpc_java_plugin"),
     "Node": ("node",),
     "Rust": ("cargo", "protoc"),
     "grpcurl": ("grpcurl",),
@@ -30,7 +33,8 @@ PROGRAMS = {"Go": ["./orders"], "Node": ["node", "examples/node/orders.mjs"], "R
 
 
 @pytest.fixture
-def follower(cluster: NodeCluster) -> str:
+def follower(start_cluster: StartCluster) -> str:
+    cluster = start_cluster(settings=LARGEST_RECORDS)
     return cluster[cluster.followers()[0]].client_address
 
 
@@ -47,11 +51,26 @@ def follow_the_page(language: str, shell: Shell, server: str) -> None:
     if missing := [tool for tool in TOOLS[language] if not shutil.which(tool)]:
         pytest.skip(f"not installed: {', '.join(missing)}")
     first, *others = blocks(DOCS / "how-to" / "languages.md")
-    (own,) = (block for block in others if block.argument.startswith(f"needs {language};"))
-    for block in (first, own):
+    own = (block for block in others if block.argument.startswith(f"needs {language};"))
+    for block in (first, *own):
         text = block.text.replace("localhost:9650", server)
         for command in commands(text, block.line, console=block.language == "console"):
             shell.run(command, block.where, timeout_units=900)  # a first build compiles all dependencies
+
+
+def largest_record(server: str) -> str:
+    """Return the only value of a new topic, `largest`."""
+    with Client(server) as client, Records(server) as records:
+        client.create_topic("largest")
+        return store_largest_record(records, "largest").decode()
+
+
+def test_java(shell: Shell, follower: str) -> None:
+    follow_the_page("Java", shell, follower)
+    value = largest_record(follower)
+    command = ["java", "-cp", "java:java/*", "Orders", follower, "consume", "largest", "billing"]
+    printed = subprocess.check_output(command, cwd=shell.directory, text=True)
+    assert printed.replace(value, "largest") == "0 largest\n"
 
 
 def test_grpcurl(shell: Shell, follower: str) -> None:
@@ -59,6 +78,12 @@ def test_grpcurl(shell: Shell, follower: str) -> None:
     with Client(follower) as client:
         records = client.consumer("notes", end="latest", consistency="linearizable")
         assert [record.value for record in records] == [b"milk"]
+    value = largest_record(follower)
+    page = (DOCS / "how-to" / "languages.md").read_text()
+    (read,) = (line[2:] for line in page.splitlines() if line.startswith("$ grpcurl") and "/Consume " in line)
+    read = read.replace("notes", "largest").replace("localhost:9650", follower)
+    printed = subprocess.check_output(["sh", "-c", read])
+    assert printed.replace(b64encode(value.encode()), b"largest") == b'"value": "largest"\n'
 
 
 @pytest.mark.parametrize("language", PROGRAMS)
@@ -90,6 +115,8 @@ def test_a_program_exchanges_records_with_python(language: str, shell: Shell, fo
         with client.producer(compression_type="zstd") as producer:
             producer.send("mixed", b"z" * 10_000)
     assert run("consume", "mixed", "10") == f"10 {'z' * 10_000}\n"
+    value = largest_record(follower)
+    assert run("consume", "largest", "0").replace(value, "largest") == "0 largest\n"
     assert "absent" in run("produce", "absent", "value", exit_code=1)
     assert "absent" in run("consume", "absent", "0", exit_code=1)
     assert run("consume", "mixed", "0", exit_code=1, server="127.0.0.1:1")

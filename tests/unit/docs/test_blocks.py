@@ -27,7 +27,7 @@ NOT_RUN: Mapping[str, int] = {
     "docs/how-to/compose.md": 12,  # tests/cluster/compose runs them on Docker
     "docs/how-to/hosts.md": 7,  # tests/system/systemd/test_hosts.py runs all of them
     "docs/how-to/kubernetes.md": 7,  # tests/system/kubernetes/test_pods.py runs most of them
-    "docs/how-to/languages.md": 4,  # tests/system/languages/test_languages.py runs all of them
+    "docs/how-to/languages.md": 6,  # tests/system/languages/test_languages.py runs all of them
     "docs/how-to/test-compose.md": 1,
     "docs/how-to/tiered-storage.md": 2,
     "docs/operations.md": 3,
