@@ -1,12 +1,14 @@
 """Clients that reach the nodes only through the proxies of docs/how-to/proxies.md."""
 
 import itertools
+import json
 import os
 import re
 import shutil
 import socket
 import subprocess
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPConnection
 from typing import NamedTuple
 
 import pytest
@@ -20,7 +22,7 @@ from tests.support.certificates import TestAuthority
 from tests.support.docs.pages import DOCS, blocks
 from tests.support.nodes import NodeCluster, free_ports
 from tests.support.programs import found
-from tests.support.records import Records
+from tests.support.records import LARGEST_RECORDS, Records, failover_options, store_largest_record
 from tests.support.spans import collect
 from tests.support.waiting import UNIT_S, eventually
 
@@ -29,6 +31,8 @@ DEFAULTS = re.sub(r"(?m)^ *(ssl_|client_|grpc_read|keepalive).*\n| ssl\b", "", P
 CONFIGS = {
     "haproxy": PRINTED["haproxy.cfg"],
     "nginx": PRINTED["quorumlog.conf"],
+    "haproxy-http": PRINTED["haproxy.cfg"].partition("listen")[0] + PRINTED["haproxy-http.cfg"],
+    "nginx-http": PRINTED["quorumlog-http.conf"],
     "defaults": DEFAULTS,
     "small": DEFAULTS.replace("location", "client_max_body_size 1k; location", 1),
     "impatient": DEFAULTS.replace("location", "grpc_read_timeout 1s; location", 1),
@@ -54,11 +58,12 @@ def is_listening(port):
 @contextmanager
 def running(name, directory, ports, tls):
     (port,) = free_ports(1)
-    text = CONFIGS[name].replace("10.0.0.9:9650", f"127.0.0.1:{port}")
+    text = re.sub(r"10\.0\.0\.9:\d+", f"127.0.0.1:{port}", CONFIGS[name])
     for number, (client, http) in enumerate(ports, 1):
         text = text.replace(f"10.0.0.{number}:9650", f"127.0.0.1:{client}")
+        text = text.replace(f"10.0.0.{number}:9652", f"127.0.0.1:{http}")
         text = text.replace("port 9652", f"port {http}", 1)
-    if name == "haproxy":
+    if name.startswith("haproxy"):
         command = [found("haproxy"), "-db", "-n", "200", "-f", name]
     else:
         command = [found("nginx"), "-e", "stderr", "-p", directory, "-c", name]
@@ -99,6 +104,7 @@ def proxies(cluster, tmp_path_factory):
                 "wire.advertised": also_closed,
             }
             settings = {key: f"127.0.0.1:{port}" for key, port in addresses.items()}
+            settings |= {"http.records": "true", "http.hosts": "log.example.com", **LARGEST_RECORDS}
             node.configure(cluster._nodes.settings_of(node.node_id) | settings)
         cluster.start()
         cluster.wait_for_leader()
@@ -250,6 +256,49 @@ def test_a_plain_stub_writes_and_reads(proxies, name):
         assert record.value == b"value"
 
 
+@contextmanager
+def from_a_page(proxy, topic, value=None, count=1, name="log.example.com", **headers):
+    """Read a topic, or write to it, as a page does that was loaded from the proxy."""
+    host = proxy.address.replace("127.0.0.1", name)
+    headers |= {"Host": host, "Origin": f"http://{host}", "Content-Type": "application/json"}
+    body = value and json.dumps({"records": [{"value": value}] * count})
+    with closing(HTTPConnection(proxy.address, timeout=TIMEOUT_MS / 1000)) as connection:
+        connection.request("POST" if body else "GET", f"/v1/topics/{topic}/records", body, headers)
+        with connection.getresponse() as response:
+            yield response
+
+
+@pytest.mark.parametrize("name", ["haproxy-http", "nginx-http"])
+def test_a_page_writes_and_follows_a_topic_over_http(proxies, name):
+    with proxies["haproxy"].client() as client:
+        topic = new_topic(client)
+    with from_a_page(proxies[name], topic, Accept="text/event-stream") as events:
+        with from_a_page(proxies[name], topic, "live") as response:
+            assert response.status == 200
+        event = next(line for line in events if b'"value"' in line)
+        assert json.loads(event.removeprefix(b"data: "))["value"] == "live"
+    with from_a_page(proxies[name], topic, "x" * 1_000_000, count=4) as response:
+        assert response.status == 200
+    with from_a_page(proxies[name], topic, name="other.example.com") as response:
+        assert response.status == 421
+
+
+def test_the_documented_channels_read_the_largest_record(proxies):
+    with proxies["haproxy"].client() as client, Records(proxies["haproxy"].address) as records:
+        topic = new_topic(client)
+        size = len(store_largest_record(records, topic))
+        assert [len(each) for each in stored(client, topic)] == [size]
+    for proxy in (proxies["haproxy"], proxies["nginx"]):
+        with Records(proxy.address, failover_options(), proxy.tls) as records:
+            assert [len(each.value) for each in records.read(topic)] == [size]
+    for proxy in (proxies["haproxy-http"], proxies["nginx-http"]):
+        with from_a_page(proxy, topic) as response:
+            assert [len(each["value"]) for each in json.load(response)["records"]] == [size]
+        with from_a_page(proxy, topic, Accept="text/event-stream") as events:
+            event = next(line for line in events if b'"value"' in line)
+            assert len(json.loads(event.removeprefix(b"data: "))["value"]) == size
+
+
 def test_a_named_node_is_reached_through_a_tcp_balancer(proxies, cluster):
     with proxies["haproxy"].client() as client, client.producer() as producer:
         producer.send(topic := new_topic(client), b"value")
@@ -308,6 +357,20 @@ def test_new_producers_pass_a_frozen_node_without_a_timeout(proxies, cluster):
         for offset in range(6):
             with client.producer(delivery_timeout_ms=TIMEOUT_MS) as producer:
                 assert producer.send(topic, b"value").offset == offset
+
+
+@pytest.mark.sample(2)
+def test_http_requests_pass_a_dead_node(proxies, cluster):
+    with proxies["haproxy"].client() as client:
+        topic = new_topic(client)
+    dead = cluster[cluster.followers()[0]]
+    dead.kill()
+    try:
+        for name in ["haproxy-http", "nginx-http"] * 3:
+            with from_a_page(proxies[name], topic, "value") as response:
+                assert response.status == 200
+    finally:
+        cluster.start(dead.node_id)
 
 
 def test_a_node_with_tls_refuses_a_client_with_only_the_ca(tmp_path):
