@@ -151,8 +151,9 @@ async def test_a_cancelled_wait_loses_no_job(log: AsyncEmbeddedLog) -> None:
 async def test_the_outcome_of_a_job_is_unknown_after_the_end(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", **GROUP) as queue:
         job = await anext(queue)
-    with pytest.raises(OutcomeUnknown):
+    with pytest.raises(OutcomeUnknown) as raised:
         await job.ack()
+    assert not raised.value.outcome_unknown, "nothing was sent"
     with pytest.raises(ClientClosed):
         await queue.next_job()
     assert (await log.describe_group("mail")).members == ()
