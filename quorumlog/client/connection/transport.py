@@ -123,7 +123,7 @@ class Watched(ABC):
             self._inquiry = self._tasks.start(self._inquire())
 
     def _end_inquiry(self) -> None:
-        """Stop asking for a witness, which would else go on to other nodes after this one has responded."""
+        """Stop the search for a witness, which would otherwise continue after this node has responded."""
         if self._inquiry is not None:
             self._inquiry.cancel()
 

@@ -107,6 +107,8 @@ class Reading(Generic[K, V]):
     async def _look_for_partitions(self) -> None:
         while True:
             await asyncio.sleep(LOOK_S)
+            if self._fetching.outage.is_awaited:  # the lookup would only add its retries to theirs
+                continue
             for topic in list(self.whole):
                 with suppress(QuorumlogError):  # the topic's readers report it
                     await self._add_partitions(topic)

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from quorumlog.client.base import errors
 from quorumlog.client.base.errors import Attempt, QuorumlogError
-from quorumlog.client.base.retries import Retry
+from quorumlog.client.base.retries import ATTEMPT_S_MIN, Retry
 from quorumlog.client.base.topic_partition import TopicPartition
 from quorumlog.client.connection import first_release
 from quorumlog.client.connection.connection import Connection
@@ -22,6 +22,7 @@ from quorumlog.client.consumer.buffer import AnyCursor, size_of
 from quorumlog.client.consumer.core import ConsumerCore
 from quorumlog.client.consumer.cursor import Cursor
 from quorumlog.client.consumer.fetching.locator import Locator
+from quorumlog.client.consumer.fetching.outage import Outage
 from quorumlog.client.consumer.fetching.replica_choice import ReplicaChoice
 from quorumlog.client.consumer.reverse_cursor import ReverseCursor
 from quorumlog.proto import service_pb2
@@ -133,6 +134,7 @@ class Fetching:
         self.max_bytes = max_bytes
         self.arrived = arrived
         self.admission = admission
+        self.outage = Outage()
         # Returns whether to hide a topic's error from the user. If so, the reader retries until it is
         # stopped.
         self.tolerates: Callable[[str, Exception], bool] = lambda topic, error: False
@@ -165,6 +167,7 @@ class Reader:
                     await self._fetch(cursor)
                 is_renewed = False  # it worked: the next failure is a new one
             except QuorumlogError as error:
+                self._fetching.outage.failed(error)
                 if isinstance(error, errors.OffsetOutOfRange) and await self._continues_after(error):
                     cursor.token = cursor.token.merged(error.token)
                     continue
@@ -202,7 +205,8 @@ class Reader:
             raise self._retry.verdict(error, write=False) from error.cause
         self._connection.meter.retried(error)
         self._connection.discover_after(error)
-        await asyncio.sleep(pause_s)
+        # Each partition gets a last attempt, so none gives up on the strength of an old error.
+        await self._fetching.outage.pause(pause_s, Deadline(self._retry.deadline_s - ATTEMPT_S_MIN))
 
     @asynccontextmanager
     async def _turn(self, *, is_fetch: bool) -> AsyncIterator[Deadline]:
@@ -230,6 +234,7 @@ class Reader:
                 opening = partial(self._opened, request, streams)
                 stream, target = await self._fetching.replicas.read(opening, deadline)
             self._opened_s = time.monotonic()
+            self._fetching.outage.end()
             for other in streams:
                 if other is not stream:
                     other.cancel()
@@ -308,6 +313,7 @@ class Reader:
         )
         async with self._turn(is_fetch=True) as deadline:
             response = await self._fetching.replicas.read(partial(self._fetched, request), deadline)
+            self._fetching.outage.end()
             has_capacity = self._fetching.admission.admits(response)
             if has_capacity and (is_reverse or request.offset < response.high_watermark):
                 self._fetching.arrived(cursor, response)

@@ -36,6 +36,8 @@ class ReplicaChoice:
         self._spread = int(connection.random() * 1000)  # so that consumers do not all read the same node
         self._named = ""
         self._prefers_followers: bool | None = None  # decided by the first read with "follower"
+        self._leader = ""
+        self._leader_lookups = 0  # that have succeeded
         self._nearest = ""
         self._measured_s = 0.0
         self._measuring = asyncio.Lock()
@@ -66,7 +68,7 @@ class ReplicaChoice:
                 self.failed()
             is_first = False
             if self._name == "leader":
-                return await self._connection.leader_address(deadline)
+                return await self._leader_address(deadline)
             return await self._nearest_address(deadline)
 
         return choose
@@ -94,6 +96,15 @@ class ReplicaChoice:
                 await self._connection.learn_followers(deadline)
                 self._prefers_followers = self._connection.book.address_of("follower") is None
             return self._prefers_followers
+
+    async def _leader_address(self, deadline: Deadline) -> str:
+        """Share a lookup among the partitions that wait for it, because it retries throughout an outage."""
+        lookups = self._leader_lookups
+        async with self._measuring:
+            if lookups == self._leader_lookups:
+                self._leader = await self._connection.leader_address(deadline)
+                self._leader_lookups += 1
+            return self._leader
 
     async def _nearest_address(self, deadline: Deadline) -> str:
         async with self._measuring:

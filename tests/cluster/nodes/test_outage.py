@@ -1,0 +1,107 @@
+"""A consumer of many partitions while its cluster is down."""
+
+from contextlib import ExitStack, closing, suppress
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from quorumlog.client import Client, TopicPartition, errors
+from quorumlog.client.metrics import prometheus
+from quorumlog.testing.cluster import LocalCluster
+from tests.support.waiting import UNIT_S, eventually
+
+PARTITIONS = 64
+
+
+def read_one_of_each(consumer, partitions):
+    records = []
+    while len(records) < len(partitions):
+        more = consumer.getmany(int(20_000 * UNIT_S))
+        assert more
+        records += more
+    assert sorted(each.partition for each in records) == list(partitions)
+
+
+def write_one_to_each(client, topic):
+    with client.producer() as producer:
+        for partition in range(PARTITIONS):
+            producer.submit(topic, b"value", partition=partition)
+
+
+@pytest.fixture(scope="module")
+def _node(tmp_path_factory):
+    with LocalCluster(tmp_path_factory.mktemp("outage"), 1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def node(_node):
+    yield _node
+    _node.reset()
+
+
+@pytest.fixture
+def client_named(node):
+    with ExitStack() as stack:
+        yield lambda name: stack.enter_context(Client(node.servers, client_id=name))
+
+
+@pytest.fixture
+def retries():
+    """Returns how many attempts the client with an id has repeated."""
+    registry = CollectorRegistry()
+
+    def count(client_id):
+        samples = (each for family in registry.collect() for each in family.samples)
+        counters = (each for each in samples if each.name == "quorumlog_client_retries_total")
+        return sum(each.value for each in counters if each.labels["client_id"] == client_id)
+
+    with closing(prometheus.register(registry)):
+        yield count
+
+
+def test_many_partitions_retry_about_as_often_as_one_and_all_resume(node, client_named, retries):
+    """The retries of a consumer of one partition serve as the clock."""
+    topic = node.topic(partitions=PARTITIONS)
+    write_one_to_each(node.client(), topic)
+    kinds = {"any": {}, "leader": {"from_node": "leader"}, "group": {"group": topic}}
+    consumers = {name: client_named(name).consumer(topic, **kinds[name]) for name in kinds}
+    single = client_named("single").consumer(topic, partitions=[0])
+    read_one_of_each(single, [0])
+    for consumer in consumers.values():
+        read_one_of_each(consumer, range(PARTITIONS))
+    consumers["group"].commit()
+
+    node.kill("n1")
+    eventually(lambda: retries("single") >= 20, "the single partition retries")
+    counts = {name: retries(name) for name in kinds}
+    assert max(counts.values()) < 2 * PARTITIONS + 4 * retries("single"), counts
+
+    consumers["any"].assign([TopicPartition(topic, 7)])  # stops the others while they wait
+    node.start("n1")
+    write_one_to_each(node.client(), topic)
+    read_one_of_each(consumers["any"], [7])
+    read_one_of_each(consumers["leader"], range(PARTITIONS))
+    read_one_of_each(consumers["group"], range(PARTITIONS))
+
+
+@pytest.mark.sample(2)
+def test_waiting_ends_with_the_request_timeout_and_later_reads_resume(node):
+    topic = node.topic(partitions=PARTITIONS)
+    write_one_to_each(node.client(), topic)
+    with Client(node.servers, request_timeout_ms=int(2000 * UNIT_S)) as client:
+        consumer = client.consumer(topic)
+        read_one_of_each(consumer, range(PARTITIONS))
+        node.kill("n1")
+        with pytest.raises(errors.Unavailable):
+            consumer.getone()
+        node.start("n1")
+        write_one_to_each(node.client(), topic)
+        partitions = []
+
+        def has_resumed():
+            with suppress(errors.Unavailable):  # each partition reports its own failure
+                partitions.extend(each.partition for each in consumer.getmany(100))
+            return sorted(partitions) == list(range(PARTITIONS))
+
+        eventually(has_resumed, "all partitions resume")
