@@ -204,6 +204,8 @@ class ParsedBatch:
         body = self.body
         if body.HasField("parts"):
             raise BadBatch("parts: must be absent in a produced batch")
+        if len(body.ListFields()) == 1:  # it has only values
+            return
         for nulls in _steps(body.null_values):
             _check_positions(nulls, self.count, "null_values")
             yield len(nulls) // _NUMBERS_PER_US

@@ -62,21 +62,9 @@ class Commands:
             only = operations[0]
             if only.HasField("append") and (appended := self._appends.apply_next_batch(only.append, context)):
                 return (appended,)
-            handler, operation, body = step = self._step(only, context)
-            if handler.place is not _TRANSACTION:
-                context.staged = {}
-                finding = handler.check(operation, context)
-                if isinstance(finding, Refused):
-                    return finding
-                context.body = body
-                result = handler.apply(operation, finding, context)
-                for end_command in self._end_command:
-                    end_command()
-                return (result,)
-            steps = [step]
-        else:
-            steps = [self._step(operation, context) for operation in operations]
-            _check_positions(steps, context)
+            return self._perform_one(self._step(only, context), context)
+        steps = [self._step(operation, context) for operation in operations]
+        _check_positions(steps, context)
         if steps and (first := _first_results(steps, context)) is not None:
             return first
         findings = _check(steps, context)
@@ -86,9 +74,25 @@ class Commands:
         for (handler, operation, body), finding in zip(steps, findings, strict=True):
             context.body = body
             results.append(handler.apply(operation, finding, context))
+        self._end()
+        return tuple(results)
+
+    def _perform_one(self, step: _Step, context: Context) -> CommandResult:
+        handler, operation, body = step
+        if handler.place is _TRANSACTION and (first := handler.first_result(operation, context)) is not None:
+            return first if isinstance(first, Refused) else (first,)
+        context.staged = {}
+        finding = handler.check(operation, context)
+        if isinstance(finding, Refused):
+            return finding
+        context.body = body
+        result = handler.apply(operation, finding, context)
+        self._end()
+        return (result,)
+
+    def _end(self) -> None:
         for end_command in self._end_command:
             end_command()
-        return tuple(results)
 
     def _step(self, operation: entry_pb2.Operation, context: Context) -> _Step:
         name = operation.WhichOneof("operation")

@@ -79,7 +79,7 @@ class Transactions(Part):
         last = LastTransaction(
             transaction.epoch, transaction.number, transaction.digest, context.raft_index, context.time_ms
         )
-        self._producers.change(producer, last=last, mark=transaction.mark or producer.mark)
+        self._producers.record_transaction(producer, last, transaction.mark)
         return Transacted(context.time_ms, context.raft_index)
 
 
