@@ -15,6 +15,7 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from operator import attrgetter
 from typing import Final
 
 from quorumlog.proto.entry import entry_parts
@@ -60,6 +61,7 @@ Outcome = Committed | RaftError
 
 
 _RELEASED: Final = Proposal(b"")
+_COMMAND_COUNT: Final = attrgetter("command_count")
 
 
 @dataclass(slots=True, eq=False)
@@ -73,6 +75,7 @@ class PendingProposal:
     proposed: bool = False  # others may have it: from now on a timeout means 'unknown'
     done: bool = field(default=False)
     queued_at: float = 0.0
+    command_count: int = 1  # of the proposal, which may be released before its entry is applied
 
     def resolve(self, outcome: Outcome) -> None:
         if not self.done:
@@ -141,7 +144,7 @@ class ProposalSet:
                 f"the write queue is full: {len(self._queue)} commands ({self._queue.size} bytes) are "
                 f"queued on the leader{yours}"
             )
-        pending = PendingProposal(proposal, deadline, resolve, size)
+        pending = PendingProposal(proposal, deadline, resolve, size, command_count=proposal.command_count)
         self._queue.append(owner, pending)
         heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
         return pending
@@ -161,7 +164,9 @@ class ProposalSet:
         self, deadline: float, resolve: Callable[[Outcome], None], proposal: Proposal = _RELEASED
     ) -> PendingProposal:
         """Track the deadline of a command that bypasses the queue."""
-        pending = PendingProposal(proposal, deadline, resolve, proposal.size)
+        pending = PendingProposal(
+            proposal, deadline, resolve, proposal.size, command_count=proposal.command_count
+        )
         heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
         return pending
 
@@ -174,9 +179,11 @@ class ProposalSet:
         if self._in_flight and self._queue.size < PIPELINE_BYTES:
             return []
         group: list[PendingProposal] = []
-        size = 0
-        while self._queue and size < GROUP_BYTES_MAX and len(group) < GROUP_COUNT_MAX:
+        size = commands = 0
+        while self._queue and size < GROUP_BYTES_MAX:
             first = self._queue.first
+            if group and commands + first.command_count > GROUP_COUNT_MAX:
+                break
             if group and (first.proposal.solo or size + first.size > ENTRY_BYTES_MAX // 2):
                 break
             self._queue.pop()
@@ -184,6 +191,7 @@ class ProposalSet:
                 continue
             group.append(first)
             size += first.size
+            commands += first.command_count
             if first.proposal.solo:
                 break
         return group
@@ -213,11 +221,14 @@ class ProposalSet:
         """Resolve the commands of an applied entry with their results."""
         group, proposed_under = self._take_in_flight(index, term)
         weaker = max(proposed_under, sync_policy)  # the setting may have changed on the way
-        assert len(results) == len(group), (
-            f"entry {index} must have one result per command: got {len(results)} for {len(group)}"
+        commands = sum(map(_COMMAND_COUNT, group))
+        assert len(results) == commands, (
+            f"entry {index} must have one result per command: got {len(results)} for {commands}"
         )
-        for number, pending in enumerate(group):
+        number = 0
+        for pending in group:
             pending.resolve(Committed(index, term, results[number], weaker, times))
+            number += pending.command_count
 
     def dropped(self, index: int, term: int) -> None:
         """Fail the commands of an entry that another leader replaced. It will never be applied."""

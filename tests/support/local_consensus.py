@@ -392,7 +392,8 @@ class LocalConsensus:
             bodies = [body for proposal, _ in group for body in proposal.bodies]
             rolls = any(proposal.rolls for proposal, _ in group)
             results = self._append(KIND_COMMANDS, entry_parts(*prefix, fragments, bodies), rolls=rolls)
-            for (_, landed), result in zip(group, results, strict=True):
+            for proposal, landed in group:
+                result, results = results[0], results[proposal.command_count :]
                 if not landed.done():
                     policy = self.machine.sync_policy
                     landed.set_result(Committed(self.log.last_index, self.term, result, policy))

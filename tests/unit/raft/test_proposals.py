@@ -183,3 +183,13 @@ def test_an_ack_names_the_weaker_policy_of_its_way(proposals: ProposalSet, calle
         proposals.proposed(index, 1, proposals.next_group(), before)
         proposals.committed(index, 1, ["ok"], after)
     assert [getattr(outcome, "sync_policy", None) for outcome in caller.outcomes] == [2, 2, 0]
+
+
+def test_the_commands_of_one_proposal_share_an_entry_and_count_towards_its_limit(proposals, caller):
+    for deadline in 1.0, *[10.0] * 4:
+        proposals.offer(Proposal(b"", command_count=1000), deadline, caller.outcomes.append)
+    proposals.proposed(1, 1, proposals.next_group(), 0)
+    proposals.tick(2.0)
+    proposals.committed(1, 1, range(4000), 0)
+    assert [each.result for each in caller.outcomes[1:]] == [1000, 2000, 3000]
+    assert len(proposals.next_group()) == 1
