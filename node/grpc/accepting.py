@@ -5,8 +5,12 @@ costs half as much as serving it, and even dropping it unread costs a seventh: t
 queue has a fixed length. So it is kept short, and the node extends it: for each free place in the
 AcceptQueue, it asks grpcio for a call in advance. Those places take calls even while the event loop is busy.
 
-grpcio has no public hook at that point, so this module overrides a private method. It does so only for the
-versions whose source has been checked. Any other version keeps grpcio's queue.
+grpcio's accept loop also starts only one call of a method at a time, so each step of a call pays for a turn
+of the event loop and for waking grpcio's thread. The node starts the calls of its frequent methods itself,
+several at once.
+
+grpcio has no public hook for either, so this module uses its private parts. It does so only for the versions
+whose source has been checked. Any other version keeps grpcio's queue.
 """
 
 from __future__ import annotations
@@ -20,10 +24,16 @@ from typing import Any, Final, TypeAlias
 import grpc
 
 from quorumlog.node.grpc.accept_queue import LONG, SHORT, AcceptQueue
+from quorumlog.proto.tasks import spawn
 
 # To add one, read `_server_main_loop` in its _cygrpc/aio/server.pyx.pxi.
 CHECKED_VERSIONS: Final = ("1.86.",)
 _STEP_REQUESTS: Final = 64  # about a millisecond of the event loop's time
+# Calls of one method that start together, and the turns until the next ones do. More would save little, and
+# slow down streams, which get one message in two turns.
+_BURST_CALLS: Final = 8
+_BURST_TURNS: Final = 3
+_ANY: Final = "*"  # the method of a refused call, whose handler never runs
 
 _Request: TypeAlias = Coroutine[asyncio.Future[None], None, object]  # awaits one future, and returns a call
 
@@ -48,25 +58,102 @@ def create_server(
         _cygrpc.AioServer = original
 
 
-class _Acceptor:
-    """Moves the calls of one of grpcio's queues into an AcceptQueue as they arrive."""
+class _Starter:
+    """Starts calls as grpcio's accept loop would, and limits how many calls of all methods run."""
 
-    def __init__(self, request: Callable[[], _Request], is_running: Callable[[], bool]) -> None:
+    def __init__(self, interceptors: Sequence[object], calls_max: int) -> None:
+        self.handlers: dict[str, object] = {_ANY: object()}  # of the registered methods
+        self._resolver = _cygrpc._MethodResolver([], self.handlers)
+        self._interceptors = tuple(interceptors)
+        self._free_count = calls_max
+        self._loop = asyncio.get_running_loop()
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    @property
+    def is_full(self) -> bool:
+        return not self._free_count
+
+    def start(self, method: str, call: object) -> None:
+        """Run the handler of a registered method."""
+        self._free_count -= 1
+        self._run(method, self._interceptors, call, is_refused=False).add_done_callback(self._ended)
+
+    def count(self, call: object) -> None:
+        """Count a call that grpcio starts, until its handler ends."""
+        self._free_count -= 1
+        _cygrpc._ServicerContext(call, None, None, self._loop).add_done_callback(self._ended)
+
+    def refuse(self, call: object) -> None:
+        """End a call with RESOURCE_EXHAUSTED."""
+        self._run(_ANY, (), call, is_refused=True)
+
+    def _run(
+        self, method: str, interceptors: tuple[object, ...], call: object, *, is_refused: bool
+    ) -> asyncio.Task[None]:
+        handling = _cygrpc._handle_rpc(method, self._resolver, interceptors, call, self._loop, is_refused)
+        task: asyncio.Task[None] = spawn(_cygrpc._schedule_rpc_coro(handling, call, self._loop, method))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _ended(self, _call: object) -> None:
+        self._free_count += 1
+
+
+class _Acceptor:
+    """Moves the calls of one of grpcio's queues into an AcceptQueue as they arrive, and starts them."""
+
+    def __init__(
+        self,
+        method: str | None,
+        request: Callable[[], _Request],
+        starter: _Starter,
+        is_running: Callable[[], bool],
+    ) -> None:
+        """`method` is None for the queue of all unregistered methods, which only grpcio can tell apart."""
+        self._method = method
         self._queue: AcceptQueue[object] = AcceptQueue()
         self._request = request
         self._requested_count = 0
+        self._starter = starter
         self._is_running = is_running
         self._loop = asyncio.get_running_loop()
-        self._next: asyncio.Future[object] | None = None  # set while grpcio's accept loop waits
+        self._is_idle = False  # the queue is empty, and the next call may start as it arrives
+        self._next: asyncio.Future[object] = self._loop.create_future()
 
     def next_call(self) -> asyncio.Future[object]:
-        future = self._loop.create_future()
-        if (call := self._queue.take(self._loop.time())) is None:
-            self._next = future
-        else:
-            future.set_result(call)
+        """Return what grpcio's accept loop waits for: a call that it must start, or an error at shutdown."""
+        self._next = self._loop.create_future()
+        self._start_waiting()
+        return self._next
+
+    def _start_waiting(self, arrived: object | None = None) -> None:
+        """Start one burst. The next follows after a pause, or when grpcio's accept loop waits again."""
+        started = 0
+        while started < _BURST_CALLS and self._is_running() and not self._next.done():
+            if (call := arrived or self._queue.take(self._loop.time())) is None:
+                break
+            self._start(call)
+            started, arrived = started + 1, None
+        self._is_idle = not started
+        if started and not self._next.done():
+            self._pause(_BURST_TURNS)
         self._request_more()
-        return future
+
+    def _start(self, call: object) -> None:
+        if self._starter.is_full:
+            self._starter.refuse(call)
+        elif self._method is None:
+            self._starter.count(call)
+            self._next.set_result(call)
+        else:
+            self._starter.start(self._method, call)
+
+    def _pause(self, turns: int) -> None:
+        if turns:
+            self._loop.call_soon(self._pause, turns - 1)
+        else:
+            self._start_waiting()
 
     def _request_more(self) -> None:
         count = self._queue.free_count - self._requested_count if self._is_running() else 0
@@ -79,34 +166,45 @@ class _Acceptor:
 
     def _finish(self, request: _Request, _awaited: object) -> None:
         self._requested_count -= 1
-        waiting, self._next = self._next, None
-        if waiting is not None and waiting.done():
-            waiting = None
         try:
             request.send(None)
         except StopIteration as returned:
-            if waiting is not None:
-                waiting.set_result(returned.value)
+            if self._is_idle:
+                self._start_waiting(returned.value)
             elif self._is_running():
                 self._add(returned.value)
-        except _cygrpc._RequestCallError as error:  # the server is stopping
-            if waiting is not None:
-                waiting.set_exception(error)
-                waiting.exception()  # marks it as retrieved, in case grpcio has stopped waiting
+        except _cygrpc._RequestCallError:  # the server is stopping, or this call has failed
+            self._request_more()
 
     def _add(self, call: object) -> None:
         left_s = _cygrpc._ServicerContext(call, None, None, self._loop).time_remaining()
         self._queue.add(call, self._loop.time(), math.inf if left_s is None else left_s)
 
     def close(self) -> None:
-        """Cancel the waiting calls."""
+        """Cancel the waiting calls, and end grpcio's accept loop."""
         self._queue.clear()
+        if not self._next.done():
+            self._next.set_exception(_cygrpc._RequestCallError())
+            self._next.exception()  # marks it as retrieved, in case grpcio has stopped waiting
 
 
 class _QueueingServer(_cygrpc.AioServer):  # type: ignore[misc]  # it has no stubs
-    def __init__(self, *arguments: object) -> None:
-        super().__init__(*arguments)
+    def __init__(
+        self,
+        loop: object,
+        threads: object,
+        handlers: object,
+        interceptors: Sequence[object],
+        options: object,
+        calls_max: int,
+    ) -> None:
+        super().__init__(loop, threads, handlers, interceptors, options, None)
+        self._starter = _Starter(interceptors, calls_max)
         self._acceptors: dict[bytes | None, _Acceptor] = {}
+
+    def add_registered_method_handlers(self, handlers: dict[str, object]) -> None:
+        super().add_registered_method_handlers(handlers)
+        self._starter.handlers.update(handlers)
 
     async def start(self) -> None:
         await super().start()
@@ -126,5 +224,7 @@ class _QueueingServer(_cygrpc.AioServer):  # type: ignore[misc]  # it has no stu
         """Return a future of the next call of a registered method, or with None, of any other method."""
         if method not in self._acceptors:
             accept = self._request_call if method is None else partial(self._request_registered_call, method)
-            self._acceptors[method] = _Acceptor(accept, self.is_running)
+            self._acceptors[method] = _Acceptor(
+                None if method is None else method.decode(), accept, self._starter, self.is_running
+            )
         return self._acceptors[method].next_call()

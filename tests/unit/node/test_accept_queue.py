@@ -12,6 +12,7 @@ from quorumlog.node.grpc.accept_queue import LONG, SHORT, AcceptQueue
 from quorumlog.node.grpc.accepting import CHECKED_VERSIONS, create_server
 from quorumlog.proto import service_pb2
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, config_for
+from tests.support.waiting import until
 
 
 def flood(queue, rate, factor, deadline_s, seconds=10):
@@ -96,3 +97,31 @@ async def test_calls_that_wait_are_cancelled_without_their_handlers(ending, monk
         await asyncio.gather(*calls, return_exceptions=True)
     await asyncio.gather(server.stop(0), *stopping)
     assert len(started) < len(calls)
+
+
+async def test_registered_and_other_methods_share_the_limit_of_calls():
+    started, may_end = [], asyncio.Event()
+
+    async def handle(request, _context):
+        started.append(request)
+        await may_end.wait()
+        return request
+
+    server, handler = create_server([], [], 2), grpc.unary_unary_rpc_method_handler(handle)
+    server.add_registered_method_handlers("s", {"registered": handler})
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("s", {"other": handler})])
+    address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+    await server.start()
+    async with grpc.aio.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel:
+        methods = [channel.unary_unary(f"/s/{name}") for name in ("registered", "other")]
+        for _ in range(3):  # neither a refused call nor an ended one may change the limit
+            started.clear()
+            may_end.clear()
+            running = [method(b"") for method in methods]
+            await until(lambda: len(started) == 2)
+            codes = [await method(b"", timeout=TIMEOUT_S).code() for method in methods]
+            assert codes == [grpc.StatusCode.RESOURCE_EXHAUSTED] * 2
+            may_end.set()
+            await asyncio.gather(*running)
+            await until(lambda: server._server._starter._free_count >= 2)
+    await server.stop(0)
