@@ -54,3 +54,9 @@ class ForwardedOutcome(_message.Message):
     response: bytes
     failure: _service_pb2.Failure
     def __init__(self, number: _Optional[int] = ..., response: _Optional[bytes] = ..., failure: _Optional[_Union[_service_pb2.Failure, _Mapping]] = ...) -> None: ...
+
+class MessageGroup(_message.Message):
+    __slots__ = ("messages",)
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    messages: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, messages: _Optional[_Iterable[bytes]] = ...) -> None: ...

@@ -16,3 +16,11 @@ CALLS_MAX: Final = 256
 FULL_BYTES: Final = 128 * 1024
 # A follower's message: the last call may exceed FULL_BYTES with its request and its metadata.
 MESSAGE_BYTES_MAX: Final = 2 * FULL_BYTES
+
+# Requests in a MessageGroup. Beside so many, the cost of their Raft entry is negligible.
+GROUP_REQUESTS_MAX: Final = 256
+# A group takes no further request once it has this size, which is also that of a full Raft entry.
+GROUP_FULL_BYTES: Final = 256 * 1024
+GROUP_BYTES_MAX: Final = 2 * GROUP_FULL_BYTES
+# Initial metadata of a leader that accepts a MessageGroup on a relayed Log/ProduceStream.
+ACCEPTS_GROUPS: Final = "x-accepts-groups"

@@ -18,6 +18,9 @@ Guarantees:
 - Overload slows callers down or refuses them early. It never stops Raft, which uses none of these limits.
 - Whatever a call has taken, it returns when it ends, however it ends.
 
+A produce stream is read ahead (read_ahead.py), and the requests that have arrived together travel to the
+leader as one message (message_groups.py).
+
 call.py defines the interfaces between the three parts, and external.py rewrites the addresses in responses
 for clients of an external port. Kafka has its own dispatch, because its errors and ordering differ, but its
 writes pass the same admission. tools/lint.py refuses a handler that decides about a write by itself.

@@ -14,7 +14,7 @@ a protocol wants to be slowed down.
 from __future__ import annotations
 
 import enum
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
@@ -55,7 +55,7 @@ class Admitted(NamedTuple, Generic[_First]):
     first: _First | None = None  # the result of an earlier attempt: respond with it, and propose nothing
 
 
-_AT_ONCE: Final[Admitted[Any]] = Admitted()
+AT_ONCE: Final[Admitted[Any]] = Admitted()
 
 
 class Admission:
@@ -89,13 +89,15 @@ class Admission:
             return True
         if not self._machine.quotas:
             return self.scheduler.try_start()
-        return (
-            throttle.may_pass(owner, ASKING, 1)
-            and throttle.may_pass(owner, WRITING, size)
-            and self.scheduler.try_start()
-            and throttle.try_charge(owner, ASKING, 1)
-            and throttle.try_charge(owner, WRITING, size)
-        )
+        return self._may_pass(owner, size) and self.scheduler.try_start() and self._charge(owner, size)
+
+    def admit_following(self, call: Call, requests: Sequence[bytes]) -> int:
+        """Return how many of the requests after an admitted one may share its turn, and charge the quotas."""
+        if self._machine.quotas:
+            for count, raw in enumerate(requests):
+                if not (self._may_pass(call.owner, len(raw)) and self._charge(call.owner, len(raw))):
+                    return count
+        return len(requests)
 
     async def admit_write(
         self,
@@ -110,7 +112,7 @@ class Admission:
         quota that the first attempt used up must not keep its retry from learning that it was stored.
         """
         if self.try_write(call, size, route):
-            return _AT_ONCE
+            return AT_ONCE
         throttle, owner, throttled_ms = self.throttle, call.owner, 0
         if route is _STREAM and not self.scheduler.try_start():
             await self.scheduler.wait((type(call), _STREAM))
@@ -137,6 +139,12 @@ class Admission:
     async def _wait_for_quota(self, owner: str, kind: str, amount: int, held_bytes: int) -> int:
         """Wait for a quota, but not while other requests wait for the memory that this one holds."""
         return await self.throttle.wait(owner, kind, amount, partial(self.memory.is_wanted, held_bytes))
+
+    def _may_pass(self, owner: str, size: int) -> bool:
+        return self.throttle.may_pass(owner, ASKING, 1) and self.throttle.may_pass(owner, WRITING, size)
+
+    def _charge(self, owner: str, size: int) -> bool:
+        return self.throttle.try_charge(owner, ASKING, 1) and self.throttle.try_charge(owner, WRITING, size)
 
     def _has_capacity(self, owner: str, size: int) -> bool:
         return self._consensus.has_capacity(owner, size + _COMMAND_BYTES)

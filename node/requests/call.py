@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
@@ -21,6 +21,9 @@ from quorumlog.proto.identity import Identity
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.request_limits import UNCHECKED_BYTES, LimitExceeded, check_in_steps
+
+if TYPE_CHECKING:
+    from quorumlog.node.requests.read_ahead import ReadAhead
 
 _MARGIN_S: Final = 0.1
 _MARGIN_SHARE: Final = 0.1
@@ -180,8 +183,13 @@ class WriteRouter(Protocol):
         `timeout_s` defaults to `limits.produce_timeout`; the caller's deadline may shorten it.
         """
 
-    async def relay(self, method: str, call: StreamCall, connect_s: float) -> bool:
-        """Relay a stream to the leader until it ends. Return False immediately if this node is the leader."""
+    async def relay(
+        self, method: str, call: StreamCall, connect_s: float, ahead: ReadAhead | None = None
+    ) -> bool:
+        """Relay a stream to the leader until it ends. Return False immediately if this node is the leader.
+
+        A produce stream is read through `ahead`, and its requests are relayed in groups.
+        """
 
 
 def handles(method: Method) -> Callable[[_Function], _Function]:

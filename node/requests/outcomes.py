@@ -27,33 +27,47 @@ _CAUSE: Final = "cause"  # metadata of OUTCOME_UNKNOWN: the reason that it repla
 class Writes:
     """Counts the writes of one call that may be applied, and whose results the caller has not received."""
 
-    __slots__ = ("in_doubt",)
+    __slots__ = ("_unsent", "attempts")
 
     def __init__(self) -> None:
-        self.in_doubt = 0
+        self.attempts = 0  # that were proposed or forwarded, and not refused
+        self._unsent = 0  # responses to a stream's stored requests
+
+    @property
+    def in_doubt(self) -> int:
+        return self.attempts + self._unsent
 
     def begin(self) -> None:
         """Note that a write is proposed, or is about to be sent to the leader."""
-        self.in_doubt += 1
+        self.attempts += 1
 
     def end(self) -> None:
         """Note that a write was certainly not applied, or that its response is sent."""
-        self.in_doubt -= 1
+        self.attempts -= 1
 
     def end_all(self) -> None:
         """Note that the caller gets the result of every write so far."""
-        self.in_doubt = 0
+        self.attempts = 0
+
+    def stored(self, count: int, *, is_rest_in_doubt: bool = False) -> None:
+        """Note that the attempts so far have stored `count` requests, each in doubt until `responded`."""
+        self.attempts = int(is_rest_in_doubt)
+        self._unsent += count
+
+    def responded(self) -> None:
+        """Note that the response to a `stored` request is sent."""
+        self._unsent -= 1
 
     async def follow(self, outcome: Awaitable[Committed]) -> Committed:
         """Wait for a proposal. Raises Refusal if the state machine refuses it, or raft.errors."""
-        self.in_doubt += 1
+        self.attempts += 1
         try:
             committed = await outcome
         except NotProposed:
-            self.in_doubt -= 1
+            self.attempts -= 1
             raise
         if isinstance(committed.result, Refused):
-            self.in_doubt -= 1
+            self.attempts -= 1
             raise Refusal.of(committed.result)
         return committed
 

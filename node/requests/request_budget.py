@@ -401,6 +401,11 @@ class RequestBudget:
             return bool(self.small.waiting)
         return bool(self.large.waiting or self.large.parked or self.unsized.waiting)
 
+    def has_spare(self, size: int) -> bool:
+        """Return whether the pool for requests of this size is less than half full."""
+        pool = self.small if size <= SMALL_BYTES else self.large
+        return 2 * pool.used_bytes < pool.limit_bytes
+
     def pool_for(self, size: int) -> Pool:
         return self.small if size <= SMALL_BYTES else self.large
 
