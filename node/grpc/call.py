@@ -22,6 +22,7 @@ from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.node.requests.runner import CallRunner
 from quorumlog.proto.methods import Method
+from quorumlog.proto.pipeline import ACCEPTS_GROUPS
 from quorumlog.proto.protocol import NODE
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
@@ -180,7 +181,10 @@ class GrpcCall:
             self._slot = None
 
     async def accept(self) -> None:
-        await self.context.send_initial_metadata((*ACCEPTED, (NODE, self._runner.node_id)))
+        metadata = *ACCEPTED, (NODE, self._runner.node_id)
+        if self._intake is not None and self._intake.is_forwarded:
+            metadata = *metadata, (ACCEPTS_GROUPS, "1")
+        await self.context.send_initial_metadata(metadata)
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
         self._take = take

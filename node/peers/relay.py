@@ -1,13 +1,15 @@
 """Relays produce streams between a client and the leader, on a node that does not lead.
 
-Messages pass through unchanged. When the leader changes, the relay ends, and the caller opens another stream
-that reaches the new leader.
+Messages pass through unchanged, but the produce requests that have arrived together travel as one. When the
+leader changes, the relay ends, and the caller opens another stream that reaches the new leader.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import Sequence
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, TypeAlias
 
 import grpc
@@ -16,8 +18,11 @@ from quorumlog.node.base.leadership import not_leader
 from quorumlog.node.base.refusal import Refusal, shutting_down
 from quorumlog.node.peers.forwarding import forwarded, leader_refusal, no_response_refusal
 from quorumlog.node.requests.call import StreamCall
+from quorumlog.node.requests.message_groups import pack, split_at_large, unpack_responses
 from quorumlog.node.requests.outcomes import Writes
+from quorumlog.node.requests.read_ahead import ReadAhead
 from quorumlog.proto.methods import Method
+from quorumlog.proto.pipeline import ACCEPTS_GROUPS
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.status import Role
@@ -38,10 +43,12 @@ class Relays:
         self._relays: dict[_Relay, None] = {}  # in order of arrival
         consensus.on_role.append(self._on_role)
 
-    async def run(self, method: str, channel: grpc.aio.Channel, call: StreamCall) -> None:
+    async def run(
+        self, method: str, channel: grpc.aio.Channel, call: StreamCall, ahead: ReadAhead | None
+    ) -> None:
         """Proxy a client's stream to the leader over `channel`, until the stream ends."""
         spans = None if self._tracer is None else self._tracer.stream(method)
-        relay = _Relay(method, channel, call, self._consensus, spans)
+        relay = _Relay(method, channel, call, self._consensus, spans, ahead)
         self._relays[relay] = None
         try:
             await relay.run()
@@ -70,6 +77,7 @@ class _Relay:
         call: StreamCall,
         consensus: Consensus,
         spans: ForwardSpans | None,
+        ahead: ReadAhead | None,
     ) -> None:
         """Open a stream to the leader on behalf of a client. `spans` traces its requests, if given."""
         self.leader_id = consensus.leader_id
@@ -79,6 +87,7 @@ class _Relay:
         self._is_reading = False  # from the client
         self._call = call
         self._spans = spans
+        self._ahead = ahead
         left_s = call.time_left_s(math.inf)
         stream: StreamCallable = channel.stream_stream(method)
         self._leader = stream(timeout=None if left_s == math.inf else left_s, metadata=forwarded(call))
@@ -97,11 +106,8 @@ class _Relay:
         self._leader.add_done_callback(self._stop_sending)
         try:
             # Unlike read(), iteration still returns the received responses after a write has failed.
-            async for response in self._leader:
-                await self._call.write(response)
-                self._writes.end()
-                if self._spans is not None:
-                    self._spans.answered()
+            async for message in self._leader:
+                await self._respond(unpack_responses(message))
         except grpc.aio.AioRpcError as error:
             if (refusal := leader_refusal(error)) is None:
                 raise self._translate_error(no_response_refusal(error, self.leader_id)) from error
@@ -135,6 +141,15 @@ class _Relay:
         self._is_stopped = True
         self._leader.cancel()
 
+    async def _respond(self, responses: Sequence[bytes]) -> None:
+        for response in responses:
+            await self._call.write(response)
+            self._writes.end()
+            if self._spans is not None:
+                self._spans.answered()
+        if self._ahead is not None:
+            self._ahead.answered(len(responses))
+
     def _stop_sending(self, _stream: object) -> None:
         """Abandon a write in flight. In grpc.aio, its failure would overwrite the leader's status."""
         if self._sender is not None:
@@ -150,21 +165,34 @@ class _Relay:
 
     async def _pass_on(self) -> None:
         try:
-            while not self._is_finishing and (raw := await self._read()) is not None:
-                self._writes.begin()
-                await self._leader.write(raw if self._spans is None else self._spans.begin(raw))
-                del raw  # an idle stream must not keep its last request in memory
+            with self._ahead or nullcontext():
+                while not self._is_finishing and (requests := await self._read()):
+                    await self._forward(requests)
+                    del requests  # an idle stream must not keep its last request in memory
         except asyncio.CancelledError:
             if not self._is_finishing:
                 raise
 
-    async def _read(self) -> bytes | None:
+    async def _forward(self, requests: list[bytes]) -> None:
+        if self._spans is not None:
+            requests = [self._spans.begin(raw) for raw in requests]
+        are_grouped = len(requests) > 1 and (await self._leader.initial_metadata()).get(ACCEPTS_GROUPS)
+        for group in split_at_large(requests) if are_grouped else ([raw] for raw in requests):
+            for _ in group:
+                self._writes.begin()
+            await self._leader.write(pack(group))
+
+    async def _read(self) -> list[bytes]:
+        """Return the client's next requests, or none after the last."""
         self._is_reading = True
         try:
-            return await self._call.read()
+            if self._ahead is not None:
+                return await self._ahead.take()
+            raw = await self._call.read()
+            return [] if raw is None else [raw]
         except Exception as failure:  # noqa: BLE001 - an expired certificate, a caller that is gone: run() raises it
             self._failure = failure
-            return None
+            return []
         finally:
             self._is_reading = False
 

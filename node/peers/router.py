@@ -27,6 +27,7 @@ from quorumlog.node.peers.relay import Relays
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Apply, Call, StreamCall
 from quorumlog.node.requests.outcomes import denies
+from quorumlog.node.requests.read_ahead import ReadAhead
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Dropped, NotLeader
@@ -102,13 +103,15 @@ class Router:
                 raise failure
             await self._changed.wait(seen, min(_PAUSE_S, until - loop.time()))
 
-    async def relay(self, method: str, call: StreamCall, connect_s: float) -> bool:
+    async def relay(
+        self, method: str, call: StreamCall, connect_s: float, ahead: ReadAhead | None = None
+    ) -> bool:
         lease = await self._leader_channel(call, connect_s)
         if lease is None:
             return False
         try:
             await call.accept()
-            await self._relays.run(method, lease.channel, call)
+            await self._relays.run(method, lease.channel, call, ahead)
         finally:
             lease.release()
         return True

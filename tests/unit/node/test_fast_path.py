@@ -48,11 +48,10 @@ class Producing:
         request = service_pb2.ProduceRequest(correlation=correlation, batches=batches)
         self.wire.send(Kind.MESSAGE, 1, request.SerializeToString())
 
-    async def hold(self, *correlations):
+    async def hold(self, correlation):
         self.engine.hold()
-        for count, correlation in enumerate(correlations, 1):
-            self.send(correlation)
-            await until(lambda count=count: self.engine.waiting_count == count, pause_s=0)
+        self.send(correlation)
+        await until(lambda: self.engine.waiting_count == 1, pause_s=0)
 
     async def result(self):
         """Return the next response's correlation, and its offset or the reason of its failure."""
@@ -75,7 +74,10 @@ async def stream(start_node):
 
 
 async def test_requests_that_follow_a_fast_path_one_are_answered_after_it(stream):
-    await stream.hold(1, 2, 3)
+    await stream.hold(1)
+    stream.send(2)
+    stream.send(3, batch_of("orders", [bytes(100_000)]))  # a large group does not wait for the response
+    await until(lambda: stream.engine.waiting_count == 3, pause_s=0)
     stream.engine.release()
     assert [await stream.result() for _ in range(3)] == [(1, 0), (2, 1), (3, 2)]
     assert stream.submitted == 1

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 import grpc
 import pytest
 
+from quorumlog.node.requests import read_ahead
 from quorumlog.node.service.appending.produce import PendingProduce
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.checksum import crc32c
@@ -277,7 +278,8 @@ async def test_a_request_that_is_none_ends_the_stream_after_those_before_it(node
     assert error_info(caught.value).reason == "BAD_REQUEST"
 
 
-async def test_a_stream_reads_no_more_than_its_window(node: LocalNode) -> None:
+async def test_a_stream_reads_no_more_than_its_window(node: LocalNode, monkeypatch) -> None:
+    monkeypatch.setattr(read_ahead, "WINDOW_REQUESTS", 64)
     await node.create("orders")
     node.engine.hold()
     stream = node.log.ProduceStream(timeout=TIMEOUT_S)

@@ -10,6 +10,7 @@ import pytest
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.requests.call import ANYONE
 from quorumlog.node.requests.outcomes import Writes
+from quorumlog.node.requests.read_ahead import ReadAhead
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from tests.support.local_node import TIMEOUT_S
@@ -29,7 +30,6 @@ class EagerClient:
     def __init__(self, requests):
         self._requests = requests
         self.writes = Writes()
-        self.request_count = 0
         self.response_count = 0
 
     def time_left_s(self, default_s):
@@ -39,7 +39,6 @@ class EagerClient:
         pass
 
     async def read(self):
-        self.request_count += 1
         return next(self._requests)
 
     async def write(self, message):
@@ -47,8 +46,9 @@ class EagerClient:
 
 
 async def relayed(follower, client):
+    ahead = ReadAhead(client, follower.admission.memory)
     with pytest.raises(Refusal) as caught:
-        await follower.node._parts.router.relay(Method.PRODUCE_STREAM, client, TIMEOUT_S)
+        await follower.node._parts.router.relay(Method.PRODUCE_STREAM, client, TIMEOUT_S, ahead)
     return caught.value.refused.reason
 
 
@@ -72,4 +72,4 @@ async def test_the_follower_stops(pair):
     await until(lambda: client.response_count, pause_s=0)
     follower.node._parts.router.stop()
     assert await relaying is Reason.SHUTTING_DOWN
-    assert client.response_count == client.request_count
+    assert client.response_count == (await leader.fetch("orders", 0)).high_watermark
