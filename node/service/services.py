@@ -31,6 +31,7 @@ from quorumlog.node.service.keys import KeyService
 from quorumlog.node.service.per_node import DiagnosisService, SegmentChecksums, SnapshotExport
 from quorumlog.node.service.records.consume import RecordConsumeService
 from quorumlog.node.service.records.produce import RecordProduceService
+from quorumlog.node.service.records.produce_stream import RecordProduceStreams
 from quorumlog.node.service.settings import QuotaService, SettingsService
 from quorumlog.node.service.tiering import TieringService
 from quorumlog.node.service.topic_read import Reads
@@ -113,7 +114,8 @@ class Services:
         self.produce_streams = ProduceStreams(raft_group, self.produce, router, admission.memory)
         self.reads = Reads(raft_group, admission)
         self.fetch = FetchService(raft_group, self.reads)
-        self._records = RecordProduceService(raft_group, router, config.limits, admission)
+        records = RecordProduceService(raft_group, router, config.limits, admission)
+        self._record_streams = RecordProduceStreams(raft_group, records, config.limits, admission)
         self.record_reads = RecordConsumeService(raft_group, self.reads)
         self.cleaner = Cleaner(raft_group, config, lambda: Custody(raft_group, config))
         self.topics = TopicService(
@@ -139,7 +141,7 @@ class Services:
         handlers = handlers_of(
             *(self.produce, self.produce_streams, self.fetch, self.topics, keys),
             *(self.groups, self.group_streams, self.queues),
-            self._records,
+            *(records, self._record_streams),
             self.record_reads,
             ProducerService(raft_group, router),
             TransactService(raft_group, router, config.limits, admission),
@@ -166,7 +168,7 @@ class Services:
         self.runner.is_open = False
         self.reads.stop()
         self.produce_streams.stop()
-        self._records.stop()
+        self._record_streams.stop()
         self.group_streams.stop()
         self._capacity.stop()
         self.leader_tasks.stop()

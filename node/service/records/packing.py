@@ -1,8 +1,7 @@
-"""Partitions the records of a request, and packs those of each partition into one batch."""
+"""Partitions the records of requests, and packs those of each partition into one batch."""
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
@@ -21,14 +20,15 @@ from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ProduceRecordsRequest, Record
 from quorumlog.storage.archive.merging import TIMESTAMP_MS_MAX
 
-STEP_RECORDS: Final = 16  # are counted together, because counting costs as much as a record
+_STEP_RECORDS: Final = 16  # are counted together, because counting costs as much as a record
 _HASHED_BYTES_PER_US: Final = 10
 
 
 class _Columns:
     """The records of one batch."""
 
-    def __init__(self) -> None:
+    def __init__(self, topic: Topic) -> None:
+        self.topic = topic
         self.values: list[bytes | None] = []
         self.keys: list[bytes | None] = []
         self.timestamps_ms: list[int] = []
@@ -36,11 +36,12 @@ class _Columns:
 
 
 class Packer:
-    """Converts the records of one request to batches, in slices."""
+    """Converts the records of requests to batches, in slices."""
 
     def __init__(self, limits: Limits, permit: Permit) -> None:
         self._limits = limits
         self._permit = permit
+        self._batches: dict[tuple[int, int], _Columns] = {}  # by topic id and partition
 
     async def partitions(self, request: ProduceRecordsRequest, count: int, default_key: bytes) -> list[int]:
         """Return each record's partition, out of `count`. Records without a key follow `default_key`."""
@@ -61,24 +62,29 @@ class Packer:
                 await self._permit.spend(work_us)
         return partitions
 
-    async def pack(
+    async def add(
         self, topic: Topic, records: Sequence[Record], partitions: Sequence[int], now_ms: int
-    ) -> list[AppendRequest]:
-        """Return one batch for each partition that has records. Raises Refusal, BatchTooLarge."""
-        batches: defaultdict[int, _Columns] = defaultdict(_Columns)
-        for number, (record, partition) in enumerate(zip(records, partitions, strict=True), 1):
-            columns = batches[partition]
+    ) -> None:
+        """Add a request's records to the batches of their partitions."""
+        batches, topic_id = self._batches, topic.topic_id
+        for number, partition in enumerate(partitions, 1):
+            record = records[number - 1]  # iterating over protobuf's container ends with a slow exception
+            if (columns := batches.get((topic_id, partition))) is None:
+                columns = batches[topic_id, partition] = _Columns(topic)
             if record.headers:
                 await self._add_headers(columns, record)
             columns.values.append(record.value if record.HasField("value") else None)
             columns.keys.append(record.key if record.HasField("key") else None)
             columns.timestamps_ms.append(record.timestamp_ms if record.HasField("timestamp_ms") else now_ms)
-            if not number % STEP_RECORDS:
-                await self._permit.spend(STEP_RECORDS * RECORD_US)
+            if not number % _STEP_RECORDS:
+                await self._permit.spend(_STEP_RECORDS * RECORD_US)
+
+    async def batches(self) -> list[AppendRequest]:
+        """Return one batch for each partition that has records. Raises Refusal, BatchTooLarge."""
         appends = []
-        for partition, columns in batches.items():
+        for (_, partition), columns in self._batches.items():
             try:
-                appends.append(await self._seal(topic, partition, columns))
+                appends.append(await self._seal(columns.topic, partition, columns))
             except BatchTooLarge as error:
                 raise BatchTooLarge(f"the records for partition {partition}: {error}") from error
         return appends

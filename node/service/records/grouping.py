@@ -1,0 +1,44 @@
+"""Decides which consecutive requests of a stream may be replicated together.
+
+No request may be stored after a refused one. So one command appends the records of a whole group, and is
+applied as a whole or not at all. A command checks its guards before any append, so a request with
+`expected_end_offset` starts a new group. The requests of a group have no producer, or consecutive sequences
+of the same one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from quorumlog.node.service.appending.append_request import KEY_HASHES_MAX
+from quorumlog.proto.delays import PREFIX
+from quorumlog.proto.records_pb2 import ProduceRecordsRequest
+
+
+def groups_of(requests: Iterable[ProduceRecordsRequest]) -> Iterator[list[ProduceRecordsRequest]]:
+    """Split consecutive requests into the fewest groups."""
+    group: list[ProduceRecordsRequest] = []
+    records = 0
+    is_closed = False
+    for request in requests:
+        count = len(request.records)
+        # Only appends can share a command, and the header of a delayed job's batch holds that job's delay.
+        is_alone = not count or request.open_producer or request.topic.startswith(PREFIX)
+        records += count
+        # A command with more records would lose the hashes that key guards need.
+        if group and (is_closed or is_alone or records > KEY_HASHES_MAX or not _follows(group[-1], request)):
+            yield group
+            group, records = [], count
+        group.append(request)
+        is_closed = is_alone
+    if group:
+        yield group
+
+
+def _follows(previous: ProduceRecordsRequest, request: ProduceRecordsRequest) -> bool:
+    producer_id = request.producer_id
+    return (
+        producer_id == previous.producer_id
+        and request.sequence == (previous.sequence + 1 if producer_id else 0)
+        and not request.HasField("expected_end_offset")
+    )
