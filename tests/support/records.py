@@ -7,7 +7,7 @@ import grpc
 import pytest
 
 from quorumlog.client.grpc.credentials import credentials
-from quorumlog.proto import error_details
+from quorumlog.proto import error_details, error_details_pb2
 from quorumlog.proto.protocol import BATCH_BYTES_MAX
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, ProduceRecordsRequest
 from quorumlog.proto.records_pb2_grpc import RecordsStub
@@ -81,13 +81,17 @@ def positions(response):
     return [(each.partition, each.offset) for each in response.positions]
 
 
+def info_of(error):
+    """Return the ErrorInfo of a failed call. It is empty if the status comes from gRPC itself."""
+    details = dict(error.trailing_metadata() or ()).get(error_details.DETAILS_KEY)
+    return error_details_pb2.ErrorInfo() if details is None else error_details.unpack(details)[1]
+
+
 @contextmanager
 def refused(reason, **metadata):
     with pytest.raises(grpc.RpcError) as raised:
         yield
-    trailers = dict(raised.value.trailing_metadata())
-    assert error_details.DETAILS_KEY in trailers, raised.value
-    _, info = error_details.unpack(trailers[error_details.DETAILS_KEY])
+    info = info_of(raised.value)
     assert info.reason == reason, raised.value
     assert {name: info.metadata[name] for name in metadata} == {k: str(v) for k, v in metadata.items()}
 

@@ -34,7 +34,9 @@ def test_records_are_encrypted_on_disk(nodes, follower, directory):
     keyed = [{"key": b"%d" % number, "value": secret} for number in range(9)]
     follower.produce(topic, secret)
     follower.produce(topic, *keyed, producer_id=follower.open(), sequence=1)
-    assert values(follower.read(topic) + follower.read(topic, partition=1)) == [secret] * 10
+    fields = {"producer_id": follower.open(), "pipelined": True}
+    list(follower.stub.ProduceStream(write(topic, secret, sequence=n + 1, **fields) for n in range(50)))
+    assert values(follower.read(topic) + follower.read(topic, partition=1)) == [secret] * 60
     assert not files_with(directory, secret)
 
 
@@ -122,6 +124,14 @@ def test_grants_apply_to_each_topic_and_to_open_streams(tmp_path):
             ):
                 with refused("PERMISSION_DENIED"):
                     call()
+            admin.create_topic("streamed")
+            admin.grant("app", ["produce"], topics=["streamed"])
+            allowed = [write("streamed", b"a", pipelined=True)] * 30
+            responses = app.stub.ProduceStream(iter([*allowed, write("other", b"a"), *allowed]))
+            assert [next(responses).positions[0].offset for _ in allowed] == list(range(30))
+            with refused("PERMISSION_DENIED"):
+                next(responses)
+            assert app.produce("streamed", b"a").positions[0].offset == 30
             app.produce("own", b"a")
             stream = app.stream("own")
             assert values(next(stream).records) == [b"a"]
