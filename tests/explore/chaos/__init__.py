@@ -26,6 +26,7 @@ The parts, from the ground up; those without I/O take randomness and time as arg
     transactional_clients.py   a Kafka producer whose requests are delayed, and readers of its records
     incremental_clients.py     members of a group with Kafka's consumer protocol, which check each other
     plain_grpc.py a caller of Records, with only a generated stub and the shipped service config
+    shipper.py    callers of Records that send ahead on a stream, and resume it
     overload.py   a process that writes more than the cluster can serve, and checks its outcomes
     worker.py     a process of clients
     nemesis.py    does the faults and undoes them

@@ -14,7 +14,7 @@ from tests.explore.chaos.history import Outcome, Read, Write, runs_of, value_of
 from tests.support.records import SERVICE_CONFIG, failover_options, write
 from tests.support.tokens import raft_index_of
 
-_RETRIABLE = json.loads(SERVICE_CONFIG.read_text())["methodConfig"][0]["retryPolicy"]["retryableStatusCodes"]
+RETRIABLE = json.loads(SERVICE_CONFIG.read_text())["methodConfig"][0]["retryPolicy"]["retryableStatusCodes"]
 _TIMEOUT_S = 5.0
 
 
@@ -70,7 +70,7 @@ async def _repeated(worker, method, request):
         try:
             return await method(request, timeout=_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
-            if error.code().name not in _RETRIABLE:
+            if error.code().name not in RETRIABLE:
                 raise
         await asyncio.sleep(0.05)
     return None

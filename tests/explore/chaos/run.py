@@ -131,6 +131,8 @@ def roles(load: float, *, is_tiered: bool = False) -> list[list[dict[str, Any]]]
             reader("committed", "committed", writes=False),
             reader("linearizable", "linearizable", writes=True),
             {"role": "plain-grpc", "name": "plaingrpc", "rate": 10 * load},
+            {"role": "ship", "name": "shipper", "rate": 5 * load, "is_sequenced": True},
+            {"role": "ship", "name": "plainshipper", "rate": 3 * load, "is_sequenced": False},
         ],
         [
             {"role": "keys", "rate": 10 * load},
