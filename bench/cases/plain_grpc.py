@@ -67,12 +67,12 @@ async def measured(case: str, run: Run) -> Sequence[Result]:
         log, records = await _our_rpcs(sides.ours, load)
         rpcs = {sides.ours.name: log, "Records": records}
         for peer in sides.peers:
-            rpcs[peer.name] = await _etcd_rpc(peer, load)
+            rpcs[peer.name] = await etcd_rpc(peer, load)
         if load.node == "leader":
             rpcs["empty grpcio"] = Rpc(f"127.0.0.1:{ports['grpc']}", "/echo/Unary", log.request)
         for rpc in rpcs.values():
-            await _rate(load, rpc, _WARM_UP_S)
-        works = {name: partial(_rate, load, rpc, _REPEAT_S) for name, rpc in rpcs.items()}
+            await rate(load, rpc, _WARM_UP_S)
+        works = {name: partial(rate, load, rpc, _REPEAT_S) for name, rpc in rpcs.items()}
         series = await run.in_turn(works, warms_up=False)
         run.say("  " + "; ".join(f"{name} {each.value:,.0f}" for name, each in series.items()))
         return [run.result(case, "requests/s", "higher", series, sides, load.what)]
@@ -94,7 +94,9 @@ async def _our_rpcs(ours: Ours, load: Load) -> tuple[Rpc, Rpc]:
         address = (await ours.followers())[0].client_address
     write = log_write(address, topic)
     if load.operation == "write":
-        records = ProduceRecordsRequest(topic=topic, records=[Record(value=PAYLOAD)])
+        records = ProduceRecordsRequest(
+            topic=topic, records=[Record(value=PAYLOAD)], pipelined=load.uses_streams
+        )
         return write, Rpc(address, Method.RECORDS_PRODUCE, records.SerializeToString())
     await write.call()
     await ours.settled()
@@ -107,7 +109,8 @@ async def _our_rpcs(ours: Ours, load: Load) -> tuple[Rpc, Rpc]:
     )
 
 
-async def _etcd_rpc(etcd: Side, load: Load) -> Rpc:
+async def etcd_rpc(etcd: Side, load: Load) -> Rpc:
+    """Return the request that does the same work in etcd."""
     leader, follower, *_ = await etcd.addresses()
     address = leader if load.node == "leader" else follower
     key = bytes_field(1, b"key")
@@ -119,7 +122,8 @@ async def _etcd_rpc(etcd: Side, load: Load) -> Rpc:
     return Rpc(address, "/etcdserverpb.KV/Range", key + consistency)
 
 
-async def _rate(load: Load, rpc: Rpc, seconds: float) -> Sample:
+async def rate(load: Load, rpc: Rpc, seconds: float) -> Sample:
+    """Return the successful requests per second."""
     if load.uses_streams and rpc.path in _STREAM_PATHS:
         stream = replace(rpc, path=_STREAM_PATHS[rpc.path])
         async with writing(StreamWriter, stream, load.connections) as writers:

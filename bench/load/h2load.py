@@ -1,4 +1,4 @@
-"""Unary gRPC calls and HTTP requests from h2load, so that no Python client limits the rate."""
+"""gRPC calls and HTTP requests from h2load, so that no Python client limits the rate."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import re
 import struct
 import subprocess
 import tempfile
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -66,6 +67,14 @@ async def successes_per_s(rpc: Rpc, seconds: float, connections: int, *options: 
     return int(received_bytes) / response_bytes / seconds
 
 
+async def streamed_s(address: str, path: str, requests: Sequence[bytes]) -> float:
+    """Send all requests on one stream without waiting, and return the time until it ends. Raises Missing."""
+    body = b"".join(Rpc(address, path, each).framed for each in requests)
+    output = await _run(f"http://{address}{path}", body, _TIMEOUT_S, "--requests=1", *_HEADERS)
+    ((time, unit),) = re.findall(rb"finished in ([\d.]+)(m?s)", output)
+    return float(time) / (1000 if unit == b"ms" else 1)
+
+
 async def json_posts_per_s(url: str, body: bytes, seconds: float, connections: int) -> float:
     """Repeat an HTTP/1.1 request on each connection, and return the rate of successes. Raises Missing."""
     output = await _post(url, body, seconds, connections, "--h1", "--header=content-type: application/json")
@@ -74,9 +83,13 @@ async def json_posts_per_s(url: str, body: bytes, seconds: float, connections: i
 
 
 async def _post(url: str, body: bytes, seconds: float, connections: int, *options: str) -> bytes:
+    load = f"--clients={connections}", f"--duration={round(seconds * 1000)}ms"
+    return await _run(url, body, seconds, *load, *options)
+
+
+async def _run(url: str, body: bytes, seconds: float, *options: str) -> bytes:
     program = found("h2load", "nghttp2-client")
     with tempfile.NamedTemporaryFile(buffering=0) as file:
         file.write(body)
-        load = f"--clients={connections}", f"--duration={round(seconds * 1000)}ms", f"--data={file.name}"
-        command = [program, *load, *options, url]
+        command = [program, f"--data={file.name}", *options, url]
         return await asyncio.to_thread(subprocess.check_output, command, timeout=seconds + _TIMEOUT_S)
