@@ -5,6 +5,8 @@ no write waits for a replay.
 
 - Tiny conversions run at once, up to an allowance for each turn of the event loop.
 - Of the others, one short and one long one run at a time. That bounds how many batches are held decoded.
+  Brief writes are an exception. A permit changes hands once in a turn of the loop, so if hundreds of streams
+  make the turns long, their groups would wait for it beyond their timeouts.
 - They run in slices on the event loop. A thread would keep the interpreter lock for 5 ms whenever the loop
   makes a system call, so only work that cannot be sliced gets one.
 - While the log is being written, those for reads rest between their slices. Otherwise they run at full speed.
@@ -24,6 +26,8 @@ from quorumlog.node.base.yield_budget import TurnAllowance, yield_now
 _T = TypeVar("_T")
 
 TINY_US: Final = 500  # about the cost of the request itself
+BRIEF_US: Final = 8_000  # a stream's full group of small requests
+BRIEF_WRITES: Final = 16  # at a time; a slice of each is as much as the allowance for tiny ones
 SHORT_US: Final = 64_000  # a few thousand ordinary records
 INLINE_US: Final = 4_000  # a longer step delays the loop as much as a thread does
 _SLICE_US: Final = 1_000  # a write needs several turns of the loop, and may wait for a slice in each
@@ -114,19 +118,43 @@ class _Bypass:
         pass
 
 
+class _WideLane:
+    """Admits several brief writes at a time, in their order of arrival."""
+
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._places = asyncio.Semaphore(BRIEF_WRITES)
+
+    async def __aenter__(self) -> Permit:
+        await self._places.acquire()
+        return Permit(self._executor, _never_rest)
+
+    async def __aexit__(self, *_: object) -> None:
+        self._places.release()
+
+
 class ConversionQueue:
     """Admits the conversions of reads, or those of writes."""
 
-    def __init__(self, executor: Executor, allowance_us: int, log_progress: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        executor: Executor,
+        allowance_us: int,
+        log_progress: Callable[[], int],
+        brief: _WideLane | None = None,
+    ) -> None:
         self.allowance = TurnAllowance(allowance_us)  # a caller that cannot wait takes from it directly
         self._executor = executor
         self._short = _Lane(Permit(executor, log_progress))
+        self._brief = brief or self._short
         self._long = _Lane(Permit(executor, log_progress))
 
-    def permit(self, work_us: int) -> _Lane | _Bypass:
+    def permit(self, work_us: int) -> _Lane | _WideLane | _Bypass:
         """Return the context for a conversion that takes about `work_us` microseconds."""
         if work_us <= TINY_US:
             return _Bypass(Permit(self._executor, _never_rest), self.allowance, work_us)
+        if work_us <= BRIEF_US:
+            return self._brief
         if work_us <= SHORT_US:
             return self._short
         return self._long
@@ -137,7 +165,7 @@ class ConversionBudget:
 
     def __init__(self, executor: Executor, log_progress: Callable[[], int]) -> None:
         self.reads = ConversionQueue(executor, _READ_ALLOWANCE_US, log_progress)
-        self.writes = ConversionQueue(executor, _WRITE_ALLOWANCE_US, _never_rest)
+        self.writes = ConversionQueue(executor, _WRITE_ALLOWANCE_US, _never_rest, _WideLane(executor))
 
 
 def _never_rest() -> int:

@@ -8,8 +8,10 @@ from unittest.mock import patch
 
 import pytest
 
-from quorumlog.node.base.conversion_budget import INLINE_US, SHORT_US, TINY_US, ConversionBudget
+from quorumlog.node.base.conversion_budget import BRIEF_WRITES, INLINE_US, SHORT_US, TINY_US, ConversionBudget
 from quorumlog.node.base.yield_budget import TurnAllowance
+from quorumlog.node.service.records.appender import work_us as group_us
+from quorumlog.proto.pipeline import GROUP_REQUESTS_MAX
 from tools.lint import unbudgeted_conversions
 
 LONG_US = SHORT_US + 1
@@ -96,3 +98,20 @@ async def test_only_a_long_step_gets_a_thread(budget):
 )
 def test_the_lint_finds_a_conversion_without_a_permit(source, count):
     assert len(list(unbudgeted_conversions("node/new.py", source))) == count
+
+
+async def test_the_groups_of_many_streams_need_fewer_turns_than_there_are_streams(budget):
+    running, peaks = set(), []
+
+    async def convert(number):
+        async with budget.writes.permit(group_us([bytes(120)] * GROUP_REQUESTS_MAX)):
+            running.add(number)
+            await asyncio.sleep(0)
+            peaks.append(len(running))
+            running.remove(number)
+
+    converting = asyncio.gather(*map(convert, range(600)))
+    for _ in range(200):
+        await asyncio.sleep(0)
+    assert converting.done()
+    assert max(peaks) == BRIEF_WRITES
