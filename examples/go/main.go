@@ -4,24 +4,76 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"strconv"
 	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/status"
 
 	pb "quorumlog/recordspb"
 )
 
 const usage = "usage: orders HOST:PORT,... produce TOPIC VALUE... | orders HOST:PORT,... consume TOPIC OFFSET"
 
-// produce stores the values once. The producer's next request would have the sequence 2.
+// produce stores each value once, and resumes its stream if that breaks.
 func produce(ctx context.Context, client pb.RecordsClient, topic string, values []string) {
-	opened := must(client.Produce(ctx, &pb.ProduceRecordsRequest{OpenProducer: true}))
-	request := &pb.ProduceRecordsRequest{Topic: topic, ProducerId: opened.ProducerId, Sequence: 1}
-	for _, value := range values {
-		request.Records = append(request.Records, &pb.Record{Value: []byte(value)})
+	producer := must(client.Produce(ctx, &pb.ProduceRecordsRequest{OpenProducer: true})).ProducerId
+	requests := make([]*pb.ProduceRecordsRequest, len(values))
+	for i, value := range values {
+		requests[i] = &pb.ProduceRecordsRequest{Topic: topic, Records: []*pb.Record{{Value: []byte(value)}},
+			ProducerId: producer, Sequence: uint32(i + 1), Pipelined: true}
 	}
-	fmt.Println("appended at offset", must(client.Produce(ctx, request)).Positions[0].Offset)
+	for stored := 0; stored < len(requests); {
+		answered, err := stream(ctx, client, requests[stored:])
+		stored += answered
+		if info := errorInfo(err); info.GetReason() == "OUT_OF_SEQUENCE" {
+			stored = must(strconv.Atoi(info.Metadata["expected"])) - 1 // a broken stream has stored more than it reported
+		} else if retriable[status.Code(err)] && ctx.Err() == nil {
+			time.Sleep(200 * time.Millisecond)
+		} else if err != nil {
+			log.Fatal(err)
+		}
+	}
+}
+
+// stream sends the requests without waiting for their responses, and returns how many got one.
+func stream(ctx context.Context, client pb.RecordsClient, requests []*pb.ProduceRecordsRequest) (int, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	call, err := client.ProduceStream(ctx)
+	if err != nil {
+		return 0, err
+	}
+	go func() {
+		for _, request := range requests {
+			if call.Send(request) != nil {
+				return // Recv reports why
+			}
+		}
+		call.CloseSend()
+	}()
+	for answered := 0; ; answered++ {
+		response, err := call.Recv()
+		if err == io.EOF {
+			return answered, nil
+		} else if err != nil {
+			return answered, err
+		}
+		fmt.Println("appended at offset", response.Positions[0].Offset)
+	}
+}
+
+// errorInfo returns the reason and metadata that a node has sent with an error, or nil.
+func errorInfo(err error) *errdetails.ErrorInfo {
+	for _, detail := range status.Convert(err).Details() {
+		if info, ok := detail.(*errdetails.ErrorInfo); ok {
+			return info
+		}
+	}
+	return nil
 }
 
 // consume prints the records from an offset to the end.
