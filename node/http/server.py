@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import resource
+import socket
 import ssl
 import weakref
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -40,6 +42,9 @@ WRITE_S: Final = 30.0
 # Pools and balancers keep an idle connection for 60 to 90 s. If the node closed first, a request could cross
 # the close, and its client would not know whether the write was stored.
 IDLE_S: Final = 120.0
+# A slow reader accepts nothing while it works through its socket's buffer. A longer limit would keep the
+# streams of dead machines open for as long, because TCP has one timeout for both.
+STREAM_STALL_S: Final = 600.0
 
 CERTIFICATE: Final = "certificate"  # key in a request's state: the client certificate as DER, or None
 CONNECTION: Final = "connection"  # another: a weak reference to its HttpConnection
@@ -134,6 +139,14 @@ class HttpConnection(H11Protocol):
             clients.connections.add(self)
             self._write_s = clients.write_s
         return self in clients.connections
+
+    def allow_slow_reader(self) -> None:
+        """Let a stream stall for STREAM_STALL_S. The response budget ends it if others need memory."""
+        self._write_s = max(self._write_s, STREAM_STALL_S)
+        sock = self.transport.get_extra_info("socket")
+        if sock is not None and (option := getattr(socket, "TCP_USER_TIMEOUT", None)) is not None:
+            with suppress(OSError):  # the client has left
+                sock.setsockopt(socket.IPPROTO_TCP, option, int(STREAM_STALL_S * 1000))
 
     def data_received(self, data: bytes) -> None:
         if self._ignores_input:  # closing with unread bytes would reset the connection, and lose the response

@@ -81,6 +81,7 @@ class JsonCall:
             return await consumed_json(response, self.encoding, permit)
 
     async def begin_stream(self, media_type: str) -> None:
+        self.exchange.connection.allow_slow_reader()
         sock = self.exchange.connection.transport.get_extra_info("socket")
         if sock is not None and (option := getattr(socket, "TCP_NOTSENT_LOWAT", None)) is not None:
             with suppress(OSError):  # the kernel lacks the option, or the client has left

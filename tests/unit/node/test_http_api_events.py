@@ -176,3 +176,15 @@ async def test_a_steady_reader_renews_its_write_timeout_after_few_bytes(api):
             timer = connection._write_timer
             await stream.reader.readexactly(600_000)  # far less than a third of a full send buffer
             await until(timer.cancelled)
+
+
+@pytest.mark.slow
+async def test_a_stream_outlasts_the_write_timeout_while_nobody_needs_its_memory(start_node):
+    node = await start_node(limits__write_timeout="50ms", **ENABLED)
+    await node.create("orders")
+    for _ in range(8):
+        await node.produce(batch_of("orders", [b"x" * 100_000] * 9))
+    slots, time = node.grpc.budget._slots, asyncio.get_running_loop().time
+    async with Stream(node, until_end="true") as stream:
+        await until(lambda: any(each.peer and time() - each.since_s > 0.2 for each in slots))
+        assert b"event: end\n" in await stream.rest()
