@@ -33,7 +33,7 @@ async def stored(node):
 def test_every_field_of_the_service_has_its_name_over_http():
     for_libraries = {"single_partition", "with_append_times", "linearizable", "require_current"}
     for table, message, elsewhere in (
-        (fields.PRODUCE_BODY, records_pb2.ProduceRecordsRequest, {"topic", "open_producer"}),
+        (fields.PRODUCE_BODY, records_pb2.ProduceRecordsRequest, {"topic", "open_producer", "pipelined"}),
         (fields.CONSUME_QUERY, records_pb2.ConsumeRecordsRequest, {"topic", "encoding", *for_libraries}),
         (fields.RECORD, records_pb2.Record, {"append_time_ms", "key_base64", "value_base64"}),
     ):

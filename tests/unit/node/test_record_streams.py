@@ -10,6 +10,7 @@ from quorumlog.node.service.records.chains import Chains
 from quorumlog.node.service.records.sequencing import producer_id_of
 from quorumlog.proto import entry_pb2, service_pb2
 from quorumlog.proto.methods import Method
+from quorumlog.proto.partitioning import partition_of_key
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest, ProduceRecordsResponse
 from quorumlog.proto.records_pb2_grpc import RecordsStub
@@ -113,6 +114,15 @@ async def test_recovered_positions_are_never_guessed_after_a_topic_has_grown(
     ending, responses = await site.stream(await site.requests(20))
     assert (ending, len(responses)) == expected
     assert list(map(positions, responses)) == (await site.stored())[: len(responses)]
+
+
+async def test_two_records_that_would_swap_partitions_in_a_grown_topic_get_no_positions(site, monkeypatch):
+    keys = {(partition_of_key(key, 3), partition_of_key(key, 5)): key for key in map(bytes, range(200))}
+    requests = await site.requests(4, topics=["first"] * 3 + ["second"])
+    requests[1].records[0].key, requests[2].records[0].key = keys[0, 1], keys[1, 0]
+    lose_a_groups_response(monkeypatch, then=lambda: site.grow("first"))
+    ending, responses = await site.stream(requests)
+    assert (ending, len(responses)) == ("OUTCOME_UNKNOWN", 1)
 
 
 async def test_a_group_without_a_producer_is_never_repeated(site, monkeypatch):
