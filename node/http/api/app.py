@@ -202,7 +202,8 @@ class RecordsApi:
             raise invalid("body", "a read takes query parameters instead")
         query = parse_query(exchange.query, CONSUME_QUERY)
         call.encoding = query.pop("encoding", call.encoding)
-        if method.is_stream and "partition" not in query:
+        resumes_dump = isinstance(call, DumpCall) and query.get("cursor")  # which implies its partitions
+        if method.is_stream and "partition" not in query and not resumes_dump:
             query["all_partitions"] = True
         event_id = exchange.header(b"last-event-id")
         if event_id and not isinstance(call, EventCall):

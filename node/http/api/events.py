@@ -142,4 +142,4 @@ class EventStreams:
 
 def _event(name: bytes, cursor: Cursor) -> bytes:
     """Return an event that only has an id. Some clients ignore an event without data."""
-    return b"event: %b\nid: %b\ndata: {}\n\n" % (name, str(cursor).encode())
+    return b"event: %b\nid: %b\ndata: {}\n\n" % (name, cursor.event_id.encode())

@@ -1,10 +1,11 @@
 """Cursor: a position in one or all partitions of a topic, as text. Only this module knows its form.
 
-    CLUSTER.TOPIC.2.12            the ids of the cluster and the topic, a partition, and its next offset
-    CLUSTER.TOPIC.all.7-0-12      the next offset of each partition
-    CLUSTER.TOPIC.all.7-0-12.1    the same, and the partition whose turn is next, unless that is 0
+    CLUSTER.TOPIC.2.12                the ids of the cluster and the topic, a partition, and its next offset
+    CLUSTER.TOPIC.all.7-0-12          the next offset of each partition
+    CRC_CLUSTER.TOPIC.all.7-0-12.1    with a checksum, and the partition whose turn is next, unless that is 0
 
-The first two are the released ids of event streams. Event ids have no turn, so older nodes accept them too.
+The first two are the released ids of event streams, which keep that form so that older nodes accept them.
+Other cursors start with a checksum, because one that is cut short would be a valid, earlier position.
 No form needs escaping in a URL, a header, JSON or a shell.
 """
 
@@ -19,6 +20,7 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.session_tokens import check_cluster_id
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
 from quorumlog.node.reading.freshness import why_no_reads
+from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.consensus import Consensus
 
@@ -26,7 +28,7 @@ _ALL: Final = "all"
 _OFFSET: Final = "[0-9]{1,19}"  # it fits 64 bits
 # Every part is bounded, so a cursor has at most about 20 kB, and longer text is not even scanned.
 PATTERN: Final = re.compile(
-    rf"([0-9a-f]{{32}}|)\.([1-9][0-9]{{0,18}})\.(?:([0-9]{{1,9}})\.({_OFFSET})|"
+    rf"([0-9a-f]{{8}}_)?([0-9a-f]{{32}}|)\.([1-9][0-9]{{0,18}})\.(?:([0-9]{{1,9}})\.({_OFFSET})|"
     rf"{_ALL}\.({_OFFSET}(?:-{_OFFSET}){{0,{MAX_PARTITIONS_PER_TOPIC - 1}}})(?:\.([0-9]{{1,9}}))?)"
 )
 
@@ -47,7 +49,9 @@ class Cursor:
         match = PATTERN.fullmatch(text)
         if match is None:
             raise _malformed(field)
-        cluster_id, topic_id, partition, offset, offsets, turn = match.groups()
+        checksum, cluster_id, topic_id, partition, offset, offsets, turn = match.groups()
+        if checksum and checksum != _checksum(text.removeprefix(checksum)):
+            raise _malformed(field)
         ids = bytes.fromhex(cluster_id), int(topic_id)
         if partition:
             return cls(*ids, int(partition), [int(offset)])
@@ -57,7 +61,12 @@ class Cursor:
         return cursor
 
     def __str__(self) -> str:
-        return self._head + "-".join(map(str, self.offsets)) + (f".{self.turn}" if self.turn else "")
+        text = self.event_id + (f".{self.turn}" if self.turn else "")
+        return _checksum(text) + text
+
+    @property
+    def event_id(self) -> str:
+        return self._head + "-".join(map(str, self.offsets))
 
     def template(self, partition: int) -> bytes:
         """Return an event id with `%d` for one partition's offset, to format many of them cheaply."""
@@ -92,6 +101,10 @@ class Cursor:
 def covers_topic(text: str) -> bool:
     """Return whether a cursor that this node has made is for all partitions."""
     return f".{_ALL}." in text
+
+
+def _checksum(text: str) -> str:
+    return f"{crc32c(text.encode()):08x}_"
 
 
 def _scope(partition: int | None) -> str:

@@ -88,6 +88,15 @@ async def test_a_read_of_one_partition_has_a_cursor_only_if_it_asks(node):
         node, partition=1, cursor=first["cursor"], offset=0, max_records=1, allow_stale=True
     )
     assert (values(second.records), second.next_offset, second.caught_up) == ([b"b"], 2, True)
+    dump = await read(node, cursor=first["cursor"], until_end="true")
+    assert json.loads(dump.body)["cursor"] == second.cursor
+
+
+async def test_a_cursor_that_is_cut_short_or_edited_is_refused(node):
+    await append(node, 2, *[b"a"] * 25)
+    cursor = (await consume(node, all_partitions=True)).cursor
+    for changed in (*(cursor[:length] for length in range(1, len(cursor))), cursor.replace("-25", "-15")):
+        assert (await error_of(consume(node, cursor=changed))).reason == "BAD_REQUEST"
 
 
 async def test_released_event_ids_are_cursors_and_events_keep_that_form(node):
