@@ -15,7 +15,6 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from operator import attrgetter
 from typing import Final
 
 from quorumlog.proto.entry import entry_parts
@@ -61,7 +60,6 @@ Outcome = Committed | RaftError
 
 
 _RELEASED: Final = Proposal(b"")
-_COMMAND_COUNT: Final = attrgetter("command_count")
 
 
 @dataclass(slots=True, eq=False)
@@ -72,10 +70,10 @@ class PendingProposal:
     deadline: float
     resolve_with: Callable[[Outcome], None]
     size: int
+    command_count: int = 1  # of the proposal, which may be released before its entry is applied
     proposed: bool = False  # others may have it: from now on a timeout means 'unknown'
     done: bool = field(default=False)
     queued_at: float = 0.0
-    command_count: int = 1  # of the proposal, which may be released before its entry is applied
 
     def resolve(self, outcome: Outcome) -> None:
         if not self.done:
@@ -144,7 +142,7 @@ class ProposalSet:
                 f"the write queue is full: {len(self._queue)} commands ({self._queue.size} bytes) are "
                 f"queued on the leader{yours}"
             )
-        pending = PendingProposal(proposal, deadline, resolve, size, command_count=proposal.command_count)
+        pending = PendingProposal(proposal, deadline, resolve, size, proposal.command_count)
         self._queue.append(owner, pending)
         heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
         return pending
@@ -164,9 +162,7 @@ class ProposalSet:
         self, deadline: float, resolve: Callable[[Outcome], None], proposal: Proposal = _RELEASED
     ) -> PendingProposal:
         """Track the deadline of a command that bypasses the queue."""
-        pending = PendingProposal(
-            proposal, deadline, resolve, proposal.size, command_count=proposal.command_count
-        )
+        pending = PendingProposal(proposal, deadline, resolve, proposal.size, proposal.command_count)
         heapq.heappush(self._deadlines, (deadline, next(self._order), pending))
         return pending
 
@@ -221,7 +217,9 @@ class ProposalSet:
         """Resolve the commands of an applied entry with their results."""
         group, proposed_under = self._take_in_flight(index, term)
         weaker = max(proposed_under, sync_policy)  # the setting may have changed on the way
-        commands = sum(map(_COMMAND_COUNT, group))
+        commands = 0
+        for pending in group:
+            commands += pending.command_count
         assert len(results) == commands, (
             f"entry {index} must have one result per command: got {len(results)} for {commands}"
         )
