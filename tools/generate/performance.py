@@ -42,6 +42,7 @@ _HEADLINES = {
     "replay-singles": "replay of records that were written one at a time",
     "produce-concurrent": "64 coroutines that each await their write",
     "grpc-leader-64": "64 writers over [plain gRPC](docs/performance.md#plain-grpc), with h2load",
+    "stream-leader": "one [gRPC stream](docs/performance.md#grpc-streams) of single records (etcd: 64 calls)",
     "produce-awaited": "one write at a time, over the [fast wire](docs/wire.md)",
     "failover-frozen": "pause of writes when the leader freezes",
     "memory-idle": "memory of an idle node",
@@ -117,7 +118,7 @@ def grpc_table(run: dict[str, Any]) -> str:
     lines = ["| Requests per second | etcd | Log | Records | Empty grpcio server |", "|---|--:|--:|--:|--:|"]
     for result in run["cases"]:
         peers = result["peers"]
-        if "etcd" not in peers:
+        if "Records" not in peers:
             continue
         etcd = peers["etcd"]["value"]
         work = result["conditions"].partition(";")[0]
@@ -126,6 +127,18 @@ def grpc_table(run: dict[str, Any]) -> str:
             cells.append(f"{number(side['value'])} (**{side['value'] / etcd:.2f}**)" if side else "")
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join([*lines, "", provenance(run)])
+
+
+def streams_table(run: dict[str, Any]) -> str:
+    """Return the rates of one gRPC stream, each with its ratio to etcd's."""
+    results = [each for each in run["cases"] if each["case"].startswith("stream-")]
+    peers = results[0]["peers"]
+    rates = {f"{each['conditions'].partition(';')[0]} (`{each['case']}`)": each["value"] for each in results}
+    rates["an empty grpcio server"] = peers["empty grpcio"]["value"]
+    etcd = rates["etcd, with 64 calls in flight on one connection"] = peers["etcd"]["value"]
+    lines = ["| Stream | Records per second | Ratio to etcd |", "|---|--:|--:|"]
+    lines += [f"| {work} | {number(rate)} | **{rate / etcd:.2f}** |" for work, rate in rates.items()]
+    return "\n".join(lines) + "\n"
 
 
 def provenance(run: dict[str, Any]) -> str:
@@ -165,7 +178,8 @@ def files() -> Files:
         raise CannotGenerate(f"{RESULTS.name}: {problem}; run `make bench PUBLISH=1`")
     results = separate_results() | {each["case"]: each for each in run["cases"]}
     sections = {"provenance": provenance(run), "headlines": headlines(results)}
-    sections["grpc"] = grpc_table(json.loads(GRPC_RESULTS.read_text()))
+    grpc_run = json.loads(GRPC_RESULTS.read_text())
+    sections |= {"grpc": grpc_table(grpc_run), "streams": streams_table(grpc_run)}
     sections["random_reads"] = provenance(json.loads(READ_RESULTS.read_text()))
     for path in RESULTS.parent.glob("*.txt"):
         sections[path.stem] = "".join(re.findall(r"(?m)^\|.*\n", path.read_text()))
