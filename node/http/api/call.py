@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import sys
 from contextlib import suppress
 from typing import Final
 
@@ -24,6 +25,8 @@ _GROWTH_SHARE: Final = 1 / 8
 # The kernel buffers megabytes for a stream, and asks for more only when a third is gone. A slow reader
 # would thus seem stalled, and meet the write timeout. This does not limit the bytes in flight.
 _UNSENT_BYTES_MAX: Final = 64 * 1024
+# conda-forge builds Python against old headers, which lack Linux's constant.
+_NOTSENT_LOWAT: Final = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platform == "linux" else None)
 _CONVERSION_US: Final = 20
 _BYTES_PER_US: Final = 4  # of small records
 
@@ -83,9 +86,9 @@ class JsonCall:
     async def begin_stream(self, media_type: str) -> None:
         self.exchange.connection.allow_slow_reader()
         sock = self.exchange.connection.transport.get_extra_info("socket")
-        if sock is not None and (option := getattr(socket, "TCP_NOTSENT_LOWAT", None)) is not None:
+        if sock is not None and _NOTSENT_LOWAT is not None:
             with suppress(OSError):  # the kernel lacks the option, or the client has left
-                sock.setsockopt(socket.IPPROTO_TCP, option, _UNSENT_BYTES_MAX)
+                sock.setsockopt(socket.IPPROTO_TCP, _NOTSENT_LOWAT, _UNSENT_BYTES_MAX)
         await self.exchange.begin(
             200, ((b"content-type", media_type.encode()), (b"x-accel-buffering", b"no"))
         )

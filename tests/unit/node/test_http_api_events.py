@@ -165,9 +165,7 @@ async def test_streams_fill_their_own_limit_and_leave_the_probes_alone(start_nod
 
 
 @pytest.mark.slow
-async def test_a_steady_reader_renews_its_write_timeout_after_few_bytes(api, monkeypatch):
-    # conda-forge's Python lacks Linux's constant. Its nodes rely on the ten minutes that a stream may stall.
-    monkeypatch.setattr(socket, "TCP_NOTSENT_LOWAT", 25, raising=False)
+async def test_a_steady_reader_renews_its_write_timeout_after_few_bytes(api):
     async with Stream(api) as stream:
         # Before any record is sent: the kernel would grow the buffer, and keep what it holds by then.
         stream.writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
