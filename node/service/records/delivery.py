@@ -63,6 +63,10 @@ class Delivery:
                 is_unknown = writes.attempts > attempts_in_doubt or not denies(refused)
                 has_time = not (deadline.is_over or is_stopping())
                 if not await self._prepare_retry(refused, len(raws), is_unknown, has_time):
+                    if refused.reason is Reason.ALREADY_DONE and self._doubted > self._stored + 1:
+                        # That reason speaks of one request, and would imply that the others are not stored.
+                        problem = "several requests may be stored, but a topic of theirs has been deleted"
+                        raise Refusal(Reason.OUTCOME_UNKNOWN, problem) from error
                     raise
             else:
                 self._stored += len(responses)

@@ -116,6 +116,14 @@ async def test_recovered_positions_are_never_guessed_after_a_topic_has_grown(
     assert list(map(positions, responses)) == (await site.stored())[: len(responses)]
 
 
+@pytest.mark.parametrize("topic", ["first", "second"])
+async def test_a_lost_response_stays_unknown_after_a_topic_is_deleted(site, monkeypatch, topic):
+    deletion = service_pb2.DeleteTopicRequest(name=topic)
+    lose_a_groups_response(monkeypatch, then=lambda: site.leader.topics.DeleteTopic(deletion))
+    ending, responses = await site.stream(await site.requests(20))
+    assert (ending, len(responses)) == ("OUTCOME_UNKNOWN", 1)
+
+
 async def test_two_records_that_would_swap_partitions_in_a_grown_topic_get_no_positions(site, monkeypatch):
     keys = {(partition_of_key(key, 3), partition_of_key(key, 5)): key for key in map(bytes, range(200))}
     requests = await site.requests(4, topics=["first"] * 3 + ["second"])
@@ -230,3 +238,16 @@ async def test_a_stream_whose_responses_cannot_be_written_ends_in_doubt(site):
                 raise Refusal(Reason.SLOW_READER, "it reads nothing")
 
     assert await site.start(Stalling(*await site.requests(10))) == "OUTCOME_UNKNOWN"
+
+
+async def test_a_stored_request_without_a_producer_is_not_repeated_after_a_retriable_error(site, monkeypatch):
+    append = Appender.append
+
+    async def busy_afterwards(self, raws, call, left_s):
+        monkeypatch.setattr(Appender, "append", append)
+        await append(self, raws, call, left_s)
+        raise Busy("the response cannot be built")
+
+    monkeypatch.setattr(Appender, "append", busy_afterwards)
+    ending, responses = await site.stream(await site.requests(1, is_sequenced=False))
+    assert (ending, responses, len(await site.stored())) == ("OUTCOME_UNKNOWN", [], 1)
