@@ -44,6 +44,7 @@ class GrpcCall:
         "_access",
         "_budget",
         "_client",
+        "_headers",
         "_intake",
         "_may_retry",
         "_method",
@@ -81,6 +82,7 @@ class GrpcCall:
         self._budget = budget
         self._slot: ResponseSlot | None = None
         self._take: Callable[[bytes], bool] | None = None
+        self._headers: asyncio.Task[None] | None = None  # sends the initial metadata of a stream
         self._writing: asyncio.Task[None] | None = None  # of `try_write`, until it has succeeded
         self._owner: str | None = None
         self._client = ""  # the original client of a forwarded call
@@ -167,8 +169,9 @@ class GrpcCall:
         return ((LEADER, f"{leader[0]} {leader[1]}"),) if leader is not None else ()
 
     def close(self) -> None:
-        if self._writing is not None and not self._writing.cancel() and not self._writing.cancelled():
-            self._writing.exception()  # the call has ended, so nobody needs it
+        for task in (self._headers, self._writing):
+            if task is not None and not task.cancel() and not task.cancelled():
+                task.exception()  # the call has ended, so nobody needs it
         self._take = None
         if self._intake is not None:
             self._intake.close()
@@ -184,7 +187,20 @@ class GrpcCall:
         metadata = *ACCEPTED, (NODE, self._runner.node_id)
         if self._intake is not None and self._intake.is_forwarded:
             metadata = *metadata, (ACCEPTS_GROUPS, "1")
-        await self.context.send_initial_metadata(metadata)
+        await self._send_headers(metadata)
+
+    async def _send_headers(self, metadata: Metadata) -> None:
+        """Send the initial metadata in a task that outlives a cancellation of the current one.
+
+        grpcio records them as sent only when the await returns. Otherwise it adds them to the status again,
+        which fails, and the caller never gets a status.
+        """
+        self._headers = spawn(self.context.send_initial_metadata(metadata))
+        await asyncio.wait((self._headers,))
+        try:
+            self._headers.result()
+        except grpc.aio.InternalError as error:
+            raise CallerGone from error
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
         self._take = take
@@ -205,6 +221,8 @@ class GrpcCall:
         self._writing = None
 
     async def _flush(self) -> None:
+        if self._headers is not None and not self._headers.done():
+            await asyncio.wait((self._headers,))
         if self._writing is not None:
             await self._writing
 
@@ -253,6 +271,8 @@ class GrpcCall:
         loop = asyncio.get_running_loop()
         slot.since_s = loop.time()
         try:
+            if self._headers is None:
+                await self._send_headers(())
             await self.context.write(self.outgoing(message))
         except grpc.aio.InternalError as error:
             raise CallerGone from error

@@ -50,6 +50,7 @@ class ForwardingListener:
         stream = self._new_call(context)
         try:
             await self._pipelines.serve(stream, self._authorizer())
+            await stream.respond(None)
         except Exception as error:  # noqa: BLE001 - the boundary: refused_for knows each, or logs it
             await stream.refuse(refused_for(error))
         finally:
