@@ -160,17 +160,22 @@ async def first_answer(
 
     `begin` creates the next attempt, or returns None if no node is left. It is called after each failure, and
     after `silence_s` without a response. An error for which `is_final` is true is raised immediately. If all
-    attempts fail, the last error is raised, with a list of all failures.
+    attempts fail, the last error is raised, with a list of all failures. But a node's retriable response
+    takes precedence over a permanent error that is not final, because that node may serve a retry.
     """
     running: list[asyncio.Task[_Answer]] = []  # in the order in which they began
     tried: list[Attempt] = []
     failure: QuorumlogError | None = None
+    retriable_response: QuorumlogError | None = None
     try:
         while True:
             another = begin()
             if another is not None:
                 running.append(spawn(another))
             elif not running:
+                if failure is not None and not failure.retriable and retriable_response is not None:
+                    retriable_response.attempts = failure.attempts
+                    raise retriable_response
                 raise failure or errors.Unavailable("no other node is known")
             await asyncio.wait(running, timeout=silence_s, return_when=asyncio.FIRST_COMPLETED)
             done = [task for task in running if task.done()]
@@ -179,6 +184,8 @@ async def first_answer(
             for failure in failures:
                 tried += failure.attempts
                 failure.attempts = tuple(tried)
+                if failure.retriable and failure.answered:
+                    retriable_response = failure
             if len(failures) < len(done):
                 return next(task for task in done if _refusal(task) is None).result()
             if failure is not None and any(map(is_final, failures)):

@@ -71,3 +71,20 @@ async def test_a_leader_that_is_gone_is_replaced_by_the_one_that_the_others_name
         nodes.answers["n3:1"].set()
         assert await asking == "n3:1"
     assert nodes.asked[LEADER] == 1
+
+
+@pytest.mark.parametrize("new_node", [LEADER, *FOLLOWERS])
+@pytest.mark.parametrize("is_up", [True, False])
+async def test_old_nodes_do_not_hide_a_retriable_response(endpoints, new_node, is_up):
+    async def attempt(target):
+        attempts = [Attempt(target.address, "failed")]
+        if target.address != new_node:
+            raise errors.Unsupported("too old", attempts=attempts)
+        error = (errors.Unavailable if is_up else errors.ConnectionFailed)("not now", attempts=attempts)
+        error.answered = is_up
+        raise error
+
+    with pytest.raises(errors.QuorumlogError) as caught:
+        await Targets(endpoints, lambda _: [LEADER, *FOLLOWERS]).first_answer(attempt)
+    assert caught.value.retriable == (is_up or new_node == FOLLOWERS[-1])
+    assert len(caught.value.attempts) == 3
