@@ -11,8 +11,8 @@ from quorumlog.node.http.group_views import GroupViews
 from quorumlog.node.http.history.history import History
 from quorumlog.node.http.history.views import HistoryViews
 from quorumlog.node.http.probes import Probes
-from quorumlog.node.http.records.live_tail import LiveTails
-from quorumlog.node.http.records.views import RecordViews
+from quorumlog.node.http.search.live_tail import LiveTails
+from quorumlog.node.http.search.views import RecordViews
 from quorumlog.node.http.server import Clients, HttpServer
 from quorumlog.node.http.sites import Sites
 from quorumlog.node.http.topic_views import TopicSizes, TopicViews

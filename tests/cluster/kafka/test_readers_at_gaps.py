@@ -19,7 +19,7 @@ from quorumlog.backup.maker import BackupMaker
 from quorumlog.backup.restorer import restore
 from quorumlog.backup.target import DirectoryTarget
 from quorumlog.client import AsyncClient, Client, OffsetOutOfRange, ProducerRecord
-from quorumlog.node.http.records.live_tail import EVENT_RECORDS
+from quorumlog.node.http.search.live_tail import EVENT_RECORDS
 from quorumlog.proto import entry_pb2, error_details
 from quorumlog.testing.kafka import KafkaCluster
 from tests.support.backups import silent

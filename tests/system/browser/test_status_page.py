@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from quorumlog.client import AsyncClient
-from quorumlog.node.http.records import scan
+from quorumlog.node.http.search import scan
 from quorumlog.node.machine.bucket import Bucket
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import Record, encode_batch

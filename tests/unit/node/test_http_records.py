@@ -12,9 +12,9 @@ import pytest
 from quorumlog.client import AsyncClient
 from quorumlog.node.base import yield_budget
 from quorumlog.node.cleaner import cleaner, planner
-from quorumlog.node.http.records import scan
-from quorumlog.node.http.records import views as record_views
-from quorumlog.node.http.records.record_filter import JSON_BYTES_MAX, RecordFilter
+from quorumlog.node.http.search import scan
+from quorumlog.node.http.search import views as record_views
+from quorumlog.node.http.search.record_filter import JSON_BYTES_MAX, RecordFilter
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from tests.support.local_node import LocalNode, batch_of

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from quorumlog.client import AsyncClient
-from quorumlog.node.http.records import live_tail
-from quorumlog.node.http.records.live_tail import EVENT_RECORDS
-from quorumlog.node.http.records.record_json import preview
+from quorumlog.node.http.search import live_tail
+from quorumlog.node.http.search.live_tail import EVENT_RECORDS
+from quorumlog.node.http.search.record_json import preview
 from quorumlog.proto import batch_pb2, service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of

@@ -19,7 +19,7 @@ from quorumlog.client import AsyncClient
 from quorumlog.local.addresses import free_addresses
 from quorumlog.node import verify
 from quorumlog.node.cleaner import cleaner
-from quorumlog.node.http.records import scan
+from quorumlog.node.http.search import scan
 from quorumlog.node.machine import feature_level
 from quorumlog.node.reading import encoder, reader, selection
 from quorumlog.proto import delays

@@ -11,10 +11,10 @@ from starlette.responses import JSONResponse, Response, StreamingResponse
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.http import query
 from quorumlog.node.http.app import Handler
-from quorumlog.node.http.records.live_tail import EVENT_RECORDS, LiveTails
-from quorumlog.node.http.records.record_filter import RecordFilter
-from quorumlog.node.http.records.record_json import record_detail, record_preview
-from quorumlog.node.http.records.scan import PartitionCursor, Scan
+from quorumlog.node.http.search.live_tail import EVENT_RECORDS, LiveTails
+from quorumlog.node.http.search.record_filter import RecordFilter
+from quorumlog.node.http.search.record_json import record_detail, record_preview
+from quorumlog.node.http.search.scan import PartitionCursor, Scan
 from quorumlog.node.http.viewers import HttpCall
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup

@@ -20,8 +20,8 @@ from typing import Any, Final
 from quorumlog.node.base.conversion_budget import ConversionQueue
 from quorumlog.node.base.decoding import usual_us
 from quorumlog.node.base.yield_budget import TimedYieldBudget
-from quorumlog.node.http.records.record_filter import RecordFilter
-from quorumlog.node.http.records.record_json import origin_of
+from quorumlog.node.http.search.record_filter import RecordFilter
+from quorumlog.node.http.search.record_json import origin_of
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import Isolation, Selection, TopicPartition, ignore_lost
 from quorumlog.proto import service_pb2

@@ -19,7 +19,7 @@ from typing import Final
 
 from quorumlog.node.base.decoding import usual_us
 from quorumlog.node.base.refusal import Refusal, shutting_down
-from quorumlog.node.http.records.record_json import Json, record_preview
+from quorumlog.node.http.search.record_json import Json, record_preview
 from quorumlog.node.machine.topics import Topic
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.reading.selection import TopicPartition
