@@ -41,7 +41,7 @@ from quorumlog.client.consumer.evidence import Ending
 from quorumlog.client.consumer.group.options import Commit, OffsetStore, OnPartitions
 from quorumlog.client.consumer.options import After, Consistency, ConsumerOptions, End
 from quorumlog.client.consumer.starts import Moment, Start
-from quorumlog.client.network.link import NetworkLink
+from quorumlog.client.network.network_link import NetworkLink
 from quorumlog.client.producer import exit_flush
 from quorumlog.client.producer.core import ProducerOptions
 from quorumlog.client.producer.deliveries import OnDelivery

@@ -15,11 +15,11 @@ from h2.connection import H2Connection
 from h2.exceptions import H2Error
 
 from quorumlog.client.base import causes, errors
-from quorumlog.client.connection.dialling import Handshaking, cause_of, dial, ssl_context
 from quorumlog.client.connection.link import Response, lost
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.grpc.methods import CALLS
 from quorumlog.client.grpc.statuses import from_rpc, leader_of
+from quorumlog.client.transport.tcp import Handshaking, cause_of, dial, ssl_context
 from quorumlog.proto.error_details import DETAILS_KEY
 from quorumlog.proto.protocol import MESSAGE_BYTES_MAX
 

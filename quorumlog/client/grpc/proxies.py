@@ -24,13 +24,13 @@ from grpc_health.v1.health_pb2 import HealthCheckRequest
 from quorumlog.client.base.errors import Attempt, QuorumlogError, RecordTooLarge, TransactionTooLarge
 from quorumlog.client.connection.address_book import SLOTS
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.connection.lazy_stream import LazyStream
 from quorumlog.client.connection.link import ProduceStream, Response, transfer_s
 from quorumlog.client.connection.silence import DEAD_S, Stake
 from quorumlog.client.connection.targets import first_answer
-from quorumlog.client.connection.transport import Owner, Watched
 from quorumlog.client.grpc.channels import Channels
 from quorumlog.client.grpc.transport import GrpcRequest, GrpcStream, GrpcTransport
+from quorumlog.client.transport.base import Owner, Watched
+from quorumlog.client.transport.lazy_stream import LazyStream
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import MIB, NODE

@@ -22,10 +22,10 @@ from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Response, being_cancelled, is_large, lost
 from quorumlog.client.connection.silence import DEAD_S, Stake
 from quorumlog.client.connection.targets import first_answer
-from quorumlog.client.connection.transport import Owner, Transport, TransportStream, Watched
 from quorumlog.client.grpc.channels import Channels
 from quorumlog.client.grpc.methods import Methods
 from quorumlog.client.grpc.statuses import from_rpc, leader_of
+from quorumlog.client.transport.base import Owner, Transport, TransportStream, Watched
 from quorumlog.proto import protocol
 from quorumlog.proto.methods import Method
 from quorumlog.proto.tasks import spawn

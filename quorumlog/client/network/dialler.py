@@ -10,14 +10,14 @@ from google.protobuf.message import Message
 
 from quorumlog.client.base import errors, forking
 from quorumlog.client.connection.address_book import AddressBook
-from quorumlog.client.connection.dialling import DIAL_S, dial, ssl_context
 from quorumlog.client.connection.endpoints import Target, unpin
 from quorumlog.client.connection.link import LinkUser, Response, lost
 from quorumlog.client.connection.tls import Tls, authorization_of
-from quorumlog.client.connection.transport import Owner, Transport
 from quorumlog.client.grpc.channels import Channels, can_use_grpc
 from quorumlog.client.grpc.proxies import ProxyAwareTransport
 from quorumlog.client.grpc.transport import GrpcTransport
+from quorumlog.client.transport.base import Owner, Transport
+from quorumlog.client.transport.tcp import DIAL_S, dial, ssl_context
 from quorumlog.client.wire.connection import ClientConnection
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline

@@ -19,15 +19,15 @@ from typing import Final
 from quorumlog.client.base import causes, errors
 from quorumlog.client.base.errors import QuorumlogError, copy_of
 from quorumlog.client.base.retries import Backoff
-from quorumlog.client.connection.dialling import DIAL_S
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Response, lost
 from quorumlog.client.connection.silence import Stake
 from quorumlog.client.connection.targets import SILENCE_S
-from quorumlog.client.connection.transport import Pending, Transport, Watched
 from quorumlog.client.grpc.channels import can_use_grpc, use_grpc
 from quorumlog.client.grpc.transport import GrpcTransport
 from quorumlog.client.network.dialler import OWN_STATUS, Dialler
+from quorumlog.client.transport.base import Pending, Transport, Watched
+from quorumlog.client.transport.tcp import DIAL_S
 from quorumlog.client.wire.connection import ClientConnection
 from quorumlog.proto import service_pb2
 from quorumlog.proto.protocol import STREAMS_PER_CONNECTION

@@ -13,11 +13,11 @@ from google.protobuf.message import DecodeError, Message
 
 from quorumlog.client.base import causes, errors
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.client.connection.dialling import Handshaking
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Leader, Response, lost, refusal
-from quorumlog.client.connection.transport import Owner, Pending, Transport, TransportStream
 from quorumlog.client.grpc.methods import CALLS, DECODERS
+from quorumlog.client.transport.base import Owner, Pending, Transport, TransportStream
+from quorumlog.client.transport.tcp import Handshaking
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import BY_PATH, Method
 from quorumlog.proto.wire.connection import WireConnection

@@ -12,11 +12,11 @@ from importlib import metadata
 from quorumlog.client.admin.describe import ClusterStatus, NodeStatus, cluster_status, node_status
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.client.connection.dialling import Handshaking, dial
+from quorumlog.client.transport.tcp import Handshaking, dial
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Link
 from quorumlog.client.connection.tls import Tls
-from quorumlog.client.network.link import NetworkLink
+from quorumlog.client.network.network_link import NetworkLink
 from quorumlog.command.doctor.checkup import Clock, Evidence, HttpProbe, Probe, is_disk_low
 from quorumlog.command.shell.node_http import METRICS_BYTES, get
 from quorumlog.proto import service_pb2

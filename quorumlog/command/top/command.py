@@ -63,7 +63,7 @@ async def top(options: Options) -> int:
     """
     from quorumlog.client.base.errors import Attempt, ConnectionFailed
     from quorumlog.client.connection.endpoints import parse_servers
-    from quorumlog.client.network.link import NetworkLink
+    from quorumlog.client.network.network_link import NetworkLink
     from quorumlog.command.top.watcher import Watcher
 
     addresses = parse_servers(servers_of(options))

@@ -3,7 +3,7 @@
 import asyncio
 
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.network.link import NetworkLink
+from quorumlog.client.network.network_link import NetworkLink
 from quorumlog.local.addresses import free_ports
 
 

@@ -6,7 +6,7 @@ import asyncio
 import socket
 
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.network.link import NetworkLink
+from quorumlog.client.network.network_link import NetworkLink
 from tests.support.waiting import UNIT_S
 
 

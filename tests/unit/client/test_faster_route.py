@@ -10,7 +10,7 @@ import pytest
 from quorumlog.client import AsyncClient
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.network import pool
-from quorumlog.client.network.link import NetworkLink
+from quorumlog.client.network.network_link import NetworkLink
 from tests.support.client.clusters import addresses
 from tests.support.local_node import LocalNode, config_for
 from tests.support.waiting import until

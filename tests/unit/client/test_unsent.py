@@ -10,7 +10,7 @@ from quorumlog.client.base import forking
 from quorumlog.client.base.outcomes import may_be_applied
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import SMALL_BYTES
-from quorumlog.client.network.link import NetworkLink
+from quorumlog.client.network.network_link import NetworkLink
 from quorumlog.local.addresses import free_ports
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method

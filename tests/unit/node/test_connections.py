@@ -9,9 +9,9 @@ import pytest
 
 from quorumlog.client import AsyncClient, errors
 from quorumlog.client.base import forking
-from quorumlog.client.connection import dialling
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.network.link import NetworkLink
+from quorumlog.client.network.network_link import NetworkLink
+from quorumlog.client.transport import tcp
 from quorumlog.proto import service_pb2
 from quorumlog.proto.methods import Method
 from tests.support.local_node import TIMEOUT_S
@@ -80,7 +80,7 @@ async def test_a_frozen_node_does_not_hide_the_others_of_its_name(start_node, ha
     async def resolve(host):
         return ["127.0.0.2", "127.0.0.1"] if host == "nodes.test" else [host]
 
-    monkeypatch.setattr(dialling, "_resolve", resolve)
+    monkeypatch.setattr(tcp, "_resolve", resolve)
     monkeypatch.setattr(forking, "is_grpc_inherited", lambda: not has_grpcio)
     name = f"ipv4:127.0.0.2:{port},127.0.0.1:{port}" if has_grpcio else f"nodes.test:{port}"
     link = NetworkLink("test")

@@ -11,7 +11,7 @@ import pytest
 from quorumlog.client import AsyncClient
 from quorumlog.client.base import causes, errors
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.network.link import NetworkLink
+from quorumlog.client.network.network_link import NetworkLink
 from quorumlog.local.addresses import free_ports
 from quorumlog.proto import service_pb2
 from quorumlog.testing.relay import Relay

@@ -12,13 +12,13 @@ from quorumlog.client.base import causes, errors
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.base.outcomes import may_be_applied
 from quorumlog.client.connection.endpoints import Target
-from quorumlog.client.connection.lazy_stream import LazyStream
 from quorumlog.client.connection.link import Link, LinkUser, ProduceStream, Response, is_large, lost
 from quorumlog.client.connection.tls import Tls
-from quorumlog.client.connection.transport import Transport
 from quorumlog.client.grpc.methods import STREAMS
 from quorumlog.client.network.dialler import OWN_STATUS, Dialler
 from quorumlog.client.network.pool import Pool
+from quorumlog.client.transport.base import Transport
+from quorumlog.client.transport.lazy_stream import LazyStream
 from quorumlog.proto import service_pb2
 from quorumlog.proto.deadline import Deadline
 from quorumlog.proto.methods import BY_PATH, Method

@@ -1,0 +1,1 @@
+"""What gRPC and the fast wire share. It lies below both, while network/ lies above and chooses one."""
