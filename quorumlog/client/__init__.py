@@ -8,10 +8,13 @@ The subpackages and modules, lowest layer first:
     base/           errors, options, argument checks, records, retries, the event loop thread
     tracing/        OpenTelemetry spans, if the application uses OpenTelemetry
     metrics/        buffer, latency, lag and retry metrics, for Prometheus or OpenTelemetry
+    column_types/   the Arrow types that frames and scans support, and their forms in JSON
     connection/     node selection, leader tracking and retries
     producer/       AsyncProducer
     consumer/       AsyncConsumer and consumer groups
+    transport/      what the two transports share: TCP connections, and their requests in flight
     grpc/, wire/    the two transports: gRPC and the fast wire
+    network/        dials nodes, pools their connections, and chooses the transport
     queue/          AsyncQueue and its jobs
     transaction/    AsyncTransaction, AsyncProcessor, AsyncOutbox
     table/          AsyncTable
@@ -227,7 +230,7 @@ _HOMES = {
     "connection.tls": ("Tls",),
 }
 _HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
-# Deprecated name -> its replacement. docs/api/deprecated.md lists all deprecated names.
+# Deprecated name -> its replacement. docs/reference/compatibility.md lists all deprecated names.
 _DEPRECATED = {"PendingRecord": "Delivery", "PendingRecords": "BatchDelivery"}
 
 __all__ = [
