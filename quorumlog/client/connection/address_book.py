@@ -59,6 +59,14 @@ class AddressBook:
         return iter(self._table.values())
 
     @property
+    def all_nodes_check_layouts(self) -> bool:
+        """Whether any leader refuses a record that was partitioned for an outdated topic.
+
+        Nodes do that from 0.4.0 on. It has no feature of its own, but no older node can open that level.
+        """
+        return Feature.CONSUMER_PROTOCOL.is_in(self.feature_level)
+
+    @property
     def is_identified(self) -> bool:
         """Whether the cluster's id is known, or the cluster is so old that it may have none."""
         return bool(self.cluster_id) or self._may_lack_id

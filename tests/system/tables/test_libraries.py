@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import uuid
 
 import duckdb
 import pandas as pd
@@ -9,7 +10,7 @@ import polars as pl
 import pyarrow as pa
 import pytest
 
-from quorumlog.client import AsyncClient, WrongType
+from quorumlog.client import AsyncClient, InvalidRequest, WrongType
 from tests.support.waiting import UNIT_S
 
 READERS = {
@@ -30,7 +31,7 @@ def test_a_library_gets_all_rows_or_an_error_that_names_the_record(client, event
 
 def test_duckdb_joins_a_scan_with_itself(client, events):
     scan = client.scan(events, values="json", partitions=[2])  # noqa: F841 - DuckDB finds it by its name
-    assert duckdb.sql("select count(*) from scan a join scan b on a.id = b.id + 1").fetchone() == (4999,)
+    assert duckdb.sql("select count(*) from scan a join scan b on a.id = b.id + 1").fetchall() == [(4999,)]
 
 
 @pytest.mark.parametrize("fast_wire", [True, False])
@@ -86,3 +87,38 @@ def test_only_send_frame_takes_the_tables_of_polars_and_duckdb(nodes, client):
         producer.send_many(topic, pl.Series([b"a", b"b"]))
     rows = [b'{"price":2.0,"name":"x"}', b'{"price":null,"name":null}']
     assert client.scan(topic).to_table()["value"].to_pylist() == [*rows, *rows, b"a", b"b"]
+
+
+def test_a_polars_key_is_never_a_memory_address(nodes, client):
+    topic = nodes.topic(partitions=4)
+    frame = pl.DataFrame({"k": [uuid.UUID(int=7) for _ in range(9)]})
+    wide = pl.DataFrame({"k": [1]}, schema={"k": pl.Int128})
+    with client.producer() as producer:
+        for refused in pl.DataFrame({"k": [object()]}), frame.lazy().collect_batches(), wide:
+            with pytest.raises(WrongType, match="'k'"):
+                producer.send_frame(topic, refused, key="k", binary="base64")
+        producer.send_frame(topic, frame, key="k")
+    assert client.scan(topic).to_table()["key"].to_pylist() == [str(uuid.UUID(int=7)).encode()] * 9
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        "'24:00:00'::time",
+        "array_value('01:00:00+02'::timetz)",
+        f"{{'a': {2**128 - 1}::uhugeint}}",
+        "'-infinity'::timestamp_ns",
+        "'infinity'::date",
+        "'101'::bit",
+        "1::variant",
+        "interval 1 month",
+        "union_value(a := 1)",
+    ],
+)
+def test_what_duckdb_would_change_is_refused(nodes, client, value):
+    topic = nodes.topic()
+    with client.producer() as producer:
+        with pytest.raises(InvalidRequest, match="'x'"):
+            producer.send_frame(topic, duckdb.sql(f"select {value} as x"), binary="base64")
+        producer.send_frame(topic, duckdb.sql(f"select ({value})::varchar as x, 1::uhugeint as y"))
+    assert client.scan(topic, values="json").to_table()["y"].to_pylist() == [1]

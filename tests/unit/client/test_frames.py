@@ -6,6 +6,7 @@ import json
 import random
 import struct
 import time
+import uuid
 from decimal import Decimal
 from importlib import import_module
 from math import inf, isfinite, nan
@@ -145,6 +146,39 @@ def test_a_named_index_is_a_column(stored, pd):
         assert (last.key, json.loads(last.value)) == (b"8", {"id": 8, "name": "d"})
 
 
+def test_a_library_that_exports_through_pandas_keeps_its_index(stored, pd):
+    class Wrapper:
+        index = None
+
+        def __arrow_c_stream__(self, requested_schema=None):
+            return frame.__arrow_c_stream__()
+
+    for index in pd.RangeIndex(7, 8, name="id"), pd.Index([7], name="id"):
+        frame = pd.DataFrame({"a": [1]}, index)
+        assert stored(Wrapper())[0].value == b'{"a":1,"id":7}'
+
+
+def test_uuids_are_text_and_binary_is_base64_on_request(stored, pa, pd):
+    seven = uuid.UUID(int=7)
+    for frame in pd.DataFrame({"k": [seven]}), pa.table({"k": pa.array([seven.bytes], pa.uuid())}):
+        (record,) = stored(frame, key="k")
+        assert record.key.decode() == json.loads(record.value)["k"] == str(seven)
+    (record,) = stored(pa.table({"k": [b"\xff"]}), key="k", binary="base64")
+    assert (record.key, record.value) == (b"\xff", b'{"k":"/w=="}')
+    assert [each.key for each in stored(pd.DataFrame({"k": ["a", b"b"]}), key="k")] == [b"a", b"b"]
+
+
+def test_the_earliest_time_of_pandas_does_not_wrap_around(stored, pa):
+    (record,) = stored(pa.table({"at": pa.array([1 - 2**63], pa.timestamp("ns", "UTC"))}), timestamp="at")
+    assert record.timestamp_ms == round((1 - 2**63) / 1e6)
+
+
+def test_a_map_may_have_a_field_that_is_always_null(stored, pa):
+    kind = pa.map_(pa.string(), pa.struct({"note": pa.null()}))
+    frame = pa.table({"m": pa.array([[("a", {})] * 2] * 10, kind)})[9:]
+    assert json.loads(stored(frame)[0].value) == {"m": [{"key": "a", "value": {"note": None}}] * 2}
+
+
 def test_an_index_that_repeats_a_column_is_stored_once(stored, pd):
     frame = pd.DataFrame({"id": [5, 6, 7, 8], "name": list("abcd")})
     for table in frame, frame.iloc[[0, 1, 3]], frame.astype({"id": "int32"}):
@@ -170,6 +204,18 @@ async def test_a_bad_frame_is_refused_before_anything_is_sent(log, pa, pd, monke
         (pa.table({"a": [0] * 1000 + [None]}), {"timestamp": "a"}, errors.InvalidRequest, "'a'"),
         (pa.table({"a": [2**62]}), {"timestamp": "a"}, errors.InvalidRequest, "'a'"),
         (pa.table({"a": ["", "x" * 100]}), {}, errors.RecordTooLarge, "row 1"),
+        (pa.table({"a": [time.time_ns()]}), {"timestamp": "a"}, errors.InvalidRequest, "'a'"),
+        (pa.table({"a": pa.array([86_400], pa.time32("s"))}), {}, errors.InvalidRequest, "'a'"),
+        (pa.table({"a": pa.array([1]).view(pa.date64())}), {}, errors.InvalidRequest, "'a'"),
+        (pa.table({"a": [[]] * 1000 + [[pa.MonthDayNano([1, 1, 1])]]}), {}, errors.WrongType, "'a'"),
+        (pd.DataFrame({"a": [1.5] * 1000 + [True]}), {}, errors.WrongType, "'a'"),
+        (pd.DataFrame({"a": pd.Categorical([2.5, True])}), {}, errors.WrongType, "'a'"),
+        (pd.DataFrame({"a": [2.5, True], "b": 1}).set_index("a"), {}, errors.WrongType, "'a'"),
+        (pd.DataFrame({"a": [1j]}), {}, errors.WrongType, "'a'"),
+        (pd.DataFrame({"a": ["x", b"y"]}), {"binary": "base64"}, errors.WrongType, "'a'"),
+        (pd.DataFrame([[1, 2]], columns=["a", "a"]), {}, errors.WrongType, "'a'"),
+        (pa.table({"a": [dt.datetime.min]}), {"timestamp": "a"}, errors.InvalidRequest, "'a'"),
+        (good, {"binary": "hex"}, errors.UnknownOption, "binary"),
         (good, {"key": "b"}, errors.InvalidRequest, "key"),
         (good, {"key": "a"}, errors.WrongType, "key"),
         (good, {"timestamp": "a"}, errors.WrongType, "timestamp"),

@@ -8,8 +8,9 @@ from typing import Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorumlog.client.base.arguments import TIMESTAMP_MS_MAX, TIMESTAMP_MS_MIN, timestamp_ms, whole_number
+from quorumlog.client.base.arguments import timestamp_ms
 from quorumlog.client.base.errors import InvalidRequest, WrongType
+from quorumlog.client.column_types.to_json import DAY_S, check_years
 
 _EPOCH: Final = dt.datetime.fromisoformat("1970-01-01")
 
@@ -21,20 +22,24 @@ def check_present(name: str, column: pa.Array) -> None:
 
 
 def timestamps_ms(name: str, column: pa.Array) -> pa.Array:
-    """Return milliseconds since 1970. A naive time is local time. Raises WrongType, InvalidRequest."""
+    """Return milliseconds since 1970. A naive time is local time. Raises WrongType, ValueError."""
     check_present(name, column)
     if pa.types.is_integer(column.type):
-        for extreme in pc.min_max(column).as_py().values():
-            whole_number(f"timestamp: column {name!r}", extreme or 0, TIMESTAMP_MS_MIN, TIMESTAMP_MS_MAX)
+        check_years(column, 1000 * DAY_S)  # which refuses microseconds and nanoseconds
         return column.cast(pa.int64())
     if not pa.types.is_timestamp(column.type):
         raise WrongType(f"timestamp: expected times or whole milliseconds in {name!r}, got {column.type}")
     times = column.view(pa.timestamp(column.type.unit))
-    if times.type.unit == "ns":
-        times = pc.floor_temporal(times, unit="microsecond")
+    if times.type.unit == "ns":  # floor_temporal() would wrap around at the earliest times
+        ticks = times.view(pa.int64())
+        truncated = pc.divide(ticks, 1000)
+        times = pc.subtract(truncated, pc.less(ticks, pc.multiply(truncated, 1000)).cast(pa.int64()))
     times = times.cast(pa.timestamp("us"))
     if not column.type.tz:
-        times = pc.subtract(times, _local_offsets(times))
+        try:
+            times = pc.subtract(times, _local_offsets(times))
+        except InvalidRequest:
+            raise ValueError("a local time is too near the year 1 or 9999; give it a time zone") from None
     seconds = pc.divide(times.view(pa.int64()).cast(pa.float64(), safe=False), 1e6)
     return pc.round(pc.multiply(seconds, 1e3)).cast(pa.int64())  # by floats, to round as send() does
 

@@ -7,9 +7,10 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, get_args
 
 from quorumlog.client.base import errors
+from quorumlog.client.base.arguments import shown
 from quorumlog.client.base.callback_lock import is_user_code
 from quorumlog.client.base.metadata import BatchMetadata
 from quorumlog.client.base.off_loop import in_thread, off_loop
@@ -25,6 +26,8 @@ from quorumlog.proto.protocol import MIB, TRACE_BYTES_MAX
 
 if TYPE_CHECKING:
     from quorumlog.client.producer.frame.chunks import Chunk
+
+Binary: TypeAlias = Literal["refuse", "base64"]
 
 _CHUNK_BYTES: Final = 4 * MIB  # enough that Arrow's cost per call does not count
 
@@ -50,8 +53,10 @@ class FrameWrite:
     _sent_count: int = 0
     _keyless: int | None = None  # the partition for the last chunk's rows without a key
 
-    def chunks(self, frame: Frame, key: str | None, timestamp: str | None) -> Iterator[Chunk]:
+    def chunks(self, frame: Frame, key: str | None, timestamp: str | None, binary: Binary) -> Iterator[Chunk]:
         """Yield the frame's chunks. Each step may block, so take it outside the event loop."""
+        if binary not in get_args(Binary):
+            raise errors.UnknownOption(f"binary: expected 'refuse' or 'base64', got {shown(binary)}")
         options = self.core.options
         serializer = options.value_serializer
         is_plain_json = isinstance(serializer, JsonSerializer) and not is_user_code(serializer)
@@ -65,7 +70,8 @@ class FrameWrite:
             raise errors.MissingExtra(str(error)) from error
         from quorumlog.client.producer.frame.chunks import chunks
 
-        yield from chunks(frame, key, timestamp, min(_CHUNK_BYTES, options.buffer_memory // 4))
+        size = min(_CHUNK_BYTES, options.buffer_memory // 4)
+        yield from chunks(frame, key, timestamp, size, is_base64=binary == "base64")
 
     async def add(self, chunk: Chunk) -> None:
         """Wait for buffer space, and buffer all rows of a chunk or none."""
