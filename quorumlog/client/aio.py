@@ -99,17 +99,20 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
 
         `bootstrap_servers`: "host:port" addresses, as a list or separated by commas. One reachable node is
         enough; the client discovers the others.
-        `client_id`: a name for this client, of at most 200 printable characters.
+        `client_id`: a name for this client, sent as its user agent, of at most 200 printable characters.
         `route`: "leader" sends writes directly to the leader if it is reachable; "any" lets the nodes forward
         them.
         `connect_timeout_ms`, `request_timeout_ms`, `attempt_timeout_ms`: the time limits for connect(), for
-        one call including its retries, and for one node's response.
-        `tls`: the certificates or credentials; None uses plaintext.
+        one call including its retries, and for one node's response before another is asked. An attempt that
+        carries records gets another second for each 64 kB.
+        `tls`: the certificates or credentials; None uses plaintext. `Tls(ca, cert, key)` is mutual TLS, with
+        PEM files that are read again when they change. `Tls(ca)` is for TLS that ends at a proxy.
         `require_leader`: if False, connect() accepts a node that knows no leader and can only serve reads.
         `cluster`: the expected cluster name; None accepts that of the first node that responds.
         `fast_wire`: if False, use only gRPC, even with nodes that offer the fast wire.
         `concurrent_serializers`: if True, a blocking client's serializers and partitioners may run beside
-        those of other clients. By default, only one runs at a time in a process.
+        those of other clients, except for a function that they share. By default, only one runs at a time in
+        a process.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
         Raises UnknownOption, which suggests the closest valid name.
         """
@@ -313,9 +316,12 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
 
         `delivery_timeout_ms`: the time limit from a send to its acknowledgement, including retries and the
         wait for buffer space.
-        `max_batch_size`, `max_record_size`: the maximum bytes in one partition's batch, and in one record.
+        `max_batch_size`, `max_record_size`: the maximum bytes in one partition's batch, and in one record's
+        key, value and headers. The default batch size leaves 8 KiB of its MiB for the request's framing.
+        Smaller batches lower the throughput, but make read() faster if they are compressed or encrypted.
         `buffer_memory`: the maximum bytes of unacknowledged records. Further sends wait (backpressure).
-        `compression_type`: None, "lz4" or "zstd".
+        `compression_type`: None, "lz4" or "zstd", per batch. Writers and readers then need the `compression`
+        extra.
         `enable_idempotence`: whether the cluster deduplicates the producer's own retries.
         `linger_ms`: how long a record may wait for others while no batch is in flight.
         `exit_flush_ms`: how long a process that exits without close() waits for records in flight.
@@ -374,9 +380,10 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
     ) -> AsyncConsumer[K, V]:
         """Create a new AsyncConsumer of `topics`. Without topics, call its assign() or subscribe().
 
-        `partitions`: the partition numbers to read; None reads all.
+        `partitions`: the partition numbers to read; None reads all. Without `end`, that includes partitions
+        that are added later, which are found within five seconds and read from their first record.
         `start`: "earliest", "latest", an offset, -N for the last N records of each partition, a datetime or
-        its ISO 8601 form, or an age such as "-1h30m" or a timedelta.
+        its ISO 8601 form, or an age such as "-1h30m" or a timedelta. "+N" skips the first N records.
         `end`: where to stop, exclusive, in the same forms. It is resolved when the consumer starts. None
         follows the topic indefinitely. It may also be the result of end_offsets(), or a mapping
         {(topic, partition): offset}, which leaves the partitions that it omits without an end.
@@ -386,25 +393,31 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         `consistency`: "session" reads this client's own writes on any replica; "committed" reads whatever the
         replica has; "linearizable" reads every record acknowledged before reading began. A majority confirms
         the latter once per stream, not per record.
-        `after`: a write that must be visible: its metadata, its token or the token's text form.
+        `after`: a write that must be visible: its metadata, its token or the token's text form. Another
+        client's `session_token` works too.
         `max_buffered_bytes`, `max_fetch_bytes`: the size of the prefetch buffer, and of one fetch.
-        `reverse`: read each partition from `end` back to `start`, newest record first.
+        `reverse`: read each partition from `end` back to `start`, newest record first. This needs no extra
+        memory.
         `strict`: raise DeletesMissed if compaction may have removed a tombstone before it was read.
         `key_deserializer`, `value_deserializer`: convert bytes to a key or value. They are not called for
         None.
         `config`: options as a mapping. Dotted names and Kafka's equivalent names are accepted.
 
         With `group`, the consumer joins that consumer group, which assigns each partition to one member and
-        stores the committed offsets. `start` then applies only to a new group. A topic may be a pattern such
-        as "orders.*", or a compiled regular expression for the whole name; both also match future topics.
+        stores the committed offsets. `start` then applies only to a new group, and never overrides a
+        committed offset. A topic may be a pattern such as "orders.*", or a compiled regular expression for
+        the whole name; both also match future topics. `config` accepts Kafka's `group_id`,
+        `enable_auto_commit` and `auto_offset_reset`.
 
         `commit`: "after" marks a record as processed when you request the next one (at-least-once); "manual"
-        when you call commit(); "before" when you receive it (at-most-once).
+        when you call commit(); "before" commits up to 1,000 records before you receive them (at-most-once).
         `commit_interval_ms`: how often "after" commits to the cluster.
-        `session_timeout_ms`: a consumer that sends no heartbeat for this long loses its partitions.
-        `instance_id`: static membership. A process that restarts with the same id keeps its partitions.
+        `session_timeout_ms`: a consumer that sends no heartbeat for this long loses its partitions. Without
+        `instance_id`, one whose connection breaks has five seconds to reconnect.
+        `instance_id`: static membership. A process that restarts with the same id within the session timeout
+        keeps its partitions.
         `on_assigned`: called with newly assigned partitions, before their first record.
-        `on_revoked`: called before partitions are released. The rebalance waits for it.
+        `on_revoked`: called before a rebalance releases partitions, which waits for it; not at close().
         `on_lost`: called with partitions that another consumer may already own.
         `on_gap`: a plain function, called when retention has deleted records that the group had not read. It
         takes the partition, the first missing offset and the first available one. The default logs a warning.
@@ -451,6 +464,8 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         schema: Any = None,
         infer_rows: int | None = 10_000,
         on_error: OnError = "raise",
+        headers: bool = False,
+        tombstones: bool = False,
     ) -> AsyncScan:
         """Fix a range of a topic, to be read as Arrow record batches. Requires `quorumlog[arrow]`.
 
@@ -464,14 +479,18 @@ class AsyncClient(AsyncTopicAdmin, AsyncGroupAdmin, AsyncClusterAdmin):
         `values`: "bytes", "text" (UTF-8), or "json" for a column per field in place of value. A field that
         is named like another column gets the prefix "value_", until its name is unique.
         `schema`: the JSON fields to read, as anything that `pyarrow.schema()` takes. Others are ignored.
+        A type may be a name, such as "list<int64>". The name "text" takes any JSON value, as a string.
         `infer_rows`: without `schema`, this call infers one from so many values; None reads all. A nested
         object that is always empty gets the null field "_empty", because Parquet and DuckDB require one.
         `on_error`: for a value that is malformed or does not fit the schema, "raise" DeserializationFailed,
-        or keep its row with "null" fields and the reason in a further column, parse_error.
+        or keep its row with "null" fields and the reason in a further column, parse_error. "null_field"
+        keeps the fields that fit, too, and infers text for a field of mixed types.
+        `headers`: add the column headers, with a list of each record's header keys and values.
+        `tombstones`: add the column tombstone, which is true for a record without a value.
         """
         since_ms = time_ms("since", since)
         until_ms = time_ms("until", until)
-        options = ScanOptions(since_ms, until_ms, values, schema, infer_rows, on_error)
+        options = ScanOptions(since_ms, until_ms, values, schema, infer_rows, on_error, headers, tombstones)
         records = await resolve(self._connection, arguments.topic_name(topic), partitions, start, end)
         return await open_scan(self._connection, records, options)
 

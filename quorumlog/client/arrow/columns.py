@@ -4,18 +4,21 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from functools import cached_property
 from itertools import compress
 from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorumlog.client.arrow import shapes
+from quorumlog.client.arrow import advice, arrays, shapes
 from quorumlog.client.arrow.json_parser import JsonParser
+from quorumlog.client.arrow.omissions import Omissions
 from quorumlog.client.arrow.options import ScanOptions
 from quorumlog.client.arrow.ranges import Chunk
-from quorumlog.client.base.arguments import shown
-from quorumlog.client.base.errors import DeserializationFailed, WrongType
+from quorumlog.client.base.errors import DeserializationFailed
+from quorumlog.client.column_types.nesting import descendants
 
 _TIME: Final = pa.timestamp("ms", "UTC")
 _OF_RECORD: Final = {
@@ -25,14 +28,11 @@ _OF_RECORD: Final = {
     "append_time": _TIME,
     "key": pa.binary(),
 }
+_HEADERS: Final = pa.list_(pa.struct({"key": pa.string(), "value": pa.binary()}))  # no map: keys may repeat
+_PREFIX: Final = "value_"
 _ERROR: Final = "parse_error"
 _ROWS_MAX: Final = 65_536
 _CELLS_MAX: Final = 2**21  # a field takes space in every row, also where it is absent
-_FIXES: Final = {
-    "text": "pass values='bytes', or on_error='null' to keep the row without its value",
-    "json": "pass schema= to choose fields and types, infer_rows=None to infer them from all records, "
-    "on_error='null' to keep the row with null fields, or values='bytes'",
-}
 
 
 class Columns:
@@ -40,39 +40,60 @@ class Columns:
 
     def __init__(self, options: ScanOptions) -> None:
         self._options = options
-        shape = {}
-        if options.schema is not None:
-            try:
-                fields = list(pa.schema(options.schema))
-            except (TypeError, ValueError) as error:
-                expected = "a pyarrow schema, or a mapping such as {'price': 'float64'}"
-                raise WrongType(
-                    f"schema: expected {expected}, got {shown(options.schema)}: {error}"
-                ) from None
-            shape = shapes.shape_of(pa.struct(fields))
-        self._parser = JsonParser(shape, is_selection=options.schema is not None)
+        self._own = dict(_OF_RECORD)
+        if options.headers:
+            self._own["headers"] = _HEADERS
+        if options.tombstones:
+            self._own["tombstone"] = pa.bool_()
+        self._parser = JsonParser(
+            {} if options.schema is None else shapes.given_fields(options.schema),
+            is_selection=options.schema is not None,
+            keeps_good_fields=options.on_error == "null_field",
+        )
+
+    @property
+    def must_relearn(self) -> bool:
+        """Whether the values that learn() has seen may not fit the types that it chose later."""
+        return self._parser.must_relearn
 
     @property
     def max_rows(self) -> int:
         """The most records that one chunk should have."""
         return min(_ROWS_MAX, _CELLS_MAX // (shapes.width(self._parser.shape) + 1) + 1)
 
-    @property
+    @cached_property
     def schema(self) -> pa.Schema:
         """The schema of every record batch."""
-        columns = dict(_OF_RECORD)
+        columns = dict(self._own)
         if self._options.values != "json":
             columns["value"] = pa.string() if self._options.values == "text" else pa.binary()
         taken = {name.lower() for name in self._parser.shape}  # SQL ignores case
-        for field in self._parser.schema:
-            name = field.name
-            if name.lower() in (*_OF_RECORD, _ERROR):
+        for name, shape in self._parser.shape.items():
+            if name.lower() in (*self._own, _ERROR):
                 while name.lower() in taken:
-                    name = f"value_{name}"
-            columns[name] = field.type
-        if self._options.on_error == "null":
+                    name = _PREFIX + name
+            columns[name] = arrays.final_type(shape)
+        if self._options.on_error != "raise":
             columns[_ERROR] = pa.string()
         return pa.schema(columns)
+
+    def prefixed_names(self) -> dict[str, str]:
+        """Return the schema's names that look like the column of a field which it lacks, with that field."""
+        shape = self._parser.shape
+        fields = {name: name.removeprefix(_PREFIX) for name in shape}
+        reserved = (*self._own, _ERROR)
+        return {
+            name: field for name, field in fields.items() if field.lower() in reserved and field not in shape
+        }
+
+    def occurring(self, chunk: Chunk, fields: set[str]) -> set[str]:
+        """Return those of the fields that a value in the chunk has."""
+        found: set[str] = set()
+        for value in filter(None, self._selected(chunk)[1]):
+            if b"\\u" in value or any(name.encode() in value for name in fields - found):
+                with suppress(ValueError):
+                    found |= fields.intersection(shapes.load(value))
+        return found
 
     def learn(self, chunk: Chunk, max_rows: int) -> int:
         """Infer JSON fields from up to `max_rows` values of a chunk. Return how many it had."""
@@ -82,7 +103,7 @@ class Columns:
             self._parser.learn(sample)
         return len(sample)
 
-    def batch(self, chunk: Chunk) -> Any:
+    def batch(self, chunk: Chunk, omissions: Omissions) -> Any:
         """Return a chunk's rows, or None if the event times select none. Raises DeserializationFailed."""
         records, values = self._selected(chunk)
         if not values:
@@ -93,17 +114,34 @@ class Columns:
             if self._options.on_error == "raise":
                 raise self._failure(chunk, records["offset"][index].as_py(), cause)
             problems[index] = str(cause)
+            omissions.bad_rows += 1
 
-        arrays = records.columns
+        columns = records.columns
         if self._options.values == "json":
-            arrays += self._parser.parse(values, failed)
+            fields = self._parser.parse(values, failed)
+            self._note_empty_fields(fields, omissions)
+            columns += fields
         elif self._options.values == "text":
-            arrays.append(_texts(values, failed))
+            columns.append(_texts(values, failed))
         else:
-            arrays.append(pa.array(values, pa.binary()))
-        if self._options.on_error == "null":
-            arrays.append(pa.array(problems, pa.string()))
-        return pa.record_batch(arrays, schema=self.schema)
+            columns.append(pa.array(values, pa.binary()))
+        if self._options.on_error != "raise":
+            columns.append(pa.array(problems, pa.string()))
+        if not (self._options.headers or omissions.has_headers):
+            omissions.has_headers = _has_headers(chunk, records["offset"])
+        return pa.record_batch(columns, schema=self.schema)
+
+    def _note_empty_fields(self, fields: list[pa.Array], omissions: Omissions) -> None:
+        if self._options.schema is None or omissions.empty_fields == []:
+            return
+        inside = [
+            each for pair in zip(self._parser.shape, fields, strict=True) for each in descendants(*pair)
+        ]
+        names = omissions.empty_fields or dict.fromkeys(
+            name for name, each in inside if each.type != pa.null()
+        )
+        filled = {name for name, each in inside if each.null_count < len(each)}
+        omissions.empty_fields = [name for name in names if name not in filled]
 
     def reader(self, batches: Iterable[Any]) -> pa.RecordBatchReader:
         """Return a lazy Arrow stream of these record batches."""
@@ -115,6 +153,10 @@ class Columns:
         values: list[bytes | None] = []
         for batch in chunk:
             values += batch.values
+        if self._options.headers:
+            records = records.append_column("headers", _headers(chunk))
+        if self._options.tombstones:
+            records = records.append_column("tombstone", pa.array([value is None for value in values]))
         for compare, time_ms in (
             (pc.greater_equal, self._options.since_ms),
             (pc.less, self._options.until_ms),
@@ -128,7 +170,10 @@ class Columns:
     def _failure(self, chunk: Chunk, offset: int, cause: ValueError) -> DeserializationFailed:
         record = next(each for batch in chunk for each in batch.records() if each.offset == offset)
         error = DeserializationFailed(record, "value", ValueError(str(cause)))  # a UnicodeError shows it all
-        error.message += f"; {_FIXES[self._options.values]}"  # only the message crosses Arrow's C interface
+        error.metadata = fixes = advice.fixes_for(
+            self._options, self._parser.shape, record.value or b"", cause
+        )
+        error.message += f"; {advice.in_words(fixes)}"  # only the message crosses Arrow's C interface
         error.hint = ""
         return error
 
@@ -169,6 +214,25 @@ def _keys(chunk: Chunk, count: int) -> pa.Array:
     for batch in chunk:
         keys += batch.keys or [None] * len(batch)
     return pa.array(keys, pa.binary())
+
+
+def _headers(chunk: Chunk) -> pa.Array:
+    rows = [
+        (batch.columns.headers or {}).get(at, ()) for batch in chunk for at in range(batch.first, batch.last)
+    ]
+    return pa.array(rows, _HEADERS)
+
+
+def _has_headers(chunk: Chunk, selected: pa.Array) -> bool:
+    """Return whether a record at one of the selected offsets has headers."""
+    offsets = [
+        batch.base_offset + batch.columns.offset_deltas[at]
+        for batch in chunk
+        if batch.columns.headers
+        for at, headers in batch.columns.headers.items()
+        if headers
+    ]
+    return bool(offsets and pc.any(pc.is_in(selected, pa.array(offsets, pa.int64()))).as_py())
 
 
 def _texts(values: list[bytes | None], failed: Callable[[int, ValueError], None]) -> pa.Array:

@@ -1,42 +1,41 @@
-"""Parses JSON values into exactly one row each.
+"""Parses JSON values into exactly one row each, and infers their fields.
 
-shapes.py defines what a value means. pyarrow's parser is many times faster, but it reads a stream of objects
-and knows nothing of the boundaries between values. Its result is used only if every value begins with "{" and
-ends with "}", and there are as many rows as values. That is enough: the values are joined by newlines, and
-"}", newline, "{" cannot occur inside a JSON object. So each value has at least one whole object, and by the
-count only one. Any other run of values is divided, until it is short enough to be parsed in Python.
+shapes.py defines what a value means, and bulk.py is a faster way to the same result. A run of values that it
+declines is divided, until it is short enough to be parsed in Python.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 
 import pyarrow as pa
-import pyarrow.compute as pc
-import pyarrow.json
 
-from quorumlog.client.arrow import shapes
+from quorumlog.client.arrow import arrays, shapes
+from quorumlog.client.arrow.bulk import BulkParser
 from quorumlog.client.base.errors import InvalidRequest
 
 _FIELDS_MAX: Final = 1000  # objects whose keys are data would otherwise get a column for each record
 _RUNS: Final = 16  # into which a run is divided
 _SHORT_RUN: Final = 128  # Python parses this many values about as fast as pyarrow parses their 16 runs
-_EXACT_MAX: Final = 2.0**53  # a float from here on may be a rounded integer
-_WHITESPACE: Final = " \t\r\n"
+_MISFITS_SHOWN: Final = 10  # of one value; a long list may have one for each item
 
 
 class JsonParser:
-    """Parses values of one shape. With `is_selection`, other fields are ignored; else they are errors."""
+    """Parses values of one shape.
 
-    def __init__(self, shape: dict[str, shapes.Shape], *, is_selection: bool) -> None:
+    With `is_selection`, other fields are ignored; else they are errors. With `keeps_good_fields`, a field
+    that does not fit becomes null alone, and inference picks text for a field of mixed types.
+    """
+
+    def __init__(self, shape: shapes.Fields, *, is_selection: bool, keeps_good_fields: bool) -> None:
         self.shape = shape
+        # An integer field has got another numeric type, which the values seen before may not fit.
+        self.must_relearn = False
         self._is_selection = is_selection
-
-    @property
-    def schema(self) -> pa.Schema:
-        """The fields of the values."""
-        return _schema(self.shape)
+        self._keeps_good_fields = keeps_good_fields
+        self._bulk = BulkParser(shape, is_selection=is_selection)
 
     def learn(self, values: Sequence[bytes | None]) -> None:
         """Widen the shape for these values. Malformed ones have no effect. Raises InvalidRequest."""
@@ -44,85 +43,78 @@ class JsonParser:
             if parsed is None:
                 for value in run.to_pylist():
                     self._learn_one(value)
+                self._bulk = BulkParser(self.shape, is_selection=False)
 
     def _learn_one(self, value: bytes) -> None:
         try:
             loaded = shapes.load(value)
-            shape = shapes.widened(self.shape, loaded)
-            shapes.fitted(shape, loaded, is_selection=False)
         except ValueError:
             return  # parse() reports it
+        shape = shapes.widened(self.shape, loaded, self._keeps_good_fields)
+        if shape == self.shape or not (
+            self._keeps_good_fields or shapes.fits(shape, loaded, is_selection=False)
+        ):
+            return
         if shapes.width(shape) > _FIELDS_MAX:
             raise InvalidRequest(
                 f"values: expected at most {_FIELDS_MAX} different JSON fields; "
                 "select some with a schema, or read the values as text"
             )
+        if self._keeps_good_fields:
+            self.must_relearn |= _changes_an_integer(self.shape, shape)
+            shape = shapes.widened(shape, loaded, True)  # the same can happen within one list
         self.shape = shape
 
     def parse(self, values: Sequence[bytes | None], failed: Callable[[int, ValueError], None]) -> list[Any]:
-        """Return an array for each field. A bad value gets nulls, after a call of `failed` with its index."""
-        tables = []
+        """Return an array for each field. `failed` is called with the index of each bad value."""
+        runs = []
         for first, run, parsed in self._runs(_objects(values)):
             if parsed is None:
-                rows = []
-                for index, value in enumerate(run.to_pylist(), first):
-                    try:
-                        rows.append(shapes.fitted(self.shape, shapes.load(value), self._is_selection))
-                    except ValueError as error:
-                        failed(index, error)
-                        rows.append({})
-                parsed = pa.Table.from_pylist(rows, self.schema)
-            tables.append(parsed)
-        return [column.chunk(0) for column in pa.concat_tables(tables).combine_chunks().columns]
+                rows = [
+                    self._row(each, partial(failed, at)) for at, each in enumerate(run.to_pylist(), first)
+                ]
+                parsed = [
+                    arrays.built(self.shape[name], [row.get(name) for row in rows]) for name in self.shape
+                ]
+            runs.append(parsed)
+        columns = runs[0] if len(runs) == 1 else map(pa.concat_arrays, zip(*runs, strict=True))
+        return [
+            arrays.finished(name, self.shape[name], each)
+            for name, each in zip(self.shape, columns, strict=True)
+        ]
+
+    def _row(self, value: bytes, failed: Callable[[ValueError], None]) -> Any:
+        fitter = shapes.Fitter(self._is_selection, [] if self._keeps_good_fields else None)
+        try:
+            loaded = shapes.load(value)
+            row = fitter.fitted(self.shape, loaded)
+        except shapes.Misfit:
+            failed(shapes.blamed(self.shape, loaded, is_selection=self._is_selection)[1])
+            return {}
+        except ValueError as error:
+            failed(error)
+            return {}
+        if misfits := fitter.misfits:
+            rest = f"; and {len(misfits) - _MISFITS_SHOWN} more" if len(misfits) > _MISFITS_SHOWN else ""
+            failed(shapes.Misfit("; ".join(map(str, misfits[:_MISFITS_SHOWN])) + rest))
+        return row
 
     def _runs(self, values: pa.Array, first: int = 0) -> Iterator[tuple[int, pa.Array, Any]]:
-        """Yield runs of values: the first index, the values, and their table if pyarrow can parse them."""
-        parsed = self._in_bulk(values)
+        """Yield runs of values: the first index, the values, and their fields if pyarrow can parse them."""
+        parsed = self._bulk.parse(values)
         if parsed is not None or len(values) <= _SHORT_RUN:
             yield first, values, parsed
             return
-        step = len(values) // _RUNS + 1
+        step = max(len(values) // _RUNS + 1, _SHORT_RUN)
         for at in range(0, len(values), step):
             yield from self._runs(values[at : at + step], first + at)
 
-    def _in_bulk(self, values: pa.Array) -> Any:
-        if not (_are_braced(values) or _are_braced(pc.ascii_trim(values.view(pa.string()), _WHITESPACE))):
-            return None
-        lines = pc.binary_join(pa.ListArray.from_arrays([0, len(values)], values), b"\n")[0].as_py()
-        if b"\0" in lines:  # older versions of pyarrow take it for the end
-            return None
-        reading = pyarrow.json.ReadOptions(use_threads=False, block_size=len(lines) + 1)
-        others = "ignore" if self._is_selection else "error"
-        as_text = _schema(shapes.with_times_as_text(self.shape))
-        parsing = pyarrow.json.ParseOptions(explicit_schema=as_text, unexpected_field_behavior=others)
-        try:
-            table = pyarrow.json.read_json(pa.BufferReader(lines), reading, parsing)
-            table.validate(full=True)  # and they do not check UTF-8
-            if as_text != self.schema:
-                table = table.cast(self.schema)
-        except pa.ArrowInvalid:
-            return None
-        if table.num_rows != len(values) or any(map(_may_be_rounded, table.columns)):
-            return None
-        return table
 
-
-def _schema(shape: dict[str, shapes.Shape]) -> pa.Schema:
-    return pa.schema({name: shapes.arrow_type(each) for name, each in shape.items()})
+def _changes_an_integer(old: shapes.Shape, new: shapes.Shape) -> bool:
+    integers = {path: each for path, each in shapes.scalars(old) if pa.types.is_integer(each.kind)}
+    return any(each not in (integers.get(path, each), shapes.TEXT) for path, each in shapes.scalars(new))
 
 
 def _objects(values: Sequence[bytes | None]) -> pa.Array:
     """Replace tombstones with objects that have no fields."""
     return pa.array(values, pa.binary()).fill_null(b"{}")
-
-
-def _are_braced(values: pa.Array) -> bool:
-    return bool(pc.all(pc.and_(pc.starts_with(values, "{"), pc.ends_with(values, "}"))).as_py())
-
-
-def _may_be_rounded(column: pa.ChunkedArray) -> bool:
-    if pa.types.is_struct(column.type):
-        return any(map(_may_be_rounded, column.flatten()))
-    if pa.types.is_list(column.type):
-        return _may_be_rounded(pc.list_flatten(column))
-    return bool(pa.types.is_floating(column.type) and (pc.max(pc.abs(column)).as_py() or 0) >= _EXACT_MAX)

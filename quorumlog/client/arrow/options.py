@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from typing import Any, Literal, TypeAlias, get_args
 
 from quorumlog.client.base.arguments import INT64_MAX, shown, whole_number
-from quorumlog.client.base.errors import UnknownOption
+from quorumlog.client.base.errors import UnknownOption, WrongType
 from quorumlog.client.consumer.starts import Moment, parse_moment
 
 Values: TypeAlias = Literal["bytes", "text", "json"]
-OnError: TypeAlias = Literal["raise", "null"]
+OnError: TypeAlias = Literal["raise", "null", "null_field"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,12 +23,17 @@ class ScanOptions:
     schema: Any
     infer_rows: int | None
     on_error: OnError
+    headers: bool
+    tombstones: bool
 
     def __post_init__(self) -> None:
         for name, choices in (("values", get_args(Values)), ("on_error", get_args(OnError))):
             given = getattr(self, name)
             if given not in choices:
                 raise UnknownOption(f"{name}: expected one of {', '.join(choices)}, got {shown(given)}")
+        for name in "headers", "tombstones":
+            if not isinstance(given := getattr(self, name), bool):
+                raise WrongType(f"{name}: expected True or False, got {shown(given)}")
         if self.schema is not None and self.values != "json":
             raise UnknownOption("schema: it describes the fields of JSON values; also pass values='json'")
         if self.infer_rows is not None:

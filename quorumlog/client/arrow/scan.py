@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+from quorumlog.client.arrow.omissions import Omissions
 from quorumlog.client.arrow.options import ScanOptions
 from quorumlog.client.arrow.ranges import Chunk, Chunks, TopicRange
 from quorumlog.client.arrow.stream import Stream
@@ -19,7 +20,7 @@ from quorumlog.client.base.off_loop import in_thread
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.base.wait_limit import WaitLimit
 from quorumlog.client.connection.connection import Connection
-from quorumlog.client.network.link import NetworkLink
+from quorumlog.client.network.network_link import NetworkLink
 from quorumlog.proto import extras
 
 if TYPE_CHECKING:
@@ -32,12 +33,47 @@ _SAMPLE_ROWS: Final = 4096  # per chunk, while the number of fields is unknown
 async def open_scan(connection: Connection, records: TopicRange, options: ScanOptions) -> AsyncScan:
     """Return a scan of a range, after inferring its schema if necessary."""
     columns = await in_thread(_columns, options)  # importing pyarrow would block the loop
-    if options.values == "json" and options.schema is None:
-        left = options.infer_rows or sys.maxsize
-        async with aclosing(records.chunks(connection, _SAMPLE_ROWS)) as chunks:
-            while left and (chunk := await anext(chunks, None)):
-                left -= await in_thread(columns.learn, chunk, left)
+    if options.schema is not None:
+        await _check_names(connection, records, columns)
+    elif options.values == "json":
+        await _infer(connection, records, columns, options.infer_rows)
+        if columns.must_relearn:
+            await _infer(connection, records, columns, options.infer_rows)
     return AsyncScan(connection, records, columns)
+
+
+async def _infer(connection: Connection, records: TopicRange, columns: Columns, rows: int | None) -> None:
+    left = rows or sys.maxsize
+    async with aclosing(records.chunks(connection, _SAMPLE_ROWS)) as chunks:
+        while left and (chunk := await anext(chunks, None)):
+            left -= await in_thread(columns.learn, chunk, left)
+
+
+async def _check_names(connection: Connection, records: TopicRange, columns: Columns) -> None:
+    """Refuse a schema that has a column's name, such as value_timestamp, in place of its field's.
+
+    A field may really have that name, so this reads until a record shows that.
+    """
+    names = columns.prefixed_names()
+    unseen = {*names, *names.values()}
+    async with aclosing(records.chunks(connection, _SAMPLE_ROWS)) as chunks:
+        while unseen.intersection(names) and (chunk := await anext(chunks, None)):
+            unseen -= await in_thread(columns.occurring, chunk, unseen)
+    for name, field in names.items():
+        if name in unseen and field not in unseen:
+            raise errors.UnknownOption(
+                f"schema: no record has the field {name!r}; ask for {field!r}, whose column gets that name",
+                hint="if both are real fields, name both in the schema",
+            )
+
+
+async def batches_of(scan: AsyncScan, omissions: Omissions) -> AsyncGenerator[Any, None]:
+    """Yield a scan's record batches, and note what they leave out."""
+    async with aclosing(scan._chunks()) as chunks:
+        async for chunk in chunks:
+            if (batch := await in_thread(scan._columns.batch, chunk, omissions)) is not None:
+                yield batch
+    omissions.warn(scan._records.topic)
 
 
 def _columns(options: ScanOptions) -> Columns:
@@ -85,10 +121,9 @@ class AsyncScan(_Rows):
         self._connection = connection
 
     async def __aiter__(self) -> AsyncIterator[Any]:
-        async with aclosing(self._chunks()) as chunks:
-            async for chunk in chunks:
-                if (batch := await in_thread(self._columns.batch, chunk)) is not None:
-                    yield batch
+        async with aclosing(batches_of(self, Omissions())) as batches:
+            async for batch in batches:
+                yield batch
 
     async def to_table(self) -> Any:
         """Read all rows into a `pyarrow.Table`."""
@@ -127,11 +162,14 @@ class _BlockingRows(_Rows, ABC):
 
     def _batches(self) -> Iterator[Any]:
         thread, chunks = self._open()
+        omissions = Omissions()
         try:
             while chunk := thread.call(_next_chunk, chunks, limit=self._limit):
-                yield self._columns.batch(chunk)
+                yield self._columns.batch(chunk, omissions)
         finally:
             del chunks  # asyncio now closes it on its loop. Waiting for that could hang a garbage collection
+        if not isinstance(self, Split):  # the other splits may have what one lacks
+            omissions.warn(self._records.topic)
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         return self._columns.reader(Stream(self._batches())).__arrow_c_stream__(requested_schema)

@@ -639,7 +639,7 @@ class DeserializationFailed(QuorumlogError):
         self.__cause__ = cause
 
     def __reduce__(self) -> tuple[object, ...]:
-        wording = {"message": self.message, "hint": self.hint}  # a scan has its own
+        wording = {"message": self.message, "hint": self.hint, "metadata": self.metadata}  # a scan sets them
         return DeserializationFailed, (self.record, self.part, self.__cause__), wording
 
 

@@ -141,8 +141,10 @@ USUAL: dict[str, Any] = {
     "schema": None,
     "infer_rows": 10,
     "on_error": "raise",
+    "tombstones": False,
+    "binary": "refuse",
 }
-USUAL_BY_METHOD = {"scan": {"values": "json", "partitions": [0], "start": "earliest"}}
+USUAL_BY_METHOD = {"scan": {"values": "json", "partitions": [0], "start": "earliest", "headers": False}}
 # What ends the client that the others need, or takes its cluster apart.
 LEFT_OUT = {
     "close",

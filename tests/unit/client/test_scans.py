@@ -140,9 +140,12 @@ def test_a_range_is_fixed_and_can_be_read_again_from_any_thread(log):
         ({"since": 2, "until": 1}, errors.UnknownOption),
         ({"values": "csv"}, errors.UnknownOption),
         ({"on_error": "skip"}, errors.UnknownOption),
+        ({"headers": "no"}, errors.WrongType),
+        ({"values": "json", "schema": {"a": "timestamp[s, Mars]"}}, errors.WrongType),
+        ({"values": "json", "schema": {"a": "map<int8>"}}, errors.WrongType),
         ({"infer_rows": 0}, errors.InvalidRequest),
         ({"schema": {"a": "int64"}}, errors.UnknownOption),
-        ({"values": "json", "schema": {"a": "float32"}}, errors.UnknownOption),
+        ({"values": "json", "schema": {"a": "month_day_nano_interval"}}, errors.UnknownOption),
         ({"values": "json", "schema": ["a"]}, errors.WrongType),
         ({"values": "json", "schema": {"a": int}}, errors.WrongType),
     ],
@@ -294,3 +297,107 @@ def test_a_time_has_a_zone_only_if_its_column_has_one(log, neighbour, zone):
 def test_no_field_differs_from_a_column_of_the_record_only_by_case(log):
     rows = fields(log, [b'{"Offset":9,"value_offset":1}'])
     assert rows == [{"value_value_Offset": 9, "value_offset": 1}]
+
+
+def test_text_takes_any_json_value_with_all_its_digits(log):
+    texts = ["7", "1.50", "1e999", "true", '[1.0,"é",null]', '{"a":{}}', str(2**70)]
+    values = [f'{{"x":{each},"o":{{"x":{each}}}}}'.encode() for each in [*texts, '"-"', "null"]]
+    rows = fields(log, values, schema={"x": "text", "o": "struct<x: text>"})
+    assert rows == [{"x": each, "o": {"x": each}} for each in [*texts, "-", None]]
+
+
+def test_null_field_loses_only_what_is_bad(log):
+    values = [GOOD, b'{"n":"-","s":"a","o":{"l":[1,"x"]},"new":1}', b"{"]
+    _, partly, malformed = fields(log, values, infer_rows=1, on_error="null_field")
+    problems = partly.pop("parse_error")
+    assert all(name in problems for name in ("value.n", "value.o.l[]", "'new'"))
+    assert partly == {"n": None, "f": None, "s": "a", "o": {"l": [1, None]}}
+    assert [name for name, each in malformed.items() if each] == ["parse_error"]
+
+
+@pytest.mark.parametrize(
+    "mixed", [("-", 1), (True, 1), ({"a": 1}, [1]), (2**53 + 1, 0.5), (-1, 2**63), (1, 2**70)], ids=str
+)
+def test_null_field_infers_text_for_mixed_types(log, mixed):
+    for early, late in mixed, mixed[::-1]:
+        given = [early] * 300 + [late]
+        texts = [each if each == "-" else json.dumps(each, separators=",:") for each in given]
+        rows = fields(
+            log, [json.dumps({"id": 1, "x": each}).encode() for each in given], on_error="null_field"
+        )
+        assert rows == [{"id": 1, "x": each, "parse_error": None} for each in texts]
+        (row,) = fields(log, [json.dumps({"x": given[-2:]}).encode()], on_error="null_field")
+        assert row == {"x": texts[-2:], "parse_error": None}
+
+
+@pytest.mark.parametrize("options", [{"infer_rows": 1}, {"schema": {"n": "int8", "s": "string"}}], ids=str)
+def test_all_advice_works_when_followed(log, options):
+    values = [*MALFORMED, b'{"new":1}', b'{"new":1,"n":"-"}', b'{"\\u0000":1}']
+    topic = topic_of(log, [each for value in values for each in (GOOD, value)])
+    advised = set()
+    for start in range(0, 2 * len(values), 2):
+        given = {"start": start, "end": start + 2, "values": "json", **options}
+        try:
+            log.scan(topic, **given).to_table()
+            continue
+        except errors.DeserializationFailed as error:
+            metadata = error.metadata
+        changes = {
+            "infer": {"infer_rows": None},
+            "text": {"schema": {metadata.get("field"): "text"}},
+            "null_field": {"on_error": "null_field"},
+            "null": {"on_error": "null"},
+            "bytes": {"values": "bytes"},
+        }
+        for fix in metadata["fixes"].split(","):
+            assert len(log.scan(topic, **given | changes[fix]).to_table()) == 2
+            advised.add(fix)
+    assert advised == set(changes) - ({"infer", "bytes"} if "schema" in options else set())
+
+
+@pytest.mark.parametrize("bad", [b'[1,"x"]', b"9" * 30])
+def test_a_value_that_inference_skipped_blames_its_bad_field(log, bad):
+    values = [b'{"good":1,"bad":%s}' % bad]
+    with pytest.raises(errors.DeserializationFailed, match=r"value\.bad") as caught:
+        fields(log, values)
+    assert caught.value.metadata["field"] == "bad"
+    assert "value.bad" in fields(log, values, on_error="null")[0]["parse_error"]
+
+
+def test_a_field_that_never_occurs_gets_one_warning(log, caplog):
+    topic = topic_of(log, [b'{"a":1,"o":{"b":[]}}'], [b'{"late":1}'])
+    schema = {"a": "int8", "late": "int8", "typo": "int8", "o": "struct<b: list<int8>, c: int8>"}
+    for end in 0, "latest":
+        log.scan(topic, values="json", schema=schema, end=end).to_table()
+    assert [each.args[1] for each in caplog.records if each.name == "quorumlog.client"] == ["typo", "o.c"]
+
+
+def test_a_schema_names_fields_and_not_their_prefixed_columns(log):
+    schema = {"value_timestamp": "int64"}
+    with pytest.raises(errors.UnknownOption, match="'timestamp'"):
+        fields(log, [b'{"timestamp":1}'], schema=schema)
+    (row,) = fields(log, [b'{"timestamp":1}'], schema={**schema, "timestamp": "int64"})
+    assert row == {"value_timestamp": None, "value_value_timestamp": 1}
+    rows = fields(log, [b'{"timestamp":1}'] * 5000 + [b'{"value_timestamp":2}'], schema=schema)
+    assert rows[-2:] == [{"value_timestamp": None}, {"value_timestamp": 2}]
+
+
+def test_a_dictionary_with_too_many_values_is_refused_by_name(log):
+    with pytest.raises(errors.InvalidRequest, match=r"schema\.x"):
+        fields(log, [b'{"x":"%d"}' % each for each in range(200)], schema={"x": "dictionary<string, int8>"})
+
+
+def test_headers_and_tombstones_have_columns_on_request(log):
+    topic = topic_of(log, [])
+    with log.producer() as producer:
+        producer.send(topic, b"{}", headers={"old": b""}, timestamp_ms=1)
+        producer.send(topic, b'{"headers":1,"tombstone":2}')
+        producer.send(topic, None, key=b"k", headers=[("a", b"\xff"), ("a", b"")])
+    assert log.scan(topic, values="json").schema.names == [*OWN, "headers", "tombstone"]
+    table = log.scan(topic, values="json", since=2, headers=True, tombstones=True).to_table()
+    assert table.drop_columns(OWN).to_pydict() == {
+        "headers": [[], [{"key": "a", "value": b"\xff"}, {"key": "a", "value": b""}]],
+        "tombstone": [False, True],
+        "value_headers": [1, None],
+        "value_tombstone": [2, None],
+    }
