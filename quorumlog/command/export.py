@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import signal
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from itertools import accumulate
 from pathlib import Path
@@ -19,10 +20,11 @@ from quorumlog.command.shell.completions import complete_topics
 from quorumlog.command.shell.connection import client_of
 from quorumlog.command.shell.numbers import MAX_INT32, whole
 from quorumlog.command.shell.parser import OneOf, Options, command
-from quorumlog.command.terminal.output import pluralize, print_result
+from quorumlog.command.terminal.output import pluralize, print_result, print_stderr
 from quorumlog.command.terminal.progress import Progress, activity, wants_progress
 
 if TYPE_CHECKING:
+    from quorumlog.client.arrow.omissions import Omissions
     from quorumlog.client.arrow.scan import AsyncScan
 
 _ROW_GROUP_BYTES: Final = 8 * 1024 * 1024  # held in memory; much smaller groups would slow down readers
@@ -33,10 +35,19 @@ Write a topic's records to the Parquet file FILE, which appears only when it is 
 Later redactions do not reach the file. This command requires quorumlog[arrow].
 """
 _FIXES: Final = {
-    "text": "use --values bytes, or --on-error null to keep such rows without their values",
-    "json": "use --infer-all, choose fields with --field, keep such rows with --on-error null, "
-    "or use --values bytes",
+    "infer": "--infer-all to infer the fields from all records",
+    "text": "--field {as_text}, with a --field for each other field that you need",
+    "null_field": "--on-error null-field to keep the other fields of such rows",
+    "null": "--on-error null to keep such rows without their values",
+    "bytes": "--values bytes",
 }
+_OTHER_FORMATS: Final = frozenset(
+    (
+        *(".csv", ".tsv", ".txt", ".json", ".jsonl", ".ndjson", ".xml", ".yaml", ".yml", ".html", ".sql"),
+        *(".xls", ".xlsx", ".ods", ".arrow", ".feather", ".ipc", ".avro", ".orc", ".pkl", ".h5"),
+        *(".db", ".sqlite", ".duckdb", ".gz", ".bz2", ".xz", ".zst", ".zip", ".tar"),
+    )
+)
 
 
 @command(
@@ -71,36 +82,60 @@ _FIXES: Final = {
     "--field",
     multiple=True,
     metavar="NAME=TYPE",
-    help="only this JSON field, as in price=float64; may be repeated",
+    help="only this JSON field, as in price=float64, or size=text for any JSON value; may be repeated",
 )
 @click.option("--infer-all", is_flag=True, help="infer the JSON fields from all records, by reading twice")
 @click.option(
     "--on-error",
-    type=OneOf(("raise", "null")),
+    type=OneOf(("raise", "null", "null-field")),
     default="raise",
-    help="null keeps the row of a bad value (default: raise)",
+    help="null keeps the row of a bad value, and null-field also its good fields (default: raise)",
 )
+@click.option("--headers", is_flag=True, help="add a column with the records' headers")
+@click.option("--tombstones", is_flag=True, help="add a column that marks tombstones")
 @click.option("--force", is_flag=True, help="replace FILE if it exists")
 async def export(options: Options) -> int:
+    from quorumlog.client.arrow.omissions import Omissions
     from quorumlog.client.base.errors import DeserializationFailed
     from quorumlog.command.terminal.open_transactions import noting_open_transactions
     from quorumlog.proto.extras import require
 
     require("arrow", "export")
     arguments = _scan_arguments(options)
+    if (suffix := Path(options.file).suffix.lower()) in _OTHER_FORMATS:
+        print_stderr(f"warning: export always writes Parquet, although the file's name ends with {suffix}")
+    omissions = Omissions()
     with _complete_file(_target(options.file, options.force)) as file:
         async with client_of(options) as client, noting_open_transactions(client, [options.topic]):
             with activity("finding the columns"):
                 scan = await client.scan(options.topic, **arguments)
             try:
-                count = await _write(scan, file)
+                count = await _write(scan, file, omissions)
             except DeserializationFailed as error:
                 record = error.record
                 error.message = f"{record.topic}/{record.partition} at offset {record.offset}: {error.cause}"
-                error.hint = _FIXES[options.values]
+                error.hint = _advice(error.metadata)
                 raise
     print_result(f"exported {pluralize(count, 'record')} to {options.file}")
+    _warn(omissions, count, options)
     return 0
+
+
+def _advice(metadata: Mapping[str, str]) -> str:
+    as_text = shlex.quote(f"{metadata.get('field')}=text")
+    return "use " + ", or ".join(_FIXES[fix].format(as_text=as_text) for fix in metadata["fixes"].split(","))
+
+
+def _warn(omissions: Omissions, count: int, options: Options) -> None:
+    if omissions.bad_rows:
+        problem = (
+            f"{omissions.bad_rows:,} of {pluralize(count, 'row')} had errors; see the column parse_error"
+        )
+        if (options.values, options.on_error) == ("json", "null"):
+            problem += ". All their fields are null; --on-error null-field would keep any good ones"
+        print_stderr(f"warning: {problem}")
+    if omissions.has_headers:
+        print_stderr("warning: the records' headers were left out; add --headers to export them")
 
 
 def _scan_arguments(options: Options) -> dict[str, Any]:
@@ -118,7 +153,9 @@ def _scan_arguments(options: Options) -> dict[str, Any]:
         "until": parse_time(options.until, "--until"),
         "values": options.values,
         "schema": _fields(options.field) or None,
-        "on_error": options.on_error,
+        "on_error": options.on_error.replace("-", "_"),
+        "headers": options.headers,
+        "tombstones": options.tombstones,
     }
     if options.infer_all:
         arguments["infer_rows"] = None
@@ -129,17 +166,22 @@ def _fields(given: Sequence[str]) -> list[Any]:
     import pyarrow as pa
 
     from quorumlog.client.base.errors import UnknownOption
+    from quorumlog.client.column_types.names import type_named
+    from quorumlog.client.column_types.parquet import without_nested_views
+    from quorumlog.client.column_types.table import SUPPORTED
 
     fields = []
     for text in given:
-        try:
-            name, kind = text.rsplit("=", 1)
-            if digits := re.fullmatch(r"decimal128\((\d\d?), ?(\d\d?)\)", kind):  # pyarrow has no alias
-                kind = pa.decimal128(int(digits[1]), int(digits[2]))
-            fields.append(pa.field(name, kind))
-        except ValueError:
-            expected = "NAME=TYPE, with a type such as string, int64, bool, decimal128(9,2) or timestamp[ms]"
-            raise UnknownOption(f"--field: expected {expected}; got {text!r}") from None
+        cause = ""
+        for sign in reversed(list(re.finditer("=", text))):  # both the name and the type may contain one
+            try:
+                kind = without_nested_views(type_named(text[sign.end() :]))
+                fields.append(pa.field(text[: sign.start()], kind))
+                break
+            except ValueError as error:
+                cause = f": {error}"
+        else:
+            raise UnknownOption(f"--field: expected NAME=TYPE, with {SUPPORTED}; got {text!r}{cause}")
     return fields
 
 
@@ -178,11 +220,25 @@ def _complete_file(path: Path) -> Iterator[BinaryIO]:
         signal.signal(signal.SIGTERM, before)
 
 
-async def _write(scan: AsyncScan, file: BinaryIO) -> int:
+def _check_types(schema: Any) -> None:
+    from quorumlog.client.base.errors import UnknownOption
+    from quorumlog.client.column_types.parquet import can_store
+
+    for field in schema:
+        if not can_store(field.type):
+            raise UnknownOption(
+                f"--field {field.name}: Parquet cannot store {field.type}; choose another type, such as text"
+            )
+
+
+async def _write(scan: AsyncScan, file: BinaryIO, omissions: Omissions) -> int:
     """Write all rows, and return their number."""
     import pyarrow as pa
     from pyarrow.parquet import ParquetWriter
 
+    from quorumlog.client.arrow.scan import batches_of
+
+    _check_types(scan.schema)
     offsets = scan.offsets
     ends = dict(zip(offsets, accumulate(map(len, offsets.values())), strict=True))
     total = max(ends.values())
@@ -190,7 +246,7 @@ async def _write(scan: AsyncScan, file: BinaryIO) -> int:
     group = []
     count = size = 0
     with shown as progress, ParquetWriter(file, scan.schema) as writer:
-        async for batch in scan:
+        async for batch in batches_of(scan, omissions):
             group.append(batch)
             count += len(batch)
             size += batch.nbytes

@@ -1,16 +1,23 @@
 """`quorumlog export`."""
 
+import random
+import re
+import shlex
 import signal
 import socket
 import subprocess
 import sys
 from decimal import Decimal
 
+import pyarrow as pa
 import pytest
 from pyarrow import parquet
 
+from quorumlog.client import ProducerRecord
 from quorumlog.command.main import main
 from quorumlog.command.terminal import progress
+from tests.support import random_columns
+from tests.support.seeds import seed_for
 from tests.support.waiting import eventually
 
 
@@ -22,7 +29,7 @@ def path(tmp_path):
 @pytest.fixture
 def export(nodes, path):
     return lambda topic, options: main(
-        ["export", topic, str(path), "--servers", nodes.servers, *options.split()]
+        ["export", topic, str(path), "--servers", nodes.servers, *shlex.split(options)]
     )
 
 
@@ -82,3 +89,95 @@ def test_sigterm_leaves_no_file(path):
             process.terminate()
     assert process.returncode == -signal.SIGTERM
     assert list(path.parent.iterdir()) == []
+
+
+def test_bad_rows_are_counted_and_the_advice_reads_them(export, path, nodes, client, capsys):
+    topic = nodes.topic()
+    with client.producer() as producer:
+        producer.send_many(topic, [b'{"id":0,"a=b c":"-"}', *[b'{"id":1,"a=b c":5}'] * 999])
+    assert export(topic, "--values json") == 1
+    advice = re.findall(r"--field '.*?'|--on-error \S+|--infer-all", capsys.readouterr().err)
+    assert len(advice) == 2
+    for options in advice:
+        assert export(topic, f"--values json --force {options}") == 0
+        assert parquet.read_table(path)["a=b c"].to_pylist() == ["-", *["5"] * 999]
+        assert "warning" not in capsys.readouterr().err
+    assert export(topic, "--values json --force --on-error null --quiet") == 0
+    assert "999 of 1,000" in capsys.readouterr().err
+
+
+def test_what_is_left_out_gets_a_warning(nodes, client, tmp_path):
+    def warnings(name, options):
+        command = [sys.executable, "-m", "quorumlog.command.main", "export", topic, tmp_path / name]
+        done = subprocess.run(
+            [*command, "-s", nodes.servers, *options.split()], capture_output=True, check=True
+        )
+        return re.findall("warning: .*", done.stderr.decode())
+
+    topic = nodes.topic()
+    with client.producer() as producer:
+        producer.send_records(topic, [ProducerRecord(b"{}", headers={"a": b"b"}), ProducerRecord(None)])
+    found = warnings("x.CSV", "--values json --field typo=int8")
+    assert all(name in line for name, line in zip([".csv", "'typo'", "--headers"], found, strict=True))
+    assert warnings("later.2027-01", "-o 1") == warnings("x.pq", "--headers --tombstones") == []
+    columns = parquet.read_table(tmp_path / "x.pq").to_pydict()
+    assert (columns["headers"], columns["tombstone"]) == ([[{"key": "a", "value": b"b"}], []], [False, True])
+
+
+def test_each_type_is_exported_by_its_printed_name(export, path, nodes, client):
+    dice = random.Random(seed_for("export"))
+    unfit = pa.decimal128(5, -3)
+    kinds = [each for each in random_columns.SCALAR_TYPES if each != unfit]
+    arrays = [random_columns.scalars(dice, 20, kind)[0] for kind in kinds]
+    arrays += [random_columns.column(dice, 20, kinds)[0] for _ in range(60)]
+    arrays = [each for each in arrays if str(unfit) not in str(each.type)]
+    frame = pa.table({f"c{at}": each for at, each in enumerate(arrays)})
+    topic = nodes.topic()
+    with client.producer() as producer:
+        producer.send_frame(topic, frame, binary="base64")
+        assert export(topic, f"--values json --field 'c0={unfit}'") == 2
+        options = shlex.join(f"--field={field.name}={field.type}" for field in frame.schema)
+        assert export(topic, f"--values json {options}") == 0
+        producer.send_frame(topic, parquet.read_table(path, columns=frame.column_names), binary="base64")
+    both = client.scan(topic, values="json", schema=frame.schema).to_table().select(frame.column_names)
+    assert [field for field in both.schema if both[field.name][:20] != both[field.name][20:]] == []
+
+
+def test_views_are_exported_inside_every_container(export, path, nodes, client):
+    values = {
+        "string_view": "a",
+        "struct<x: string_view, string_view: binary_view>": {"x": "a", "string_view": b"b"},
+        "list<string_view>": ["a", None],
+        "large_list<struct<x: binary_view>>": [{"x": b"a"}, None],
+        "list_view<string_view>": ["a"],
+        "large_list_view<string_view>": ["a"],
+        "map<string_view, string_view>": [{"key": "a", "value": "b"}],
+        "dictionary<string_view, int8>": "a",
+        "run_end_encoded<int32, string_view>": "a",
+    }
+    columns = {f"c{at}": [value, None, value] * 1100 for at, value in enumerate(values.values())}
+    kinds = [*values, "fixed_size_list<string_view>[2]"]
+    columns["pair"] = [["a", None]] * 3300
+    topic = nodes.topic()
+    with client.producer() as producer:
+        producer.send_frame(topic, pa.table(columns), binary="base64")
+    options = shlex.join(f"--field={name}={kind}" for name, kind in zip(columns, kinds, strict=True))
+    assert export(topic, f"--values json {options}") == 0
+    table = parquet.read_table(path, columns=list(columns))
+    assert table.to_pydict() == {**columns, "c6": [[("a", "b")], None, [("a", "b")]] * 1100}
+    assert table["c0"].type == pa.string_view()
+
+
+@pytest.mark.parametrize(
+    ("kind", "cause"),
+    [
+        ("fixed_size_list<int8>[0]", "--field x"),
+        ("list<struct<a: fixed_size_list<int8>[0]>>", "--field x"),
+        ("fixed_size_binary[0]", "--field x"),
+        ("timestamp[ms, tz=Europe/Berln]", "timezone"),
+    ],
+)
+def test_a_type_that_cannot_be_exported_is_refused(export, path, nodes, capsys, kind, cause):
+    assert export(nodes.topic(), f"--values json --field 'x={kind}'") == 2
+    assert cause in capsys.readouterr().err
+    assert not path.exists()
