@@ -55,14 +55,15 @@ class Network:
         )
         self._port = open_port(config, interceptor, self.certificates)
         self.address = self._port.address
-        reflect(self._port.server)
+        servers = [self._port.server]
         self._external = open_external_port(config, interceptor, self.certificates)
         if self._external is not None:
-            reflect(self._external.server)
+            servers.append(self._external.server)
         self._login: LoginListener | None = None
         if config.login is not None and self.certificates is not None:
             self._login = LoginListener(config, self._grants, self.certificates)
-            reflect(self._login.port.server)
+            servers.append(self._login.port.server)
+        reflect(servers)
 
     def listeners(
         self, raft_group: RaftGroup, services: Services, statuses: StatusCollector

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from pathlib import Path
 
 import grpc
 import pytest
+from google.protobuf import runtime_version
 from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
@@ -46,6 +48,16 @@ async def test_services_can_be_discovered(node: LocalNode) -> None:
     call.cancel()
 
 
+async def test_a_node_starts_without_reflection_if_protobuf_is_too_old(start_node, monkeypatch, caplog):
+    await start_node()  # all other generated code is loaded now
+    for name in [each for each in sys.modules if each.startswith("grpc_reflection")]:
+        monkeypatch.delitem(sys.modules, name)
+    monkeypatch.setattr(runtime_version, "MAJOR", 5)
+    node = await start_node(node_id="n2")
+    await node.create("orders")
+    assert [each.levelname for each in caplog.records if each.name.endswith(".reflection")] == ["WARNING"]
+
+
 async def test_a_method_that_does_not_exist_is_unimplemented(node: LocalNode) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await node.channel.unary_unary("/quorumlog.v1.Log/Erase")(b"", timeout=TIMEOUT_S)
@@ -55,8 +67,8 @@ async def test_a_method_that_does_not_exist_is_unimplemented(node: LocalNode) ->
 async def test_calls_at_once_are_bounded(start_node: StartNode) -> None:
     node = await start_node(limits__concurrent_calls="3")
     await node.create("orders")
-    streams = [node.log.Consume(service_pb2.ConsumeRequest(topic="orders")) for _ in range(3)]
-    await until(lambda: len(node.raft_group.tails._signals) > 0, pause_s=0)
+    await node.produce(batch_of("orders"))
+    streams = await node.open_streams("orders", 3)
     refused = node.log.Consume(service_pb2.ConsumeRequest(topic="orders"), timeout=TIMEOUT_S)
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await refused.read()
