@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tomllib
 from collections.abc import Iterable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
@@ -73,6 +74,19 @@ _CONDA: Final = {
 }
 _OLDEST_PYTHON: Final = "3.11"  # in .venv
 PYTHONS: Final = ("3.12", "3.13", "3.14")  # the others, each in .venv-VERSION
+DEVELOPER_EXTRAS: Final = frozenset(("bench", "dev", "docs", "integration", "kubernetes"))
+# What the tests in .venv-lowest need beside the product.
+_TEST_TOOLS: Final = (
+    "confluent-kafka",
+    "hypothesis",
+    "kafka-python",
+    "pandas",
+    "polars",
+    "pytest",
+    "pytest-asyncio",
+    "pytest-timeout",
+    "pytest-xdist",
+)
 
 
 class InstallFailed(Exception):
@@ -114,9 +128,12 @@ class Installer:
         if name in _CONDA:
             return self._conda.submit(_install_conda, name, *_CONDA[name])
         if (version := name.removeprefix("python")) in PYTHONS:
-            return self._conda.submit(_install_python, version, TOP / f".venv-{version}", "dev", "sqlalchemy")
+            venv = TOP / f".venv-{version}"
+            return self._conda.submit(_install_python, version, venv, "dev", "polars", "sqlalchemy")
         if name == "venv":
             return self._conda.submit(_install_python, _OLDEST_PYTHON, TOP / ".venv", "dev,integration")
+        if name == "lowest-versions":
+            return self._conda.submit(_install_lowest_versions)
         if name == "uv":
             return self._conda.submit(_provide_uv)
         if name == "compose-plugin":
@@ -211,6 +228,33 @@ def _install_python(version: str, venv: Path, extras: str, *packages: str) -> Pr
     _run(_uv(), "pip", "install", *pinned, *wanted)
     for stamp in (".runs", ".installed"):  # the Makefile's
         (venv / stamp).touch()
+    return Provided()
+
+
+def _install_lowest_versions() -> Provided:
+    """Install the lowest version that pyproject.toml allows of each package that users get directly."""
+    venv = TOP / ".venv-lowest"
+    (programs,) = _install_conda(f"python{_OLDEST_PYTHON}", f"python={_OLDEST_PYTHON}").path
+    _run(_uv(), "venv", "--clear", "--python", programs / "python", venv)
+    extras = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    options = [f"--extra={name}" for name in extras if name not in DEVELOPER_EXTRAS]
+    lowest = venv / "lowest.txt"
+    options += ["--resolution=lowest-direct", f"--output-file={lowest}"]
+    _run(_uv(), "pip", "compile", "--python", venv, *options, "pyproject.toml")
+    tools = [pin for pin in CONSTRAINTS.read_text().splitlines() if pin.partition("==")[0] in _TEST_TOOLS]
+    _run(
+        _uv(),
+        "pip",
+        "install",
+        "--python",
+        venv,
+        "--requirement",
+        lowest,
+        *tools,
+        "grpcio-status",
+        "--editable",
+        ".",
+    )
     return Provided()
 
 

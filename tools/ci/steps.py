@@ -13,6 +13,7 @@ from tools.ci.needs import PYTHONS
 _COMPILER: Final = ("gcc", "libc6-dev")
 _DOCKER: Final = ("debootstrap", "base-image", "docker-compose", "compose-plugin", "iptables", "iproute2")
 _PROMETHEUS: Final = ("prometheus", "prometheus-alertmanager")
+_GUIDES: Final = ("uv", "curl", "jq", *_PROMETHEUS)
 _GO: Final = (
     "golang-go",
     "golang-google-grpc-dev",
@@ -70,6 +71,15 @@ _RUNTIME: Final = (
     "unit/raft/test_transport.py unit/raft/test_transport_tls.py unit/raft/test_recent.py "
     "unit/raft/test_outcomes.py unit/raft/test_hardstate.py unit/raft/test_accepting.py "
     "explore/simulation/test_replay.py"
+)
+# Together, these use each package that users get.
+_DEPENDENCIES: Final = (
+    "unit/client/test_frame_properties.py unit/client/test_scans.py unit/client/test_frames.py "
+    "unit/proto/test_batch.py unit/proto/test_kafka_batch.py unit/node/test_server.py unit/node/test_tls.py "
+    "unit/node/test_call_limit.py unit/node/test_encryption.py unit/node/test_http_metrics.py "
+    "unit/node/test_http_api.py unit/node/test_tracing.py unit/command/test_output.py "
+    "unit/command/test_top.py unit/client/test_forking.py cluster/tiering/test_s3_backups.py "
+    "cluster/kafka/test_transactions.py::test_admin_clients_see_open_and_ended_transactions"
 )
 
 
@@ -137,6 +147,10 @@ def _always() -> Iterator[Step]:
     yield Step("test", ("make", "test"), ("venv", "make", "history", *_COMPILER), "PYTEST_ARGS")
     yield Step("workflows", ("actionlint",), ("actionlint",))
     yield _python("newest-python", PYTHONS[-1], _CORE, "quick")
+    yield _pytest(
+        "lowest-versions", _DEPENDENCIES, "quick slow", "lowest-versions", "seaweedfs", venv=".venv-lowest"
+    )
+    yield _pytest("newest-versions", "system/newest_versions", "quick slow", *_GUIDES, by="worksteal")
     yield _pytest("compat", "compat", "slow", "history", *_COMPILER, workers="3", by="worksteal")
     # The longest tests are in explore. At the end, they would leave a core idle.
     yield _pytest("unit", "explore unit", "slow", *_COMPILER, workers="3", by="worksteal")
@@ -155,6 +169,7 @@ def all_steps() -> list[Step]:
     return [
         *_always(),
         *(_suite(suite, "quick slow") for suite in in_rotation),
+        _pytest("newest-versions-rest", "system/newest_versions", "rest", *_GUIDES, by="worksteal"),
         _pytest("compat-rest", "compat", "rest", "history", *_COMPILER, by="worksteal"),
         _pytest("unit-rest", "unit", "rest", *_COMPILER, by="worksteal"),
         _pytest("explore-rest", "explore", "rest", by="worksteal"),

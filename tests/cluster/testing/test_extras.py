@@ -18,11 +18,10 @@ from tests.support.nodes import usual_ports
 from tests.support.object_store import Seaweed
 from tests.support.otlp import receiving
 from tests.support.wheel import Environment, build_wheel
+from tools.ci.needs import DEVELOPER_EXTRAS
 
 pytestmark = pytest.mark.timeout(1200)
 
-# Their commands need a checkout. CI installs them together, and runs in that environment.
-FOR_DEVELOPERS = {"bench", "dev", "docs", "integration", "kubernetes"}
 # It tests `docker`. Here, one more pytest worker would have to build the image.
 WITH_THE_IMAGE = TOP / "tests" / "cluster" / "compose" / "test_compose_commands.py"
 
@@ -30,10 +29,10 @@ WITH_THE_IMAGE = TOP / "tests" / "cluster" / "compose" / "test_compose_commands.
 @pytest.mark.quick
 def test_each_extra_has_a_test_and_a_row_in_the_docs() -> None:
     project = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]
-    extras = project["optional-dependencies"].keys() - FOR_DEVELOPERS
+    extras = project["optional-dependencies"].keys() - DEVELOPER_EXTRAS
     tests = Path(__file__).read_text() + WITH_THE_IMAGE.read_text()
     assert set(re.findall(r'"{wheel}\[(\w+)]"', tests)) == extras
-    page = (DOCS / "dependencies.md").read_text()
+    page = (DOCS / "start" / "install.md").read_text()
     assert set(re.findall(r'(?m)^\| `pip install "quorumlog\[(\w+)]"`', page)) == extras
 
 
@@ -55,12 +54,14 @@ def test_server(wheel: Path, tmp_path: Path) -> None:
         alone.output("quorumlog", "local", "--once", f"--input={__file__}")
 
 
+@pytest.mark.sample(3)
 def test_kafka(wheel: Path, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[kafka]")
     with usual_ports():
         alone.output("quorumlog", "local", "--kafka", "--once", f"--input={__file__}")
 
 
+@pytest.mark.sample(3)
 def test_compression(wheel: Path, servers: str, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[compression]")
     value = "espresso" * 100
@@ -70,12 +71,14 @@ def test_compression(wheel: Path, servers: str, tmp_path: Path) -> None:
     assert alone.output("quorumlog", "consume", "packed", "--exit", "-s", servers).split() == [value, value]
 
 
+@pytest.mark.sample(3)
 def test_cli(wheel: Path, servers: str, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[cli]")
     assert "n1" in alone.output("quorumlog", "cluster", "top", "--iterations=1", "-s", servers)
     assert isinstance(yaml.safe_load(alone.output("quorumlog", "version", "-o", "yaml")), dict)
 
 
+@pytest.mark.sample(3)
 def test_arrow(wheel: Path, servers: str, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[arrow]")  # without numpy and pandas
     write = """if True:
@@ -91,6 +94,7 @@ def test_arrow(wheel: Path, servers: str, tmp_path: Path) -> None:
     assert alone.python(read) == "[2.5]"
 
 
+@pytest.mark.sample(3)
 def test_s3(wheel: Path, servers: str, seaweed: Seaweed, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[s3]")
     bucket = seaweed.new_bucket()
@@ -99,9 +103,10 @@ def test_s3(wheel: Path, servers: str, seaweed: Seaweed, tmp_path: Path) -> None
     assert seaweed.versions(bucket)
 
 
+@pytest.mark.sample(3)
 def test_otel(wheel: Path, servers: str, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[otel]")
-    (shop,) = (each for each in blocks(DOCS / "how-to" / "trace.md") if each.argument == "shop.py")
+    (shop,) = (each for each in blocks(DOCS / "operate" / "monitor.md") if each.argument == "shop.py")
     with receiving() as receiver, patch.dict(os.environ, receiver.environment):
         alone.python(shop.text.replace("127.0.0.1:9650", servers))
         receiver.wait_for("send orders")

@@ -1,0 +1,1 @@
+"""The guides, with the packages that their readers get today."""

@@ -1,0 +1,68 @@
+"""Runs each guide that has a `pip install` line with what that line installs, without CI's constraints."""
+
+import re
+import shlex
+
+import pytest
+
+from quorumlog.testing.cluster import LocalCluster
+from tests.support.docs.pages import DOCS, TOP, name_of, pages
+from tests.support.docs.running import TIERED_STORAGE
+from tests.support.wheel import Environment, build_wheel
+
+# The checkout comes last on the path, so that quorumlog is the wheel's.
+RUN = """
+import sys
+from pathlib import Path
+top, page, servers = sys.argv[1:]
+sys.path.append(top)
+from tests.support.docs.running import run_page
+run_page(Path(page), servers, Path.cwd())
+"""
+
+
+def requirements_of(page):
+    lines = re.findall(r"(?m)(?:`|^|^\$ )pip install ([^`\n]+)", page.read_text())
+    return [word for line in lines for word in shlex.split(line, comments=True)]
+
+
+# The quickstart has a test of its own, which installs as it says.
+GUIDES = [
+    page
+    for page in pages()
+    if page.parent.name in ("use", "operate", "reference")
+    and requirements_of(page)
+    and page != TIERED_STORAGE
+]
+DATAFRAMES = DOCS / "use" / "dataframes.md"  # its libraries change most
+
+
+@pytest.fixture(scope="module")
+def wheel(tmp_path_factory):
+    return build_wheel(tmp_path_factory.mktemp("dist"))
+
+
+@pytest.fixture
+def run(wheel, tmp_path, monkeypatch):
+    def run(page):
+        named = [re.sub(r"^quorumlog(?=\[)", str(wheel), each) for each in requirements_of(page)]
+        # Every guide assumes the quickstart's installation. The code that runs a page needs pytest.
+        reader = Environment(tmp_path, f"{wheel}[server,cli]", "pytest", *named)
+        with LocalCluster(tmp_path / "nodes") as cluster:
+            return reader.run("python", "-c", RUN, str(TOP), str(page), cluster.servers)
+
+    monkeypatch.delenv("UV_CONSTRAINT", raising=False)
+    return run
+
+
+def test_the_dataframe_guide_works(run):
+    assert DATAFRAMES in GUIDES
+    ended = run(DATAFRAMES)
+    assert ended.returncode == 0, ended.stderr
+
+
+@pytest.mark.sample(len(GUIDES) - 1)
+@pytest.mark.parametrize("page", [each for each in GUIDES if each != DATAFRAMES], ids=name_of)
+def test_another_guide_works(run, page):
+    ended = run(page)
+    assert ended.returncode == 0, ended.stderr
