@@ -1473,7 +1473,7 @@ class GroupMember(_message.Message):
     def __init__(self, member_id: _Optional[int] = ..., uuid: _Optional[bytes] = ..., instance_id: _Optional[str] = ..., client_id: _Optional[str] = ..., identity: _Optional[str] = ..., host: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., globs: _Optional[_Iterable[str]] = ..., lease_ms: _Optional[int] = ..., joined_ms: _Optional[int] = ..., kafka_id: _Optional[str] = ..., rebalance_ms: _Optional[int] = ..., metadata: _Optional[bytes] = ..., assignment: _Optional[bytes] = ..., matched: _Optional[int] = ..., regex: _Optional[str] = ..., assignor: _Optional[str] = ..., rack: _Optional[str] = ..., epoch: _Optional[int] = ..., previous_epoch: _Optional[int] = ..., announced: _Optional[int] = ..., acknowledged: _Optional[int] = ..., has_deleted: bool = ...) -> None: ...
 
 class GroupPartitions(_message.Message):
-    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs", "assignment_epochs")
+    __slots__ = ("topic_id", "offsets", "commit_ms", "owners", "granted_at", "pending", "metadata", "stopped_at", "settled", "dead", "expired", "leader_epochs", "assignment_epochs", "gap_starts")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1508,6 +1508,7 @@ class GroupPartitions(_message.Message):
     EXPIRED_FIELD_NUMBER: _ClassVar[int]
     LEADER_EPOCHS_FIELD_NUMBER: _ClassVar[int]
     ASSIGNMENT_EPOCHS_FIELD_NUMBER: _ClassVar[int]
+    GAP_STARTS_FIELD_NUMBER: _ClassVar[int]
     topic_id: int
     offsets: _containers.RepeatedScalarFieldContainer[int]
     commit_ms: _containers.RepeatedScalarFieldContainer[int]
@@ -1521,7 +1522,8 @@ class GroupPartitions(_message.Message):
     expired: int
     leader_epochs: _containers.RepeatedScalarFieldContainer[int]
     assignment_epochs: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ..., assignment_epochs: _Optional[_Iterable[int]] = ...) -> None: ...
+    gap_starts: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic_id: _Optional[int] = ..., offsets: _Optional[_Iterable[int]] = ..., commit_ms: _Optional[_Iterable[int]] = ..., owners: _Optional[_Iterable[int]] = ..., granted_at: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[int, str]] = ..., stopped_at: _Optional[_Mapping[int, int]] = ..., settled: _Optional[_Mapping[int, SettledRecords]] = ..., dead: _Optional[int] = ..., expired: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[int]] = ..., assignment_epochs: _Optional[_Iterable[int]] = ..., gap_starts: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SettledRecords(_message.Message):
     __slots__ = ("runs", "failed")

@@ -56,6 +56,11 @@ class Feature(enum.Enum):
     LOST_JOBS = 6, "a queue has an event for the jobs that it skips in a gap"
     PRODUCER_RANGES = 6, "producer ids follow the clock; a restored cluster fences those outside its range"
 
+    UNREAD_GAPS = (
+        7,
+        "a consumer group remembers the deleted records that it has skipped, until its next commit",
+    )
+
     def __init__(self, level: int, _description: str) -> None:
         self.level = level
 

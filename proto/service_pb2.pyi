@@ -1357,7 +1357,7 @@ class MemberLeave(_message.Message):
     def __init__(self, keep: bool = ..., offsets: _Optional[_Iterable[_Union[GroupOffset, _Mapping]]] = ...) -> None: ...
 
 class GroupOffset(_message.Message):
-    __slots__ = ("topic", "topic_id", "partition", "offset", "granted_at", "metadata", "created_ms", "restored_ends")
+    __slots__ = ("topic", "topic_id", "partition", "offset", "granted_at", "metadata", "created_ms", "restored_ends", "gap_start")
     class RestoredEndsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1373,6 +1373,7 @@ class GroupOffset(_message.Message):
     METADATA_FIELD_NUMBER: _ClassVar[int]
     CREATED_MS_FIELD_NUMBER: _ClassVar[int]
     RESTORED_ENDS_FIELD_NUMBER: _ClassVar[int]
+    GAP_START_FIELD_NUMBER: _ClassVar[int]
     topic: str
     topic_id: int
     partition: int
@@ -1381,7 +1382,8 @@ class GroupOffset(_message.Message):
     metadata: str
     created_ms: int
     restored_ends: _containers.ScalarMap[int, int]
-    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., granted_at: _Optional[int] = ..., metadata: _Optional[str] = ..., created_ms: _Optional[int] = ..., restored_ends: _Optional[_Mapping[int, int]] = ...) -> None: ...
+    gap_start: int
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[int] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., granted_at: _Optional[int] = ..., metadata: _Optional[str] = ..., created_ms: _Optional[int] = ..., restored_ends: _Optional[_Mapping[int, int]] = ..., gap_start: _Optional[int] = ...) -> None: ...
 
 class GroupMessage(_message.Message):
     __slots__ = ("welcome", "alive", "give", "give_back", "lost", "committed", "jobs", "lost_jobs", "settled")

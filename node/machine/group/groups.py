@@ -378,8 +378,14 @@ class Groups(Part):
             group.add_event(
                 context, "skipped", topic_id=topic_id, partition=partition, partitions=1, reason=lost
             )
+        self.note_gap(group, topic_id, partition, ownership.offset(partition) or 0)
         ownership.offsets[partition] = start + 1
         self.change(group)
+
+    def note_gap(self, group: Group, topic_id: int, partition: int, first: int) -> None:
+        """Remember that a group skips deleted records, so that the partition's next owner is told."""
+        if group.kind == entry_pb2.GROUP_ORDERED and self._level.has(Feature.UNREAD_GAPS):
+            group.topics[topic_id].note_gap(partition, first)
 
     def _why_bad(self, settings: entry_pb2.GroupSettings) -> Refused | None:
         if settings.assignor not in ASSIGNORS:

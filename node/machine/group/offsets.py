@@ -225,6 +225,8 @@ class GroupOffsets(Part):
             elif not commit.keep:
                 offset = step.offset if group.is_kafka else self._readable(step)
                 ownership.set_offset(step.partition, offset, context.time_ms, step.leader_epoch)
+                if step.offset < offset:  # the member has not reached the gap yet
+                    self._groups.note_gap(group, step.topic_id, step.partition, step.offset)
             if commit.release and commit.member_id:
                 ownership.release(step.partition, context.stamp)
         if not commit.keep:

@@ -31,6 +31,7 @@ class Ownership:
         "assignment_epochs",
         "dead",
         "expired",
+        "gap_starts",
         "leader_epochs",
         "metadata",
         "settled",
@@ -50,6 +51,7 @@ class Ownership:
         # Of the record before a Kafka consumer's offset, plus one. It grows only as far as it is needed.
         self.leader_epochs = array("I")
         self.assignment_epochs = array("I")  # see incremental.py; it grows likewise
+        self.gap_starts = array("Q")  # each gap_start() plus one, or 0; it grows likewise
         self.stopped_at: dict[int, int] = {}  # the offset whose record was deleted, until a seek
         self.settled: dict[int, Settled] = {}  # of a queue, by partition; empty ones are left out
         self.dead = 0  # a queue's records that were given up
@@ -80,6 +82,18 @@ class Ownership:
             self.leader_epochs[partition] = leader_epoch
         self.offsets[partition] = offset + 1
         self.commit_ms[partition] = time_ms
+        if partition < len(self.gap_starts):
+            self.gap_starts[partition] = 0
+
+    def gap_start(self, partition: int) -> int | None:
+        """Return where the group would resume if records had not been deleted, or None if none were."""
+        stored = self.gap_starts[partition] if partition < len(self.gap_starts) else 0
+        return stored - 1 if stored else None
+
+    def note_gap(self, partition: int, first: int) -> None:
+        """Remember that the records from `first` on are skipped, until the next commit or reset."""
+        self.gap_starts.extend([0] * (partition + 1 - len(self.gap_starts)))
+        self.gap_starts[partition] = self.gap_starts[partition] or first + 1
 
     def assignment_epoch(self, partition: int) -> int:
         """Return the member epoch in which a Kafka consumer was last sent the partition; 0 if unknown."""
@@ -114,6 +128,7 @@ class Ownership:
         copied.settled = {partition: settled.copy() for partition, settled in self.settled.items()}
         copied.leader_epochs = self.leader_epochs[:]
         copied.assignment_epochs = self.assignment_epochs[:]
+        copied.gap_starts = self.gap_starts[:]
         copied.dead, copied.expired = self.dead, self.expired
         return copied
 
@@ -130,6 +145,7 @@ class Ownership:
             },
             leader_epochs=self.leader_epochs.tolist(),
             assignment_epochs=self.assignment_epochs.tolist(),
+            gap_starts=self.gap_starts.tolist(),
             dead=self.dead,
             expired=self.expired,
             **columns,
@@ -148,5 +164,6 @@ class Ownership:
         }
         made.leader_epochs = array("I", state.leader_epochs)
         made.assignment_epochs = array("I", state.assignment_epochs)
+        made.gap_starts = array("Q", state.gap_starts)
         made.dead, made.expired = state.dead, state.expired
         return made

@@ -129,6 +129,7 @@ class MemberPartitions:
             partition=partition,
             offset=ownership.offset(partition) or 0,
             granted_at=ownership.granted_at[partition],
+            gap_start=ownership.gap_start(partition),
             created_ms=topic.created_ms,
             metadata=ownership.metadata.get(partition, ""),
         )

@@ -41,6 +41,41 @@ async def test_runs_shorter_than_a_batch_reach_every_partition(log):
     assert reached == {0, 1, 2}
 
 
+async def test_a_member_that_resumes_after_a_gap_is_told_until_it_commits(log, caplog):
+    await fill(log, 1, 10, 2)
+    async with log.consumer("t", group="g") as consumer:
+        await consumer.getone()
+    for start in 5, 8:
+        await log.trim_topic("t", start)
+    async with log.consumer("t", group="g", commit="manual") as consumer:
+        assert (await consumer.getone()).offset == 8
+    assert [each.args[2:] for each in caplog.records if each.name == "quorumlog.client"] == [(1, 7)]
+    events = []
+    options = {"on_assigned": lambda _: events.append("assigned"), "on_gap": lambda *gap: events.append(gap)}
+    for _ in range(2):
+        async with log.consumer("t", group="g", **options) as consumer:
+            events.append((await consumer.getone()).offset)
+    assert events == ["assigned", (("t", 0), 1, 8), 8, "assigned", 9]
+
+
+@pytest.mark.parametrize(("stored", "expected"), [(9, [9]), (3, [(3, 8), 8])])
+async def test_an_offset_store_decides_whether_there_is_a_gap(log, stored, expected):
+    class Store:
+        def claim(self, _group, claims):
+            return dict.fromkeys(claims, stored)
+
+    await fill(log, 1, 10, 2)
+    async with log.consumer("t", group="g") as consumer:
+        await consumer.getone()
+    await log.trim_topic("t", 8)
+    events = []
+    async with log.consumer(
+        "t", group="g", offsets=Store(), on_gap=lambda *gap: events.append(gap[1:])
+    ) as consumer:
+        events.append((await consumer.getone()).offset)
+    assert events == expected
+
+
 async def test_a_gap_is_reported_after_the_records_before_it(log):
     await fill(log, 1, 10, 2)
     events = []

@@ -193,6 +193,29 @@ def test_an_offset_below_the_start_is_lifted(side: Side) -> None:
     assert (last.kind, last.reason) == ("skipped", "5 records are gone")
 
 
+@pytest.mark.parametrize(("level", "expected"), [(6, [None] * 5), (7, [0, 0, 3, None, None])])
+def test_a_group_remembers_a_gap_until_it_commits_past_it_or_is_reset(side, level, expected):
+    def gap_after_a_restart():
+        state = pb.StateSnapshot.FromString(side.node.machine.snapshot())
+        state.feature_level = level
+        side.node.machine.restore(state.raft_index + 1, state.SerializeToString())
+        return side.group.topics[1].gap_start(0)
+
+    member = side.join("a")
+    side.assign({0: member})
+    assert gap_after_a_restart() is None
+    steps = (
+        lambda: move_start(side.node, 4),
+        lambda: move_start(side.node, 6),
+        lambda: side.commit(member, 0, 3),  # records that it had fetched before
+        lambda: side.commit(member, 0, 6),
+        lambda: (move_start(side.node, 8), side.seek(0, 0)),
+    )
+    for step, gap in zip(steps, expected, strict=True):
+        step()
+        assert gap_after_a_restart() == gap
+
+
 def test_a_group_may_stop_at_a_gap(side: Side) -> None:
     settings = pb.GroupSettings(on_gap=pb.GAP_STOP)
     side.result(one(configure_group=pb.ConfigureGroup(group_id=side.group_id, settings=settings)))

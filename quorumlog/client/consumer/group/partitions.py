@@ -177,11 +177,15 @@ class MemberPartitions:
             granted_at, landed = self._landed.get((assignment.topic_id, assignment.partition), (0, 0))
             if granted_at == assignment.granted_at:  # a repeat: the leader had not yet seen this assignment
                 assignment.offset = max(assignment.offset, landed)
+                assignment.ClearField("gap_start")
         self._abandon(assignments)  # the group's offsets were reset
         self._reading.add(given.partitions, token)
         self._assignments |= assignments
         self._committed |= {partition: assignment.offset for partition, assignment in assignments.items()}
-        await self._call(self.options.on_assigned, assignments)
+        try:
+            await self._call(self.options.on_assigned, assignments)
+        finally:  # a consumer that closes meanwhile commits, and the group then forgets its gaps
+            self._reading.report_gaps(assignments)
         # The callback may have been slow: some partitions may have been lost or reassigned since.
         self._reading.start(_in_turn(_kept(assignments, self._assignments), assignments))
         self._wake()
@@ -219,6 +223,7 @@ class MemberPartitions:
             await asyncio.sleep(_LOOK_S)
         for partition, offset in stored.items():
             assignments[partition].offset = offset
+            assignments[partition].ClearField("gap_start")  # a fetch shows whether this offset has one
         return True
 
     async def release(self, partitions: Iterable[TopicPartition]) -> None:

@@ -44,6 +44,12 @@ class GroupReading:
             self._core.add(cursor, is_paused=is_paused)
             self.moved(cursor.topic_partition)
 
+    def report_gaps(self, assignments: Mapping[TopicPartition, service_pb2.GroupOffset]) -> None:
+        """Report the records that were deleted before these partitions were assigned."""
+        for partition, each in assignments.items():
+            if each.HasField("gap_start"):
+                self._on_gap(partition, each.gap_start, each.offset)
+
     def start(self, partitions: Iterable[TopicPartition]) -> None:
         """Start fetching these partitions, except those that the user has paused."""
         for partition in partitions:
