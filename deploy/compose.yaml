@@ -1,6 +1,6 @@
 # Three nodes on one machine, each with a volume, and ports on loopback for clients, Kafka clients and HTTP.
 #
-# `docker compose up` in the repository's root starts them: see docs/how-to/compose.md. Do not add a `name` here: volumes
+# `docker compose up` in the repository's root starts them: see docs/operate/compose.md. Do not add a `name` here: volumes
 # are named after the project, and existing clusters run as both `deploy` and `quorumlog`.
 #
 # Each node advertises its name in this network (n1:9650). Clients on the host arrive at other ports of the container,
@@ -8,12 +8,12 @@
 # Kafka clients connect to localhost:9092 from the host, and to n1:9092 from a container in this network. A node has
 # a listener for each, because a Kafka client connects to the addresses that the brokers advertise.
 # Status pages, probes and metrics are at http://localhost:9652, 9662 and 9672. These ports also read and write
-# records (docs/how-to/http.md), so they are open on loopback only.
-# Without TLS (docs/security.md), every container in this network has full access: add only those that you trust.
+# records (docs/use/http.md), so they are open on loopback only.
+# Without TLS (docs/reference/security.md), every container in this network has full access: add only those that you trust.
 
 x-node: &node
   # The tag changes with the version and with the settings below, which an older image would refuse.
-  image: ${QUORUMLOG_IMAGE:-quorumlog:0.6.0-09d94703}
+  image: ${QUORUMLOG_IMAGE:-quorumlog:0.6.0-e0aa4971}
   restart: unless-stopped
   # To stop, a node transfers leadership, finishes its requests and syncs. That takes less than a second, unless the
   # disk is slow.
@@ -32,17 +32,73 @@ x-node: &node
     retries: 3
     start_period: 30s
 
+# Every node setting, from .env or the shell. A name without a value is passed only if it is set there.
+# `make generate` writes this list: see tools/generate/compose.py.
 x-environment: &environment
   QUORUMLOG_CLUSTER: ${QUORUMLOG_CLUSTER:-compose}
-  QUORUMLOG_HTTP__LISTEN: 0.0.0.0:9652
-  QUORUMLOG_HTTP__RECORDS: "true"
-  QUORUMLOG_HTTP__HOSTS: quorumlog
-  QUORUMLOG_WIRE__LISTEN: 0.0.0.0:9653
-  QUORUMLOG_CLIENT__EXTERNAL_LISTEN: 0.0.0.0:19650
-  QUORUMLOG_WIRE__EXTERNAL_LISTEN: 0.0.0.0:19653
-  QUORUMLOG_KAFKA__LISTEN: 0.0.0.0:9092,0.0.0.0:19092
-  QUORUMLOG_KAFKA__AUTO_CREATE_TOPICS: "true"
-  QUORUMLOG_PEERS: n1=n1:9651,n2=n2:9651,n3=n3:9651
+  QUORUMLOG_PEERS: ${QUORUMLOG_PEERS:-n1=n1:9651,n2=n2:9651,n3=n3:9651}
+  QUORUMLOG_CLIENT__LISTEN: ${QUORUMLOG_CLIENT__LISTEN:-0.0.0.0:9650}
+  QUORUMLOG_CLIENT__EXTERNAL_LISTEN: ${QUORUMLOG_CLIENT__EXTERNAL_LISTEN:-0.0.0.0:19650}
+  QUORUMLOG_PEER__LISTEN: ${QUORUMLOG_PEER__LISTEN:-0.0.0.0:9651}
+  QUORUMLOG_PEER__ADVERTISED:
+  QUORUMLOG_HTTP__LISTEN: ${QUORUMLOG_HTTP__LISTEN:-0.0.0.0:9652}
+  QUORUMLOG_WIRE__LISTEN: ${QUORUMLOG_WIRE__LISTEN:-0.0.0.0:9653}
+  QUORUMLOG_WIRE__ADVERTISED:
+  QUORUMLOG_WIRE__EXTERNAL_LISTEN: ${QUORUMLOG_WIRE__EXTERNAL_LISTEN:-0.0.0.0:19653}
+  QUORUMLOG_HTTP__RECORDS: ${QUORUMLOG_HTTP__RECORDS:-true}
+  QUORUMLOG_HTTP__ORIGINS:
+  QUORUMLOG_HTTP__HOSTS: ${QUORUMLOG_HTTP__HOSTS:-quorumlog}
+  QUORUMLOG_KAFKA__LISTEN: ${QUORUMLOG_KAFKA__LISTEN:-0.0.0.0:9092,0.0.0.0:19092}
+  QUORUMLOG_KAFKA__RACK:
+  QUORUMLOG_KAFKA__VALIDATE_RECORDS:
+  QUORUMLOG_KAFKA__MAX_TRANSACTION_TIMEOUT:
+  QUORUMLOG_KAFKA__GROUP_SESSION_TIMEOUT:
+  QUORUMLOG_KAFKA__SASL_PLAINTEXT:
+  QUORUMLOG_KAFKA__AUTO_CREATE_TOPICS: ${QUORUMLOG_KAFKA__AUTO_CREATE_TOPICS:-true}
+  QUORUMLOG_KAFKA__DEFAULT_PARTITIONS:
+  QUORUMLOG_RAFT__ELECTION_TIMEOUT_MIN:
+  QUORUMLOG_RAFT__ELECTION_TIMEOUT_MAX:
+  QUORUMLOG_RAFT__HEARTBEAT:
+  QUORUMLOG_LOG__SEGMENT_BYTES:
+  QUORUMLOG_LOG__SEGMENT_ENTRIES:
+  QUORUMLOG_LOG__RETENTION_BYTES:
+  QUORUMLOG_LOG__RETENTION_AGE:
+  QUORUMLOG_LOG__RECLAIM_WITHIN:
+  QUORUMLOG_LOG__REPLAY_BYTES:
+  QUORUMLOG_LOG__CLEAN_UNDO:
+  QUORUMLOG_LOG__SCRUB_MB_PER_S:
+  QUORUMLOG_LOG__CLEAN_MB_PER_S:
+  QUORUMLOG_LOG__SCRUB_PERIOD:
+  QUORUMLOG_TIERING__GRACE_PERIOD:
+  QUORUMLOG_ENCRYPTION__KEY_FILE:
+  QUORUMLOG_ENCRYPTION__KEY_COMMAND:
+  QUORUMLOG_LIMITS__MEMORY:
+  QUORUMLOG_LIMITS__RECORD_BYTES:
+  QUORUMLOG_LIMITS__BATCH_BYTES:
+  QUORUMLOG_LIMITS__CONCURRENT_CALLS:
+  QUORUMLOG_LIMITS__CONNECTIONS:
+  QUORUMLOG_LIMITS__WRITE_TIMEOUT:
+  QUORUMLOG_LIMITS__PRODUCE_TIMEOUT:
+  QUORUMLOG_LIMITS__SHUTDOWN_GRACE:
+  QUORUMLOG_TLS__CERTIFICATE:
+  QUORUMLOG_TLS__KEY:
+  QUORUMLOG_TLS__AUTHORITY:
+  QUORUMLOG_AUTHORIZATION__GRANTS:
+  QUORUMLOG_LOGIN__LISTEN:
+  QUORUMLOG_LOGIN__ADVERTISED:
+  QUORUMLOG_LOGGING__LEVEL:
+  QUORUMLOG_LOGGING__FORMAT:
+  QUORUMLOG_LOGGING__AUDIT:
+  QUORUMLOG_LOGGING__AUDIT_TOPIC_BYTES:
+  # Each node has its own volume, id and addresses. It logs a warning if one of these is set.
+  QUORUMLOG_IGNORED: >-
+    QUORUMLOG_NODE_ID=${QUORUMLOG_NODE_ID:-}
+    QUORUMLOG_DATA=${QUORUMLOG_DATA:-}
+    QUORUMLOG_CLIENT__ADVERTISED=${QUORUMLOG_CLIENT__ADVERTISED:-}
+    QUORUMLOG_CLIENT__EXTERNAL=${QUORUMLOG_CLIENT__EXTERNAL:-}
+    QUORUMLOG_WIRE__EXTERNAL=${QUORUMLOG_WIRE__EXTERNAL:-}
+    QUORUMLOG_HTTP__ADVERTISED=${QUORUMLOG_HTTP__ADVERTISED:-}
+    QUORUMLOG_KAFKA__ADVERTISED=${QUORUMLOG_KAFKA__ADVERTISED:-}
 
 services:
   n1:

@@ -31,6 +31,7 @@ from quorumlog.node.config.node_config import (
     check_locale,
     effective,
     gather,
+    ignored_variables,
 )
 from quorumlog.node.logs.audit import write_audit_to
 from quorumlog.node.logs.output import try_write, write_log
@@ -117,6 +118,8 @@ def run(config: Config) -> int:
     config = fit_descriptor_limit(config)
     for shortage in config.limits.resources.shortages:
         logger.warning("%s: under load, this node may be killed or lose its leadership", shortage)
+    for variable in ignored_variables(os.environ):
+        logger.warning("%s is ignored: set it for each node, in a compose override file", variable)
     exporting = export_spans(config.node_id, os.environ)
     try:
         with asyncio.Runner(loop_factory=EventLoop) as runner:

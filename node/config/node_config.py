@@ -60,6 +60,9 @@ _SECTIONS = {
 
 _Value = TypeVar("_Value")
 
+# NAME=VALUE pairs from the compose file, which has no way to warn. Older images ignore this variable.
+IGNORED_VARIABLE = f"{ENVIRONMENT_PREFIX}IGNORED"
+
 
 class ConfigError(ValueError):
     """An invalid setting, with its `source` (file, variable or flag), its `key` and the problem."""
@@ -237,6 +240,12 @@ def gather(arguments: argparse.Namespace, environment: Mapping[str, str]) -> dic
     given.update(_from_environment(environment))
     given.update(_from_flags(arguments))
     return given
+
+
+def ignored_variables(environment: Mapping[str, str]) -> list[str]:
+    """Return the variables that the user has set, but that the compose file does not pass to its nodes."""
+    pairs = (each.partition("=") for each in environment.get(IGNORED_VARIABLE, "").split())
+    return [name for name, _, value in pairs if value and name.startswith(ENVIRONMENT_PREFIX)]
 
 
 def known(values: Mapping[str, object], source: str) -> dict[str, RawSetting]:

@@ -28,6 +28,8 @@ __all__ = ["ComposeCluster", "ComposeError", "UnsupportedFault"]
 COMPOSE_FILE: Final = Path(__file__).with_name("compose.yaml")
 _COMMAND_S: Final = 180.0
 _POLL_S: Final = 0.05
+# Node settings in the developer's shell are meant for other nodes, except the two for records over HTTP.
+_NOT_INHERITED: Final = re.compile(r"QUORUMLOG_(?!HTTP__(RECORDS|HOSTS)$)(PEERS$|[A-Z]+__)")
 
 
 class UnsupportedFault(NotImplementedError):
@@ -223,7 +225,8 @@ class ComposeCluster(Cluster):
         self._compose([*command, "up", "--detach", "--no-build"])
 
     def _compose(self, command: Sequence[str]) -> None:
-        environment = os.environ | self._variables
+        inherited = {name: value for name, value in os.environ.items() if not _NOT_INHERITED.match(name)}
+        environment = inherited | self._variables
         done = subprocess.run(
             command, env=environment, capture_output=True, text=True, timeout=_COMMAND_S, check=False
         )

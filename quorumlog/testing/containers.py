@@ -55,7 +55,8 @@ class NodeContainer:
     def __init__(self, container: Any) -> None:
         self.container = container
         self.is_stopped = not self.is_running  # on purpose
-        self.variables = dict(each.partition("=")[::2] for each in container.attrs["Config"]["Env"])
+        # A name without "=" is one that the compose file lists, but that is not set.
+        self.variables = dict(each.split("=", 1) for each in container.attrs["Config"]["Env"] if "=" in each)
         self.node_id: str = self.variables.get("QUORUMLOG_NODE_ID", "")
         self.client_address: str = self.variables.get("QUORUMLOG_CLIENT__EXTERNAL", "")
 
