@@ -338,7 +338,7 @@ ALARMS: Final[Mapping[str, tuple[Outcome, str]]] = {
     ),
     "KEY_MISSING": ("failed", "install the cluster's encryption key on this node: see quorumlog key ls"),
     "KEY_NOT_SHARED": ("failed", "encryption starts once every member has the key: quorumlog key ls"),
-    "TABLE_NEARLY_FULL": ("warning", "delete unused metadata, such as groups; see docs/limits.md"),
+    "TABLE_NEARLY_FULL": ("warning", "delete unused metadata, such as groups; see docs/reference/limits.md"),
     "KEY_ROTATION_DUE": ("warning", "rotate the encryption key: quorumlog key new, then quorumlog key use"),
     "LOG_TIME_AHEAD": (
         "failed",
@@ -566,16 +566,21 @@ def _encryption(evidence: Evidence) -> Iterator[Check]:
     else:
         found = "no TLS: anyone who can reach the ports can read and write all records"
         yield Check(
-            "encryption", "", "warning", found, "turn on TLS: quorumlog certs --help; docs/security.md"
+            "encryption",
+            "",
+            "warning",
+            found,
+            "turn on TLS: quorumlog certs --help; docs/reference/security.md",
         )
 
 
 def _is_local(evidence: Evidence, node: NodeStatus) -> bool:
     is_published = _answers_externally(evidence, node) or not node.reachable
-    return _is_loopback(node.client_address) or (is_published and _is_loopback(node.external_address))
+    return is_loopback(node.client_address) or (is_published and is_loopback(node.external_address))
 
 
-def _is_loopback(address: str) -> bool:
+def is_loopback(address: str) -> bool:
+    """Return whether a host:port leads to the machine, or the container, that connects to it."""
     return address.rpartition(":")[0].strip("[]") in ("localhost", "::1") or address.startswith("127.")
 
 

@@ -7,17 +7,18 @@ import re
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from importlib import metadata
 
 from quorumlog.client.admin.describe import ClusterStatus, NodeStatus, cluster_status, node_status
 from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError
-from quorumlog.client.transport.tcp import Handshaking, dial
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Link
 from quorumlog.client.connection.tls import Tls
 from quorumlog.client.network.network_link import NetworkLink
-from quorumlog.command.doctor.checkup import Clock, Evidence, HttpProbe, Probe, is_disk_low
+from quorumlog.client.transport.tcp import Handshaking, dial
+from quorumlog.command.doctor.checkup import Clock, Evidence, HttpProbe, Probe, is_disk_low, is_loopback
 from quorumlog.command.shell.node_http import METRICS_BYTES, get
 from quorumlog.proto import service_pb2
 
@@ -45,7 +46,9 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         found = {probe.node.node_id for probe in external if probe.node is not None}
         advertised = {node.client_address for node in nodes if node.node_id not in found} - {"", *addresses}
         others = await _probe_all(link, sorted(advertised), given=False)
-        served = [node for node in nodes if node.http_address]
+        served = await asyncio.gather(
+            *(_as_seen_from_here(link, node, (*given, *others)) for node in nodes if node.http_address)
+        )
         answers = await asyncio.gather(*(asyncio.to_thread(_ready, node, tls) for node in served))
         settings = await _settings(link, given)
     finally:
@@ -66,6 +69,21 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         bucket=settings.get("tiering.bucket", "none"),
         former_buckets=() if former == "none" else tuple(former.split(",")),
     )
+
+
+async def _as_seen_from_here(link: Link, node: NodeStatus, probes: Iterable[Probe]) -> NodeStatus:
+    """Replace an HTTP address that is published on the host's loopback, if this is the nodes' own network.
+
+    In a container, `localhost:9662` leads nowhere, and `localhost:9652` can lead to the wrong node.
+    """
+    if not node.external_address or not is_loopback(node.http_address) or is_loopback(node.client_address):
+        return node
+    settings = await _settings(link, (each for each in probes if each.address == node.client_address))
+    listen = settings.get("http.listen", "")
+    if not listen or is_loopback(listen):
+        return node
+    host, port = node.client_address.rpartition(":")[0], listen.rpartition(":")[2]
+    return replace(node, http_address=f"{host}:{port}")
 
 
 async def _settings(link: Link, probes: Iterable[Probe]) -> dict[str, str]:

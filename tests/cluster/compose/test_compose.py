@@ -34,7 +34,7 @@ from tests.support.web import fetch
 pytestmark = pytest.mark.timeout(1200)
 
 TOPIC = "events"
-GUIDE = (DOCS / "how-to" / "compose.md").read_text()
+GUIDE = (DOCS / "operate" / "compose.md").read_text()
 
 
 @pytest.fixture(scope="module")
@@ -107,6 +107,14 @@ def test_doctor_is_clean_on_the_host(nodes: Project) -> None:
     problems = {each[3] if each[1] == "alarm" else each[1] for each in failing}
     # These describe the test machine.
     assert problems <= {"disk", "fsync", "clock", "round", "OVERLOADED"}, checks
+
+
+@pytest.mark.sample(4)
+def test_doctor_in_a_container_reaches_every_http_port(nodes: Project) -> None:
+    code, output = nodes.container("n2").exec_run(["quorumlog", "doctor"])
+    checks = [line.split() for line in output.decode().splitlines()]
+    assert code == 0, checks
+    assert [each[3] for each in checks if each[:2] == ["ok", "http"]] == [f"{node}:9652" for node in NODES]
 
 
 @pytest.mark.sample(4)
@@ -314,11 +322,12 @@ def test_clients_on_the_host_get_only_published_addresses(nodes: Project) -> Non
     assert all(f"{name}:9650" in inside for name in NODES)
 
 
+@pytest.mark.sample(3)
 def test_the_how_to_passes_on_an_existing_project_and_leaves_it_healed(
     nodes: Project, tmp_path: Path
 ) -> None:
-    for block in blocks(DOCS / "how-to" / "test-compose.md"):
-        if block.kind == "file":
+    for block in blocks(DOCS / "use" / "test.md"):
+        if block.argument in ("shop.py", "test_shop.py"):
             (tmp_path / block.argument).write_text(block.text)
     nodes.isolate("n2")  # as a test run that was killed leaves it
     nodes.kill("n3")
