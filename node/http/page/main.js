@@ -6,7 +6,7 @@ import { update } from "./dom.js";
 import { eventsView } from "./events.js";
 import { clock } from "./format.js";
 import { groupView, groupsView } from "./groups.js";
-import { leaderOf, verdict } from "./nodes.js";
+import { leaderOf, linkTo, verdict } from "./nodes.js";
 import { overview } from "./overview.js";
 import { topicView, topicsView } from "./topics.js";
 
@@ -24,7 +24,7 @@ const NO_LEADER = "No leader is known: the cluster has probably lost quorum. " +
 const STALE = "This node is stale, so the topics, records and groups on this page may be outdated. Open another node's page.";
 
 const byId = (id) => document.getElementById(id);
-let view, denial, timer, cluster, turn = 0;
+let view, denial, timer, cluster, others = [], turn = 0;
 
 function showHealth(look, words) {
   byId("health").className = "pill " + look;
@@ -35,12 +35,18 @@ function showHealth(look, words) {
 async function refreshFrame() {
   const [status, viewer] = await Promise.all([get("status"), get("whoami")]);
   cluster = status.cluster;
+  others = status.nodes.filter((each) => each.node_id !== viewer.node_id);
   showHealth(...verdict(status));
   update(byId("cluster"), "/ " + cluster);
   update(byId("notes"), leaderOf(status) ? status.stale && STALE : NO_LEADER);
   update(byId("about"), `Read-only · node ${viewer.node_id}`, viewer.client && ` · viewing as ${viewer.client}`,
     ` · updated ${clock(Date.now())} · times in ${Intl.DateTimeFormat().resolvedOptions().timeZone}`);
   view.showStatus?.(status);
+}
+
+function goneNotice() {
+  const links = others.flatMap((each, at) => [at ? " or " : " Try the page of ", linkTo(each)]);
+  return ["This node is not responding. The page shows its last state.", ...links, links.length ? "." : ""];
 }
 
 async function refresh() {
@@ -54,7 +60,7 @@ async function refresh() {
   if (frame.reason) showHealth("bad", "unreachable");
   const error = frame.reason ?? content.reason;
   const isGone = frame.reason && !(error instanceof Refusal);
-  update(byId("trouble"), isGone ? `This node is not responding (${error.message}). The page shows its last state.` : error?.message);
+  update(byId("trouble"), isGone ? goneNotice() : error?.message);
   byId("view").classList.toggle("stale", Boolean(error));
   if (!frame.reason?.isDenial) timer = setTimeout(refresh, REFRESH_MS);
 }

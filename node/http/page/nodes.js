@@ -27,10 +27,14 @@ function role(node, leader) {
   return node.stale ? pill("stale", "warn") : pill("follower", "good");
 }
 
+/** A node's name, as a link to its own page if it has one. */
+export function linkTo(node) {
+  return node.http_address ? make("a", { href: `${location.protocol}//${node.http_address}/` }, node.node_id) : node.node_id;
+}
+
 function card(node, leader) {
   const peer = leader?.peers.find((each) => each.node_id === node.node_id);
-  const name = node.http_address ? make("a", { href: `${location.protocol}//${node.http_address}/` }, node.node_id) : node.node_id;
-  const title = make("h3", name, make("small", node.client_address || node.peer_address), role(node, leader));
+  const title = make("h3", linkTo(node), make("small", node.client_address || node.peer_address), role(node, leader));
   if (!node.reachable) return make("div.card.away", title, make("p.dim", node.error));
   return make(node === leader ? "div.card.leads" : "div.card", title,
     node.alarms.map((alarm) => make("p", pill(alarm, "bad"))),

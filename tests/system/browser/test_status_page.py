@@ -19,6 +19,7 @@ from quorumlog.node.machine.bucket import Bucket
 from quorumlog.proto import service_pb2
 from quorumlog.proto.batch import Record, encode_batch
 from quorumlog.raft.base.alarms import Alarm
+from quorumlog.raft.base.status import PeerState
 from tests.support.browser import Browser, Page
 from tests.support.local_node import LocalNode, batch_of
 from tests.support.node.fixtures import StartNode
@@ -263,8 +264,9 @@ async def test_without_a_leader_the_page_says_so(visit: Visit, pair: tuple[Local
 
 
 async def test_the_page_says_when_its_node_is_gone(visit: Visit, pair: tuple[LocalNode, LocalNode]) -> None:
-    leader, _ = pair
+    leader, follower = pair
+    leader.engine.peers = {"n2": PeerState("n2", "127.0.0.1:1", True, follower.address, "replicate", 4)}
     tab = await visit(leader)
     await tab.shows("healthy", "orders")
     await leader.stop()
-    await tab.shows("This node is not responding", "orders")
+    await tab.shows("This node is not responding", "Try the page of n2", "orders")
