@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import grpc
 import pytest
 
+from quorumlog.node.base.refusal import shutting_down
 from quorumlog.node.config.settings import SETTINGS
+from quorumlog.node.peers import status
 from quorumlog.node.service.settings import LIMITS
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.methods import Method
 from quorumlog.raft.base.status import PeerState
 from tests.support.local_node import TIMEOUT_S, LocalNode, error_info
 
@@ -170,3 +174,52 @@ async def test_every_cluster_setting_returns_to_its_default(node: LocalNode) -> 
     for setting in described.settings:
         if setting.replicated:
             assert await change(node, setting.key, "default") == setting
+
+
+async def test_the_uptime_is_in_milliseconds(start_node, monkeypatch):
+    clock = SimpleNamespace(monotonic=lambda: 100.0)
+    monkeypatch.setattr(status, "time", clock)
+    node = await start_node()
+    clock.monotonic = lambda: 160.0
+    response = await node.cluster.Status(service_pb2.StatusRequest(local=True), timeout=TIMEOUT_S)
+    assert response.nodes[0].uptime_ms == 60_000
+
+
+async def test_only_a_node_that_does_not_vote_reports_the_leader_that_its_peers_know(pair):
+    leader, follower = pair
+    follower.engine.peers = {"n1": peer("n1", leader.address)}
+    follower.engine.lose_leader()
+    statuses = follower.node._parts.statuses
+    assert (await statuses.gather(TIMEOUT_S)).leader_id == ""
+    follower.engine.why_not_voting = "it was removed"
+    assert (await statuses.gather(TIMEOUT_S)).leader_id == "n1"
+
+
+async def test_a_peer_that_is_unavailable_once_is_still_reachable(pair):
+    leader, follower = pair
+    leader.engine.peers = {"n2": peer("n2", follower.address)}
+    handlers = follower.node.services.runner.handlers
+    usual = handlers[Method.STATUS]
+
+    async def unavailable_once(request, call):
+        handlers[Method.STATUS] = usual
+        raise shutting_down()
+
+    handlers[Method.STATUS] = unavailable_once
+    response = await leader.node._parts.statuses.gather(TIMEOUT_S)
+    assert [each.reachable for each in response.nodes] == [True, True]
+    assert handlers[Method.STATUS] is usual
+
+
+async def test_a_disconnected_peer_is_unready_and_a_current_one_is_not(pair, monkeypatch):
+    monkeypatch.setattr(status, "_FIGURES_S", TIMEOUT_S)
+    leader, follower = pair
+    follower.engine.peers = {"n1": peer("n1", leader.address), "n3": peer("n3", None)}
+    assert await follower.node._parts.statuses.unready_peers() == {"n3"}
+
+
+async def test_the_feature_level_of_a_peer_from_another_cluster_is_ignored(node, start_node):
+    await node.create("orders")
+    empty = await start_node("n2", leads=False)
+    empty.engine.peers = {"n1": peer("n1", node.address)}
+    assert (await empty.node._parts.statuses.gather(TIMEOUT_S)).feature_level == 0

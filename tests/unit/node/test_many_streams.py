@@ -10,7 +10,7 @@ import pytest
 from quorumlog.client import AsyncClient
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.network import pool
-from quorumlog.client.network.link import NetworkLink
+from quorumlog.client.network.network_link import NetworkLink
 from quorumlog.node.grpc import listener as listening
 from quorumlog.node.peers import channels as node_channels
 from quorumlog.proto import service_pb2, service_pb2_grpc
@@ -87,3 +87,12 @@ async def test_relayed_streams_hold_up_neither_each_other_nor_forwarded_calls(
         assert sorted(lent.values()) == [5, 10, 10, 10]
     async with asyncio.timeout(TIMEOUT_S):
         await until(lambda: not lent, pause_s=0)
+
+
+async def test_a_relayed_stream_that_ends_frees_exactly_one_place_on_its_connection(node, monkeypatch):
+    monkeypatch.setattr(node_channels, "STREAMS_MAX", 2)
+    channels = node.node._parts.channels
+    ended, kept = [await channels.lend(node.address, TIMEOUT_S) for _ in range(2)]
+    ended.release()
+    later = [await channels.lend(node.address, TIMEOUT_S) for _ in range(2)]
+    assert [each.channel is kept.channel for each in later] == [True, False]

@@ -18,6 +18,7 @@ from quorumlog.proto.forwarding_pb2 import ForwardedCall, ForwardedCalls, Forwar
 from quorumlog.proto.methods import Method
 from quorumlog.proto.pipeline import CALLS_MAX, MESSAGE_BYTES_MAX, PIPELINE, WINDOW
 from quorumlog.proto.reason import Reason
+from quorumlog.proto.service_pb2 import BatchTrace, ProduceRequest
 from tests.support.local_node import TIMEOUT_S, batch_of, error_info
 from tests.support.node.access import (
     authority,  # noqa: F401
@@ -367,3 +368,17 @@ async def test_the_login_port_has_no_such_method(start_node, authority):
     node.address = node.node._parts.statuses.login_address
     stream = node.channel_as(shown_by(authority, "node")).stream_stream(PIPELINE)(timeout=TIMEOUT_S)
     assert await stream.code() is grpc.StatusCode.UNIMPLEMENTED
+
+
+async def test_the_leader_takes_the_trace_context_from_a_forwarded_request(node):
+    async def traceparent(request, call):
+        return current_ids()[1].encode()
+
+    node.node.services.runner.handlers[Method.PRODUCE] = traceparent
+    parent = f"00-{'a' * 32}-{'b' * 16}-01"
+    stream = await send_calls(
+        node, ProduceRequest(traces=[BatchTrace(traceparent=parent)]).SerializeToString()
+    )
+    (outcome,) = ForwardedOutcomes.FromString(await stream.read()).outcomes
+    stream.cancel()
+    assert outcome.response.decode() == parent

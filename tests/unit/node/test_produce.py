@@ -10,12 +10,17 @@ import grpc
 import pytest
 
 from quorumlog.node.requests import read_ahead
+from quorumlog.node.requests.admission import AT_ONCE
+from quorumlog.node.service.appending import produce
 from quorumlog.node.service.appending.produce import PendingProduce
+from quorumlog.node.tracing.node_tracer import NodeTracer
 from quorumlog.proto import batch_pb2, entry_pb2, service_pb2
 from quorumlog.proto.checksum import crc32c
 from quorumlog.raft.base.errors import Busy, Dropped, NoSpace, OutcomeUnknown, RaftError, Stopping
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info, header_of
 from tests.support.node.fixtures import StartNode
+from tests.support.node.streams import ScriptedStream
+from tests.support.spans import Spans
 from tests.support.tokens import raft_index_of
 from tests.support.waiting import until
 
@@ -341,3 +346,66 @@ async def test_fields_that_the_node_does_not_know_are_not_replicated(start_node)
     payload = bytes(node.engine.entries[-1].payload())
     assert b"orders" in payload
     assert b"later" not in payload
+
+
+def service_of(node):
+    return produce.ProduceService(
+        node.raft_group, node.node._parts.router, node.config.limits, node.admission
+    )
+
+
+def request_with_batches(count):
+    return service_pb2.ProduceRequest(batches=[batch_of("orders")] * count)
+
+
+async def test_a_request_may_have_the_maximum_of_batches_and_no_more(node, monkeypatch):
+    monkeypatch.setattr(produce, "PRODUCE_BATCHES_MAX", 3)
+    await node.create("orders")
+    with pytest.raises(grpc.aio.AioRpcError) as caught:
+        await node.log.Produce(request_with_batches(4), timeout=TIMEOUT_S)
+    assert error_info(caught.value).reason == "BAD_REQUEST"
+    response = await node.log.Produce(request_with_batches(3), timeout=TIMEOUT_S)
+    assert [each.base_offset for each in response.results] == [0, 1, 2]
+
+
+async def test_a_batch_gets_unknown_topic_only_if_a_majority_confirms_the_leader(node):
+    for unconfirmed, reason in (2, "NO_LEADER"), (0, "UNKNOWN_TOPIC"):
+        node.engine.unconfirmed = unconfirmed
+        response = await node.log.Produce(request_with_batches(2), timeout=TIMEOUT_S)
+        assert [each.failure.reason for each in response.results] == [reason] * 2
+
+
+async def test_a_response_has_the_sync_policy_even_if_all_batches_are_refused(node):
+    await node.cluster.SetSetting(
+        service_pb2.SetSettingRequest(key="log.sync", value="os"), timeout=TIMEOUT_S
+    )
+    response = await node.log.Produce(request_with_batches(2), timeout=TIMEOUT_S)
+    assert [each.failure.reason for each in response.results] == ["UNKNOWN_TOPIC"] * 2
+    assert response.sync_policy == entry_pb2.SYNC_OS
+
+
+async def test_a_cancelled_request_stops_waiting_for_all_its_batches(node):
+    await node.create("orders")
+    service = service_of(node)
+    node.engine.hold()
+    pending = await service.begin(request_with_batches(2), TIMEOUT_S, ScriptedStream(), AT_ONCE)
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0):
+            await service.finish(pending)
+    assert [each.cancelled() for each in pending.outcomes] == [True, True]
+    node.engine.release()
+
+
+async def test_a_unary_request_with_one_batch_continues_that_batch_s_trace(node):
+    await node.create("orders")
+    spans = Spans()
+    node.raft_group.tracer = NodeTracer(spans.provider, "n1")
+    service = service_of(node)
+    request = request_with_batches(1)
+    request.traces.add(batch=0, traceparent=f"00-{7:032x}-{8:016x}-01")
+    await service.produce(request.SerializeToString(), ScriptedStream())
+    assert {each.context.trace_id for each in spans.all} == {7}
+
+
+async def test_a_request_s_timeout_is_in_milliseconds(node):
+    assert service_of(node).timeout_s(service_pb2.ProduceRequest(timeout_ms=1500)) == 1.5

@@ -11,13 +11,17 @@ import pytest
 
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.grpc.call import GrpcCall
+from quorumlog.node.peers.forwarding import decode_caller, encode_caller
 from quorumlog.proto import entry_pb2, service_pb2
+from quorumlog.proto.identity import Identity
+from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import Busy, NotLeader, OutcomeUnknown
 from quorumlog.raft.base.status import Role
 from tests.support.local_node import TIMEOUT_S, LocalNode, batch_of, error_info
 from tests.support.node.fixtures import StartNode
 from tests.support.node.requests import request_of
+from tests.support.node.streams import ScriptedStream
 from tests.support.waiting import until
 
 Pair = tuple[LocalNode, LocalNode]
@@ -325,3 +329,15 @@ async def test_a_request_for_another_member_is_forwarded_once(pair: Pair) -> Non
     assert pieces[0].is_leased, "only the leader grants leases"
     with pytest.raises(grpc.aio.AioRpcError, match="cannot forward"):
         await follower.cluster.DescribeSettings(describe, timeout=TIMEOUT_S, metadata=STAY)
+
+
+async def test_a_stream_does_not_wait_for_an_election_beyond_its_deadline(start_node):
+    node = await start_node(leads=False)
+    election = asyncio.get_running_loop().call_soon(node.engine.lead)
+    with pytest.raises(NotLeader):
+        await node.node._parts.router.relay(Method.PRODUCE_STREAM, ScriptedStream(), connect_s=0)
+    election.cancel()
+
+
+def test_a_client_whose_name_has_one_letter_can_be_forwarded():
+    assert decode_caller(encode_caller(Identity("a"))) == Identity("a")
