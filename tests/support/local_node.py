@@ -5,6 +5,7 @@ LocalConsensus stands in for the engine; everything else is what `python -m quor
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, cast
@@ -158,6 +159,24 @@ class LocalNode:
         request = service_pb2.ProduceRequest(batches=[batch])
         response: service_pb2.ProduceResponse = await self.log.Produce(request, timeout=TIMEOUT_S)
         return response.results[0]
+
+    async def open_streams(self, topic: str, count: int) -> list:
+        """Return Consume calls that the node has admitted. The topic must have a record.
+
+        gRPC still counts a call for a moment after its response, so a call within the limit may be refused.
+        """
+        streams = []
+        async with asyncio.timeout(TIMEOUT_S):
+            while len(streams) < count:
+                stream = self.log.Consume(service_pb2.ConsumeRequest(topic=topic))
+                try:
+                    await stream.read()
+                except grpc.aio.AioRpcError as error:
+                    if error.code() is not grpc.StatusCode.RESOURCE_EXHAUSTED:
+                        raise
+                else:
+                    streams.append(stream)
+        return streams
 
     async def fetch(self, topic: str, offset: int, **fields: Any) -> service_pb2.FetchResponse:
         """Fetch from an offset."""

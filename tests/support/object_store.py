@@ -105,8 +105,7 @@ class Seaweed:
     def new_bucket(self, name="", *, is_versioned=False):
         name = name or f"bucket-{next(self._numbers)}"
         self.client.create_bucket(Bucket=name)
-        # The first write allocates volumes.
-        self.client.put_object(Bucket=name, Key="first", Body=b"first")
+        eventually(lambda: self._takes_first_write(name), "the bucket has volumes", units=60)
         self.client.delete_object(Bucket=name, Key="first")
         if is_versioned:
             self.client.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
@@ -119,6 +118,13 @@ class Seaweed:
             each for page in pages for kind in ("Versions", "DeleteMarkers") for each in page.get(kind, ())
         )
         return sorted((each["Key"], each["VersionId"]) for each in found)
+
+    def _takes_first_write(self, bucket):
+        """It allocates volumes, and fails if an older heartbeat makes the master forget them for a while."""
+        with suppress(self.client.exceptions.ClientError):
+            self.client.put_object(Bucket=bucket, Key="first", Body=b"first")
+            return True
+        return False
 
     def _is_up(self):
         with suppress(Exception):

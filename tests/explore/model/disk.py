@@ -46,8 +46,11 @@ def _written(path):
 def _readings(content):
     """Yield the content, and what follows each key id in it when that is decrypted."""
     yield PLAIN, content
-    pieces = _PREFIX.split(content)
-    for prefix, rest in zip(pieces[1::2], pieces[2::2], strict=True):
+    matches = list(_PREFIX.finditer(content))
+    # Ciphertext can contain a key id by chance, so each reading continues past the next one.
+    ends = [*(each.start() for each in matches[2:]), None, None]
+    for match, end in zip(matches, ends, strict=False):
+        prefix, rest = match[0], content[match.end() : end]
         if len(rest) > _NONCE_BYTES:
             key = _BY_PREFIX[prefix]
             cipher = Cipher(algorithms.AES(key), modes.CTR(rest[:_NONCE_BYTES] + _FIRST_BLOCK))

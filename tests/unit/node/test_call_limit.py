@@ -10,7 +10,6 @@ import pytest
 from quorumlog.client import AsyncClient, QuorumlogError
 from quorumlog.client.grpc import transport
 from quorumlog.client.grpc.statuses import from_rpc
-from quorumlog.proto import service_pb2
 from tests.support.local_node import TIMEOUT_S, batch_of
 from tests.support.node.fixtures import StartNode
 from tests.support.waiting import until
@@ -39,9 +38,7 @@ async def test_a_refused_call_is_retried(
     await node.produce(batch_of("orders", [b"first"]))
     async with asyncio.timeout(TIMEOUT_S), AsyncClient(node.address) as client:
         await client._connection._discovery  # its call would take the place of a stream
-        streams = [node.log.Consume(service_pb2.ConsumeRequest(topic="orders")) for _ in range(CALLS)]
-        for stream in streams:
-            await stream.read()
+        streams = await node.open_streams("orders", CALLS)
         working = asyncio.create_task(consume(client, group))
         await until(lambda: bool(refusals), pause_s=0)
         for stream in streams:
