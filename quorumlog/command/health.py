@@ -51,7 +51,10 @@ _PAUSE_S = 0.1  # between watches that a node ends at once
     help="wait up to SECONDS for the node to become healthy",
 )
 def health(options: Options) -> int:
-    """Check the health of the first node in --servers. Exit code 0: healthy; 1: not healthy."""
+    """Check the health of the first node in --servers. Exit code 0: healthy; 1: not healthy.
+
+    In JSON, a node that does not respond has the status UNREACHABLE and an `error`.
+    """
     from quorumlog.client.connection.endpoints import parse_servers
 
     address = parse_servers(servers_of(options))[0]

@@ -26,6 +26,7 @@ _ELSEWHERE_IN = {
     ("quorumlog topic create", "-r"): _EVERY_NODE,
     ("quorumlog topic", "consume"): "use quorumlog consume",
     ("quorumlog topic", "produce"): "use quorumlog produce",
+    ("quorumlog", "status"): "use quorumlog cluster status",
     ("quorumlog cluster", "info"): "use quorumlog cluster status",
     ("quorumlog cluster", "metadata"): "use quorumlog cluster status",
     ("quorumlog cluster", "health"): "use quorumlog doctor",

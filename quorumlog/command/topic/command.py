@@ -191,10 +191,21 @@ def _offsets(topic: Topic) -> str:
     return " ".join(f"{each.start_offset}:{each.high_watermark}" for each in topic.partitions)
 
 
-@command("describe", "", OUTPUT, CONSISTENCY, CONNECTION, example="quorumlog topic describe orders -o json")
+@command(
+    "describe",
+    "show the partitions and retention of topics",
+    OUTPUT,
+    CONSISTENCY,
+    CONNECTION,
+    example="quorumlog topic describe orders -o json",
+)
 @_existing
 async def describe(options: Options) -> int:
-    """Show the partitions and retention of topics."""
+    """Show the partitions and retention of topics.
+
+    Sizes are those stored on one node. After a compaction, RECORDS is an upper bound, shown as <=N. With
+    -o wide, the command adds each topic's id and creation time.
+    """
     async with client_of(options) as client:
         topics = [
             await client.describe_topic(name, consistency=options.consistency) for name in options.topics

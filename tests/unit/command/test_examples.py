@@ -13,9 +13,9 @@ from quorumlog.command.produce.line_parser import InputFormat
 from quorumlog.command.shell.offset_range import parse_offset
 from tests.support.command.running import parsed
 from tests.support.docs.pages import TOP, blocks
-from tools.generate.cli_help import COMMANDS
+from tools.generate.cli_page import COMMANDS
 
-PAGES = ("README.md", "docs/cli.md")
+PAGES = ("README.md", "docs/reference/cli.md")
 
 
 def calls(text: str) -> list[str]:
@@ -28,9 +28,11 @@ def calls(text: str) -> list[str]:
     return found
 
 
+# The page's blocks of text are copies of the help, which also has sentences that name a command.
+BLOCKS = [block for page in PAGES for block in blocks(TOP / page) if block.language != "text"]
 EXAMPLES = {
     *(call for each in COMMANDS.values() for call in calls(each.command.epilog or "")),
-    *(call for page in PAGES for block in blocks(TOP / page) for call in calls(indent(block.text, "  "))),
+    *(call for block in BLOCKS for call in calls(indent(block.text, "  "))),
 }
 
 

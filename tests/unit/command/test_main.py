@@ -287,6 +287,7 @@ async def test_deleting_several_topics_prints_a_stream_of_documents(cluster: Fak
     ("arguments", "message"),
     [
         (("consme", "one"), "unknown command 'consme'; did you mean consume?"),
+        (("status",), "unknown command 'status': use quorumlog cluster status"),
         (("topic", "lss"), "unknown command 'lss'; did you mean ls?"),
         (("consume", "one", "--fomat", "json"), "unknown option --fomat; did you mean --format?"),
         (

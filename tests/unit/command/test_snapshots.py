@@ -1,6 +1,6 @@
 """The help of every command, and a snapshot of a session with the main ones.
 
-`make generate` writes snapshots/help.txt. To renew the session, see tests/support/snapshots.py.
+To renew the session, see tests/support/snapshots.py.
 """
 
 from __future__ import annotations
@@ -10,11 +10,13 @@ import re
 import click
 import pytest
 
+from quorumlog.command.shell.parser import page_of
 from tests.support.command.running import run
 from tests.support.fake_node import FakeCluster
 from tests.support.snapshots import check_snapshot
-from tools.generate.cli_help import COLUMNS, COMMANDS, help_of
+from tools.generate.cli_page import COMMANDS
 
+COLUMNS = 80
 SESSION = """\
 topic ls
 topic create orders --partitions 2
@@ -48,8 +50,9 @@ profile show
 
 
 @pytest.mark.parametrize("program", COMMANDS)
-def test_the_help_fits_the_terminal(program: str) -> None:
-    assert max(map(len, help_of(program).splitlines())) <= COLUMNS
+def test_the_help_fits_the_terminal(program: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", str(COLUMNS))
+    assert max(map(len, page_of(COMMANDS[program], everything=True).splitlines())) <= COLUMNS
 
 
 @pytest.mark.parametrize("program", COMMANDS)
