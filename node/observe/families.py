@@ -3,36 +3,34 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Final
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
+from quorumlog.node.observe.catalogue import METRICS, PREFIX
 from quorumlog.raft.base.histogram import Histogram
-
-PREFIX: Final = "quorumlog_"
 
 Labels = Mapping[str, str]
 
 
-def gauge(name: str, help_: str, samples: Iterable[tuple[Labels, float]]) -> Metric:
+def gauge(name: str, samples: Iterable[tuple[Labels, float]]) -> Metric:
     """Return a Prometheus gauge named `quorumlog_<name>`."""
-    metric = GaugeMetricFamily(PREFIX + name, help_)
+    metric = GaugeMetricFamily(PREFIX + name, METRICS[name].help)
     for labels, value in samples:
         metric.add_sample(metric.name, dict(labels), value)
     return metric
 
 
-def counter(name: str, help_: str, samples: Iterable[tuple[Labels, float]]) -> Metric:
-    """Return a Prometheus counter named `quorumlog_<name>_total`."""
-    metric = CounterMetricFamily(PREFIX + name, help_)
+def counter(name: str, samples: Iterable[tuple[Labels, float]]) -> Metric:
+    """Return a Prometheus counter named `quorumlog_<name>`. The name ends with `_total`."""
+    metric = CounterMetricFamily(PREFIX + name, METRICS[name].help)
     for labels, value in samples:
         metric.add_sample(metric.name + "_total", dict(labels), value)
     return metric
 
 
-def histogram(name: str, help_: str, samples: Iterable[tuple[Labels, Histogram]]) -> Metric:
+def histogram(name: str, samples: Iterable[tuple[Labels, Histogram]]) -> Metric:
     """Return a Prometheus histogram of durations, named `quorumlog_<name>`."""
-    metric = HistogramMetricFamily(PREFIX + name, help_)
+    metric = HistogramMetricFamily(PREFIX + name, METRICS[name].help)
     for labels, durations in samples:
         buckets = durations.cumulative()
         for bound, count in buckets:

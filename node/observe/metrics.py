@@ -1,7 +1,7 @@
 """The /metrics endpoint: Prometheus metrics, built on request from existing counters.
 
 The read and write paths do not depend on Prometheus. Names follow its conventions: the prefix quorumlog_,
-base units, and `_total` for counters. docs/metrics.md lists them, which a test checks.
+base units, and `_total` for counters. catalogue.py defines them.
 
 Cardinality is bounded: only the first TOPICS_MAX topics and PARTITIONS_MAX partitions by name have their own
 series. `quorumlog_metrics_omitted_topics` counts the other topics.
@@ -102,211 +102,128 @@ class Metrics:
 
     def _about_the_node(self) -> Iterator[Metric]:
         version = {"version": self._statuses.version, "python": platform.python_version()}
-        yield gauge("build_info", "Always 1; labels give the quorumlog and Python versions.", [(version, 1)])
+        yield gauge("build_info", [(version, 1)])
         raised = {alarm.split(" ")[0] for alarm in self._consensus.alarms}
         alarms: list[tuple[Labels, float]] = [
             ({"alarm": alarm.lower()}, float(alarm in raised)) for alarm in Alarm
         ]
-        yield gauge("alarm", "1 while the alarm named by the label is raised on this node, else 0.", alarms)
+        yield gauge("alarm", alarms)
         loop = self._consensus.loop_watch.histogram
-        yield histogram("loop_lag_seconds", "Event loop lag, sampled ten times per second.", [({}, loop)])
+        yield histogram("loop_lag_seconds", [({}, loop)])
         if self._certificates is not None:
             expires_s = self._certificates.current().expires_s
-            yield gauge(
-                "tls_certificate_expires_at_timestamp_seconds",
-                "Expiry time of the node's certificate, in Unix seconds.",
-                [({}, expires_s)],
-            )
+            yield gauge("tls_certificate_expires_at_timestamp_seconds", [({}, expires_s)])
 
     def _about_replication(self) -> Iterator[Metric]:
         consensus, status = self._consensus, self._consensus.status()
         known = consensus.known_commit_index
-        for name, help_, value in (
-            ("has_leader", "1 if this node knows the leader.", status.leader_id is not None),
-            ("is_leader", "1 if this node is the leader.", status.role is Role.LEADER),
-            ("is_voter", "1 if this node is a voter.", consensus.why_not_voting is None),
-            ("is_stale", "1 if this node is too stale to serve reads.", self._readiness.is_stale),
-            ("term", "Current Raft term.", status.term),
-            ("members", "Cluster members, including learners.", len(consensus.members)),
-            ("voters", "Voting members.", sum(not each.learner for each in consensus.members.values())),
-            ("commit_index", "Highest committed Raft index in this node's log.", status.commit_index),
-            ("known_commit_index", "Highest commit index reported by a leader.", known),
-            ("applied_index", "Highest Raft index applied on this node.", status.applied_index),
-            ("log_first_index", "First retained Raft index.", status.first_index),
-            ("log_last_index", "Last Raft index in the log, committed or not.", status.last_index),
-            ("durable_index", "Highest Raft index fsynced on this node.", status.durable_index),
-        ):  # fmt: skip
-            yield gauge(name, help_, [({}, value)])
-        yield counter("leader_changes", "Leader changes seen by this node.", [({}, self._leader_changes)])
+        for name, value in (
+            ("has_leader", status.leader_id is not None),
+            ("is_leader", status.role is Role.LEADER),
+            ("is_voter", consensus.why_not_voting is None),
+            ("is_stale", self._readiness.is_stale),
+            ("term", status.term),
+            ("members", len(consensus.members)),
+            ("voters", sum(not each.learner for each in consensus.members.values())),
+            ("commit_index", status.commit_index),
+            ("known_commit_index", known),
+            ("applied_index", status.applied_index),
+            ("log_first_index", status.first_index),
+            ("log_last_index", status.last_index),
+            ("durable_index", status.durable_index),
+        ):
+            yield gauge(name, [({}, value)])
+        yield counter("leader_changes_total", [({}, self._leader_changes)])
         peers = [({"peer": peer.node_id}, peer) for peer in status.peers.values()]
-        yield gauge(
-            "peer_connected",
-            "1 while the peer is connected.",
-            [(label, float(peer.connected)) for label, peer in peers],
-        )
+        yield gauge("peer_connected", [(label, float(peer.connected)) for label, peer in peers])
         yield gauge(
             "replication_lag_entries",
-            "Replication lag of the peer in entries; only the leader reports it.",
             [(label, lag) for label, peer in peers if (lag := lag_of(peer, status.last_index)) is not None],
         )
         counted = consensus.counters()
-        yield histogram(
-            "append_duration_seconds",
-            "Time from appending an entry on the leader until applying it there.",
-            [({}, counted.appends)],
-        )
+        yield histogram("append_duration_seconds", [({}, counted.appends)])
         yield histogram(
             "append_stage_duration_seconds",
-            "Time that entries spend in each stage between append and apply.",
             [({"stage": stage}, each) for stage, each in counted.stages.items()],
         )
-        yield counter(
-            "snapshots_sent",
-            "Snapshots that this node began sending to peers.",
-            [({}, counted.snapshots_sent)],
-        )
-        yield counter(
-            "snapshots_installed", "Snapshots installed from a leader.", [({}, counted.snapshots_installed)]
-        )
+        yield counter("snapshots_sent_total", [({}, counted.snapshots_sent)])
+        yield counter("snapshots_installed_total", [({}, counted.snapshots_installed)])
 
     def _about_the_disk(self) -> Iterator[Metric]:
         status, counted = self._consensus.status(), self._consensus.counters()
-        yield histogram("fsync_duration_seconds", "Duration of log fsyncs.", [({}, counted.syncs)])
+        yield histogram("fsync_duration_seconds", [({}, counted.syncs)])
         disk = os.statvfs(self._data)
-        yield gauge("segments", "Number of log segments.", [({}, status.segments)])
-        yield gauge("disk_bytes", "Size of the log in bytes.", [({}, status.log_bytes)])
+        yield gauge("segments", [({}, status.segments)])
+        yield gauge("disk_bytes", [({}, status.log_bytes)])
         archives = self._machine.archives.topics.values()
         hidden = self._machine.redactions.count
-        yield gauge(
-            "redacted_records", "Redacted records that may not be erased from all disks yet.", [({}, hidden)]
-        )
+        yield gauge("redacted_records", [({}, hidden)])
         encryptions = self._machine.current_key.encryptions
-        yield gauge(
-            "key_encryptions",
-            "Upper bound on the number of batches encrypted with the current key.",
-            [({}, encryptions)],
-        )
-        yield gauge(
-            "archive_files",
-            "Number of archive files, which hold older records of single topics.",
-            [({}, len(self._consensus.log.archive.local_files))],
-        )
-        yield gauge(
-            "archive_bytes",
-            "Size of the archive files in bytes.",
-            [({}, sum(sum(topic.all_sizes) for topic in archives))],
-        )
+        yield gauge("key_encryptions", [({}, encryptions)])
+        yield gauge("archive_files", [({}, len(self._consensus.log.archive.local_files))])
+        yield gauge("archive_bytes", [({}, sum(sum(topic.all_sizes) for topic in archives))])
         yield from self._about_tiering()
-        yield gauge("disk_free_bytes", "Free bytes on the log disk.", [({}, disk.f_bavail * disk.f_frsize)])
-        yield gauge("disk_size_bytes", "Size of the log disk.", [({}, disk.f_blocks * disk.f_frsize)])
-        yield counter(
-            "checksum_failures", "Corrupt locations detected in the log.", [({}, counted.damage_met)]
-        )
-        yield gauge(
-            "damaged_files", "Files quarantined until they are repaired.", [({}, counted.damaged_files)]
-        )
+        yield gauge("disk_free_bytes", [({}, disk.f_bavail * disk.f_frsize)])
+        yield gauge("disk_size_bytes", [({}, disk.f_blocks * disk.f_frsize)])
+        yield counter("checksum_failures_total", [({}, counted.damage_met)])
+        yield gauge("damaged_files", [({}, counted.damaged_files)])
         scrub = status.scrub
-        yield counter("scrubs", "Completed checksum scans of all sealed segments.", [({}, scrub.walks)])
-        yield counter("scrub_damaged_files", "Corrupt files found by checksum scans.", [({}, scrub.found)])
-        yield gauge(
-            "scrub_overdue_seconds",
-            "Seconds by which the log's checksum scan is overdue.",
-            [({}, scrub.overdue_s)],
-        )
+        yield counter("scrubs_total", [({}, scrub.walks)])
+        yield counter("scrub_damaged_files_total", [({}, scrub.found)])
+        yield gauge("scrub_overdue_seconds", [({}, scrub.overdue_s)])
 
     def _about_tiering(self) -> Iterator[Metric]:
         topics, reader = self._raft_group.tiered_bytes.values(), self._raft_group.reader
-        for name, about in (
-            ("local_bytes", "Bytes of tiered topics on this node's disk."),
-            ("remote_bytes", "Bytes of tiered topics in the object store."),
-            ("backlog_bytes", "Bytes of tiered topics that are due for upload."),
-        ):
-            yield gauge(f"tiering_{name}", about, [({}, sum(getattr(each, name) for each in topics))])
-        yield gauge(
-            "tiering_cache_bytes", "Size of the cache of remote files.", [({}, reader.remote.size_bytes)]
-        )
+        for name in ("local_bytes", "remote_bytes", "backlog_bytes"):
+            yield gauge(f"tiering_{name}", [({}, sum(getattr(each, name) for each in topics))])
+        yield gauge("tiering_cache_bytes", [({}, reader.remote.size_bytes)])
         downloaded: list[tuple[Labels, float]] = [({}, reader.store.downloaded_bytes)]
-        yield counter("tiering_downloaded_bytes", "Bytes downloaded for readers and checks.", downloaded)
+        yield counter("tiering_downloaded_bytes_total", downloaded)
 
     def _about_calls(self) -> Iterator[Metric]:
         calls = self._calls
         yield histogram(
             "request_duration_seconds",
-            "Duration of unary calls.",
             [({"method": method, "code": code}, each) for (method, code), each in calls.durations.items()],
         )
-        yield gauge(
-            "streams", "Open streams.", [({"method": method}, n) for method, n in calls.open_streams.items()]
-        )
+        yield gauge("streams", [({"method": method}, n) for method, n in calls.open_streams.items()])
         yield counter(
-            "streams_ended",
-            "Streaming calls that have ended, by method and status code.",
+            "streams_ended_total",
             [({"method": method, "code": code}, n) for (method, code), n in calls.ended_streams.items()],
         )
 
     def _about_load(self) -> Iterator[Metric]:
         scheduler, requests = self._admission.scheduler, self._admission.memory
-        yield histogram(
-            "request_queue_delay_seconds",
-            "Time that queued requests waited to start.",
-            [({}, scheduler.delays)],
-        )
-        yield counter("requests_shed", "Requests refused because of overload.", [({}, scheduler.shed_count)])
-        yield gauge("request_budget_bytes", "Memory budget for requests.", [({}, requests.limit_bytes)])
-        yield gauge("request_budget_used_bytes", "Request memory in use.", [({}, requests.used_bytes)])
-        yield gauge(
-            "request_budget_waiting",
-            "Connections and gRPC calls that wait for request memory.",
-            [({}, requests.waiting_count)],
-        )
+        yield histogram("request_queue_delay_seconds", [({}, scheduler.delays)])
+        yield counter("requests_shed_total", [({}, scheduler.shed_count)])
+        yield gauge("request_budget_bytes", [({}, requests.limit_bytes)])
+        yield gauge("request_budget_used_bytes", [({}, requests.used_bytes)])
+        yield gauge("request_budget_waiting", [({}, requests.waiting_count)])
 
     def _about_topics(self, caller: Caller) -> Iterator[Metric]:
         everything = list(self._machine.topics)
-        yield gauge("topics", "Topics.", [({}, len(everything))])
+        yield gauge("topics", [({}, len(everything))])
         partitions = sum(len(topic.partitions) for topic in everything)
-        yield gauge("partitions", "Total number of partitions.", [({}, partitions)])
+        yield gauge("partitions", [({}, partitions)])
         seen = [topic for topic in self._machine.topics.by_name() if caller.sees(topic.name)]
         shown = _bounded(seen)
-        yield gauge(
-            "metrics_omitted_topics",
-            "Topics left out of the per-topic metrics to limit cardinality.",
-            [({}, len(seen) - len(shown))],
-        )
+        yield gauge("metrics_omitted_topics", [({}, len(seen) - len(shown))])
         labelled = [({"topic": topic.name}, topic) for topic in shown]
         traffic = [(label, self._traffic.of(topic.topic_id)) for label, topic in labelled]
         yield counter(
-            "records_in",
-            "Records appended since the topic was created.",
+            "records_in_total",
             [(label, sum(each.next_offset for each in topic.partitions)) for label, topic in labelled],
         )
-        yield counter(
-            "bytes_in",
-            "Bytes of batches applied on this node, including those replayed at startup.",
-            [(label, each.bytes_in) for label, each in traffic],
-        )
-        yield counter(
-            "records_out",
-            "Records served to consumers by this node.",
-            [(label, each.records_out) for label, each in traffic],
-        )
-        yield counter(
-            "bytes_out",
-            "Bytes of batches served to consumers by this node.",
-            [(label, each.bytes_out) for label, each in traffic],
-        )
+        yield counter("bytes_in_total", [(label, each.bytes_in) for label, each in traffic])
+        yield counter("records_out_total", [(label, each.records_out) for label, each in traffic])
+        yield counter("bytes_out_total", [(label, each.bytes_out) for label, each in traffic])
         places = [
             ({"topic": topic.name, "partition": str(number)}, each)
             for topic in shown
             for number, each in enumerate(topic.partitions)
         ]
-        yield gauge(
-            "log_start_offset", "Earliest readable offset.", [(at, each.start_offset) for at, each in places]
-        )
-        yield gauge(
-            "log_end_offset",
-            "Offset of the next record to be appended.",
-            [(at, each.next_offset) for at, each in places],
-        )
+        yield gauge("log_start_offset", [(at, each.start_offset) for at, each in places])
+        yield gauge("log_end_offset", [(at, each.next_offset) for at, each in places])
 
 
 def _exposed(metric: Metric, first: int) -> bytes:

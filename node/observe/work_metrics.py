@@ -52,8 +52,8 @@ class WorkMetrics:
             await yield_now()
         return [
             *self._about_groups(shown, len(seen)),
-            gauge("group_lag_records", "Consumer lag: records after the group's committed offsets.", lags),
-            gauge("queue_records", "Unfinished jobs of a queue; only the leader reports it.", states),
+            gauge("group_lag_records", lags),
+            gauge("queue_records", states),
             *self._about_queues([group for group in shown if group.kind == entry_pb2.GROUP_QUEUE]),
             *self._about_transactions(),
             *self._about_the_cleaner(),
@@ -65,25 +65,13 @@ class WorkMetrics:
         opened = self._machine.kafka_transactions.open
         oldest = next((each.transaction for each in opened), None)
         age_ms = 0 if oldest is None else max(0, self._consensus.cluster_time_ms - oldest.began_ms)
-        yield gauge("kafka_open_transactions", "Kafka transactions that are open.", [({}, len(opened))])
-        yield gauge(
-            "kafka_oldest_transaction_seconds",
-            "Age of the oldest open Kafka transaction; only the leader reports it.",
-            [({}, age_ms / 1000)],
-        )
+        yield gauge("kafka_open_transactions", [({}, len(opened))])
+        yield gauge("kafka_oldest_transaction_seconds", [({}, age_ms / 1000)])
 
     def _about_tables(self) -> Iterator[Metric]:
         rows = [({"table": each.name}, each) for each in tables(self._machine)]
-        yield gauge(
-            "state_table_used",
-            "Usage of a limited cluster resource, such as partitions or groups.",
-            [(at, each.used) for at, each in rows],
-        )
-        yield gauge(
-            "state_table_limit",
-            "Limit of a cluster resource, such as partitions or groups.",
-            [(at, each.limit) for at, each in rows],
-        )
+        yield gauge("state_table_used", [(at, each.used) for at, each in rows])
+        yield gauge("state_table_limit", [(at, each.limit) for at, each in rows])
 
     def _lags(self, group: Group, caller: Caller) -> Iterator[tuple[Labels, float]]:
         for topic_id in group.topics:
@@ -101,31 +89,19 @@ class WorkMetrics:
 
     def _about_groups(self, shown: list[Group], seen: int) -> Iterator[Metric]:
         labelled = [({"group": group.name}, group) for group in shown]
-        yield gauge("groups", "Consumer groups.", [({}, len(self._machine.groups))])
-        yield gauge(
-            "metrics_omitted_groups", "Groups omitted from the per-group metrics.", [({}, seen - len(shown))]
-        )
-        yield gauge(
-            "group_members",
-            "Number of consumers in the group.",
-            [(label, len(each.members)) for label, each in labelled],
-        )
-        yield counter(
-            "group_changes",
-            "Changes of the group's members, subscriptions or assignment since its creation.",
-            [(label, each.generation) for label, each in labelled],
-        )
+        yield gauge("groups", [({}, len(self._machine.groups))])
+        yield gauge("metrics_omitted_groups", [({}, seen - len(shown))])
+        yield gauge("group_members", [(label, len(each.members)) for label, each in labelled])
+        yield counter("group_changes_total", [(label, each.generation) for label, each in labelled])
 
     def _about_queues(self, queues: list[Group]) -> Iterator[Metric]:
         """Yield the queue counters, including zeros, so that Prometheus sees the first increase."""
         yield counter(
-            "queue_redeliveries",
-            "Failed job attempts that lead to a redelivery.",
+            "queue_redeliveries_total",
             [({"group": queue.name}, self._queues.failures[queue.group_id]) for queue in queues],
         )
         yield counter(
-            "queue_given_up",
-            "Jobs that were dead-lettered, terminated or expired.",
+            "queue_given_up_total",
             [
                 (
                     {"group": queue.name, "reason": reason},
@@ -138,39 +114,19 @@ class WorkMetrics:
 
     def _about_the_cleaner(self) -> Iterator[Metric]:
         stats = self._cleaner
-        yield counter("cleaner_passes", "Completed retention and compaction passes.", [({}, stats.passes)])
-        yield counter(
-            "cleaner_failures",
-            "Retention and compaction passes that failed or skipped a topic.",
-            [({}, stats.failures)],
-        )
-        yield counter("cleaner_read_bytes", "Bytes read to compact or archive.", [({}, stats.read_bytes)])
-        yield counter("cleaner_written_bytes", "Bytes written to archive files.", [({}, stats.written_bytes)])
-        yield gauge(
-            "cleaner_waiting_bytes",
-            "Bytes of compacted topics that await compaction; 0 unless this node is the leader.",
-            [({}, stats.waiting_bytes)],
-        )
-        yield gauge(
-            "cleaner_last_pass_timestamp_seconds",
-            "Unix time at which this node's last retention and compaction pass ended; 0 if none has.",
-            [({}, stats.last_pass_ms / 1000)],
-        )
+        yield counter("cleaner_passes_total", [({}, stats.passes)])
+        yield counter("cleaner_failures_total", [({}, stats.failures)])
+        yield counter("cleaner_read_bytes_total", [({}, stats.read_bytes)])
+        yield counter("cleaner_written_bytes_total", [({}, stats.written_bytes)])
+        yield gauge("cleaner_waiting_bytes", [({}, stats.waiting_bytes)])
+        yield gauge("cleaner_last_pass_timestamp_seconds", [({}, stats.last_pass_ms / 1000)])
 
     def _about_quotas(self) -> Iterator[Metric]:
         throttle = self._throttle
         limits = {(clients, kind): limit for clients, kind, limit in throttle.limits}
-        yield gauge("quota_limit", "Rate per second that a client quota allows.", _by_quota(limits, limits))
-        yield counter(
-            "throttled_seconds",
-            "Time for which clients were throttled by a quota.",
-            _by_quota(limits, throttle.held_s),
-        )
-        yield counter(
-            "throttled_refusals",
-            "Requests refused because a quota would have delayed them for too long.",
-            _by_quota(limits, throttle.refused),
-        )
+        yield gauge("quota_limit", _by_quota(limits, limits))
+        yield counter("throttled_seconds_total", _by_quota(limits, throttle.held_s))
+        yield counter("throttled_refusals_total", _by_quota(limits, throttle.refused))
 
 
 def _by_quota(

@@ -1,4 +1,4 @@
-"""The metrics of a client. docs/how-to/client-metrics.md has the same table."""
+"""The metrics of a client. `make generate` lists them in docs/reference/metrics.md."""
 
 from __future__ import annotations
 

@@ -31,10 +31,10 @@ class _Prometheus(Registration, Collector):
     def __init__(self, registry: CollectorRegistry) -> None:
         self.registry = registry
         self._counters = {
-            each: Counter(_name(each), each.help, each.labels, registry=None) for each in COUNTERS
+            each: Counter(family_name(each), each.help, each.labels, registry=None) for each in COUNTERS
         }
         self._histograms = {
-            each: Histogram(_name(each), each.help, each.labels, registry=None, buckets=BUCKETS_S)
+            each: Histogram(family_name(each), each.help, each.labels, registry=None, buckets=BUCKETS_S)
             for each in HISTOGRAMS
         }
 
@@ -48,7 +48,7 @@ class _Prometheus(Registration, Collector):
         for instrument in (*self._counters.values(), *self._histograms.values()):
             yield from instrument.collect()
         for metric in GAUGES:
-            family = GaugeMetricFamily(_name(metric), metric.help, labels=metric.labels)
+            family = GaugeMetricFamily(family_name(metric), metric.help, labels=metric.labels)
             for labels, value in gauges.read(metric).items():
                 family.add_metric(labels, value)
             yield family
@@ -59,5 +59,6 @@ class _Prometheus(Registration, Collector):
         super().close()
 
 
-def _name(metric: Metric) -> str:
+def family_name(metric: Metric) -> str:
+    """Return a metric's name in Prometheus, without the `_total` of a counter."""
     return metric.name.replace(".", "_") + _SUFFIXES.get(metric.unit, "")

@@ -74,8 +74,8 @@ def test_a_break_is_found_and_an_addition_at_the_end_is_none(value: object, tabl
 def metrics_of(build: Build) -> set[tuple[str, ...]]:
     """Return each metric with its type, alone and with each label.
 
-    The pages also have those that only a cluster, a fault or TLS exposes. The tests of the node's and of the
-    client's metrics compare them with what is exported.
+    The pages also have those that only a cluster, a fault or TLS exposes. They are generated from the
+    catalogues, which the tests of the node and the client compare with what is exported.
     """
     found = set()
     for page in (build.source / "docs").rglob("*metrics.md"):

@@ -23,11 +23,11 @@ from tests.support.client.clusters import addresses, fill
 from tests.support.fake_node import FakeCluster, Fault
 from tests.support.waiting import eventually
 
-PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "client-metrics.md"
-# By OpenTelemetry's name: Prometheus's, the type, the labels, the meaning.
-ROWS = {
-    f"quorumlog.client.{name}": (f"quorumlog_client_{other}", *rest)
-    for other, name, *rest in re.findall(r"\| `(.+)` \| `(.+)` \| (\w+) \| (.*) \| (.+) \|", PAGE.read_text())
+PAGE = Path(__file__).parents[3] / "docs" / "reference" / "metrics.md"
+# Prometheus's names by OpenTelemetry's, as a reader finds them.
+NAMES = {
+    f"quorumlog.client.{name}": f"quorumlog_client_{other}"
+    for other, name in re.findall(r"\| `(\w+)` \| `([\w.]+)` \|", PAGE.read_text())
 }
 ID = "measured"
 
@@ -43,7 +43,7 @@ def read(request: pytest.FixtureRequest) -> Iterator[Read]:
     def value(metric: Metric, part: str = "", **labels: str) -> float | None:
         labels = {"client_id": ID, **labels}
         if request.param == "prometheus":
-            return registry.get_sample_value(f"{ROWS[metric.name][0]}_{part}".rstrip("_"), labels)
+            return registry.get_sample_value(f"{NAMES[metric.name]}_{part}".rstrip("_"), labels)
         data = reader.get_metrics_data()
         scopes = data.resource_metrics[0].scope_metrics if data else ()
         found = [each for scope in scopes for each in scope.metrics if each.name == metric.name]
@@ -137,13 +137,6 @@ async def test_a_closed_registration_reports_nothing(client: AsyncClient) -> Non
         await producer.send("one", b"")
         assert generate_latest(registry) == b""
         assert "quorumlog.client." not in str(reader.get_metrics_data())
-
-
-def test_the_page_has_every_metric() -> None:
-    kinds = {"counter": catalogue.COUNTERS, "histogram": catalogue.HISTOGRAMS, "gauge": catalogue.GAUGES}
-    assert {name: row[1:] for name, row in ROWS.items()} == {
-        each.name: (kind, ", ".join(each.labels[1:]), each.help) for kind in kinds for each in kinds[kind]
-    }
 
 
 @pytest.mark.slow

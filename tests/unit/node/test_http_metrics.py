@@ -1,8 +1,7 @@
-"""/metrics: what Prometheus' own parser reads, against what a node did and what docs/metrics.md lists."""
+"""/metrics: what Prometheus' own parser reads, against what a node did and what its catalogue lists."""
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import grpc
@@ -12,6 +11,7 @@ from prometheus_client.samples import Sample
 
 from quorumlog.client import AsyncClient, Job
 from quorumlog.node.observe import metrics, work_metrics
+from quorumlog.node.observe.catalogue import METRICS, PREFIX
 from quorumlog.proto import service_pb2
 from quorumlog.raft.base.alarms import Alarm
 from quorumlog.raft.base.histogram import BOUNDS_S, Histogram
@@ -23,7 +23,6 @@ from tests.support.node.http import work_on
 from tests.support.web import context_of, get
 
 STATES = ("ready", "delayed", "in_flight")
-DOCUMENT = Path(__file__).parents[3] / "docs" / "metrics.md"
 
 
 class Scrape:
@@ -50,12 +49,6 @@ async def scrape(node: LocalNode) -> Scrape:
 @pytest.fixture
 async def web(start_node: StartNode) -> LocalNode:
     return await start_node(http__listen="127.0.0.1:0")
-
-
-def documented() -> dict[str, tuple[str, frozenset[str]]]:
-    """Type and labels by name, as the document has them."""
-    rows = re.findall(r"^\| `(quorumlog_\w+)` \| (\w+) \|([\w, ]*)\|", DOCUMENT.read_text(), re.MULTILINE)
-    return {name: (kind, frozenset(labels.replace(" ", "").split(",")) - {""}) for name, kind, labels in rows}
 
 
 @pytest.mark.slow
@@ -88,7 +81,7 @@ async def test_what_is_documented_is_there_and_nothing_else(start_node: StartNod
             name = family.name + ("_total" if family.type == "counter" else "")
             labels = {label for sample in family.samples for label in sample.labels} - {"le"}
             given[name] = (family.type, frozenset(labels))
-    assert given == documented()
+    assert given == {PREFIX + name: (each.kind, frozenset(each.labels)) for name, each in METRICS.items()}
     assert "process_resident_memory_bytes" in text
     expires_s = Scrape(text).value("quorumlog_tls_certificate_expires_at_timestamp_seconds")
     assert expires_s == authority.certificates("n1").current().expires_s
