@@ -1,9 +1,9 @@
 """The `event` of a JSON log line. Operators filter and alert on it, so a name never changes.
 
-An event is named once, after its logger and the first words of its message, and docs/log-events.md lists that
-name. tests/compat/release/test_events.py fails for a log call whose name is not listed.
+An event is named once, after its logger and the first words of its message, and event_meanings.py lists
+that name. `make generate` and `make check` fail for a log call whose name is not listed.
 
-- A new message: add its name to the page.
+- A new message: add its name and meaning to event_meanings.py.
 - A reworded message: add a line to REWORDED.
 - A module that moves: pass its old name to `logging.getLogger`, which also keeps the `logger` field.
 """

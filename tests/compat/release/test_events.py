@@ -1,4 +1,4 @@
-"""Every log event has a fixed name, which docs/log-events.md lists. See node/logs/events.py."""
+"""Every log event has a fixed name. See node/logs/events.py."""
 
 from __future__ import annotations
 
@@ -11,33 +11,30 @@ import pytest
 from quorumlog.node.logs.events import REWORDED
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, released_build
-from tests.compat.release.surfaces import events
+from tools.generate import log_calls
 
 RENAMED = "f248bb0"  # the last release before the names were fixed
-PAGE = (CHECKOUT.source / "docs" / "log-events.md").read_text()
-ROWS = re.findall(r"^\| `(\S+)` \|(.*)\|$", PAGE, re.MULTILINE)
+PAGE = (CHECKOUT.source / "docs" / "reference" / "compatibility.md").read_text()
+ROWS = re.findall(r"^\| `(\S+)` \|(.*)\|$", PAGE.partition("## Renamed log events")[2], re.MULTILINE)
 
 Lines = Iterable[Mapping[str, str]]
 
 
 @pytest.fixture(scope="module")
 def lines() -> Lines:
-    return events.surface()
+    return log_calls.json_lines()
 
 
 def lines_of(commit: str) -> Lines:
-    return json.loads(released_build(commit).python(events.__file__))
+    return json.loads(released_build(commit).python("-P", log_calls.__file__))
 
 
 def names(lines: Lines) -> set[str]:
     return {line["event"] for line in lines}
 
 
-def test_each_log_call_has_a_listed_name(lines: Lines) -> None:
-    listed = [name for name, _ in ROWS]
-    assert names(lines) == set(listed), "see node/logs/events.py"
-    assert listed == sorted(set(listed))
-    assert set(REWORDED.values()) <= set(listed)
+def test_the_renamed_and_reworded_events_exist(lines: Lines) -> None:
+    assert {*REWORDED.values(), *(name for name, _ in ROWS)} <= names(lines)
 
 
 def test_different_messages_have_different_names(lines: Lines) -> None:

@@ -1,4 +1,7 @@
-"""The events of the JSON log. Most need a fault, so this reads the log calls, and formats a line for each."""
+"""Finds a node's log calls in its source, because most events need a fault to occur.
+
+The compatibility tests also run this file with each release, so it imports nothing from `tools`.
+"""
 
 from __future__ import annotations
 
@@ -9,28 +12,38 @@ import re
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
+from typing import NamedTuple
 
 _METHODS = ("debug", "info", "warning", "error", "exception", "critical", "log")
 
 
-def surface() -> list[dict[str, str]]:
-    """Return a log line for each log call of the quorumlog that this process imports."""
-    from quorumlog.node.logs.output import _Json
+class LogCall(NamedTuple):
+    """A call of a logger's method, with the message before its values are inserted."""
 
-    formatter, lines = _Json("n1"), []
+    logger: str
+    method: str
+    template: str
+
+
+def log_calls() -> Iterator[LogCall]:
+    """Yield each log call of the quorumlog that this process imports."""
     for package in ("quorumlog.node", "quorumlog.raft", "quorumlog.storage", "quorumlog.proto"):
-        top = Path(import_module(package).__file__).parent
+        top = Path(import_module(package).__path__[0])
         for file in sorted(top.rglob("*.py")):
             module = ".".join((package, *file.relative_to(top).with_suffix("").parts))
-            for logger, template in calls(module.removesuffix(".__init__"), file.read_text()):
-                lines.append(
-                    json.loads(formatter.format(logging.makeLogRecord({"name": logger, "msg": template})))
-                )
-    return lines
+            yield from _calls_in(module.removesuffix(".__init__"), file.read_text())
 
 
-def calls(module: str, source: str) -> Iterator[tuple[str, str]]:
-    """Yield the logger and the message of each log call in a module."""
+def json_lines() -> list[dict[str, str]]:
+    """Return the line of the JSON log that each call would write."""
+    from quorumlog.node.logs.output import _Json
+
+    formatter = _Json("n1")
+    records = (logging.makeLogRecord({"name": each.logger, "msg": each.template}) for each in log_calls())
+    return [json.loads(formatter.format(record)) for record in records]
+
+
+def _calls_in(module: str, source: str) -> Iterator[LogCall]:
     if "logging" not in source or module.endswith(".logs.audit"):  # its callers name the events
         return
     named = re.search(r'^logger = logging.getLogger\("([\w.]+)"\)', source, re.MULTILINE)
@@ -42,10 +55,10 @@ def calls(module: str, source: str) -> Iterator[tuple[str, str]]:
                 where, template = f"{module}:{node.lineno}", arguments[method == "log"]
                 assert ast.unparse(owner) == "logger", f"{where}: expected the module's `logger`"
                 assert isinstance(template, ast.Constant), f"{where}: values belong in the arguments"
-                yield named[1] if named else module, template.value
+                yield LogCall(named[1] if named else module, method, str(template.value))
             case ast.Assign([ast.Name("message")], ast.Constant(text)) if module.endswith(".logs.output"):
-                yield module, text  # the handler's own notice
+                yield LogCall(module, "warning", str(text))  # the handler's own notice
 
 
 if __name__ == "__main__":
-    print(json.dumps(surface()))
+    print(json.dumps(json_lines()))
