@@ -82,14 +82,40 @@ def test_without_a_producer_a_prefix_of_the_unanswered_requests_is_stored(nodes,
     assert len(stored) >= answered if reason == "OUTCOME_UNKNOWN" else len(stored) == answered
 
 
-def test_the_guides_shipper_stores_each_line_once_although_its_node_dies(nodes, follower_id, tmp_path):
-    (block,) = (each for each in blocks(DOCS / "how-to/stream-writes.md") if each.argument == "ship.py")
+@pytest.fixture
+def lines(tmp_path):
+    """The lines of app.log, which lies beside the guide's shipper."""
+    (block,) = (each for each in blocks(DOCS / "use" / "languages.md") if each.argument == "ship.py")
     (tmp_path / "ship.py").write_text(block.text)
     shutil.copy(TOP / "proto/records.proto", tmp_path)
     protoc = "-m", "grpc_tools.protoc", "-I.", "--python_out=.", "--grpc_python_out=.", "records.proto"
     subprocess.run([sys.executable, *protoc], cwd=tmp_path, check=True)
     lines = [b"%d" % number for number in range(5_000)]
     (tmp_path / "app.log").write_bytes(b"\n".join(lines))
+    return lines
+
+
+@pytest.mark.sample(4)
+@pytest.mark.usefixtures("lines")
+def test_the_guides_shipper_gives_up_if_its_only_node_stays_down(nodes, follower_id, tmp_path):
+    topic, address = nodes.topic(), nodes.address(follower_id)
+    (tmp_path / "app.log").write_bytes(b"line\n" * 1_000_000)
+    without_pauses = "import time; time.sleep = lambda _: None; import ship"
+    command = [sys.executable, "-c", without_pauses, address, topic, "app.log"]
+    with (
+        Records(address) as records,
+        subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE) as shipper,
+    ):
+        try:
+            eventually(lambda: records.consume(topic, from_end=True).end_offset > 0, "it has begun")
+            nodes.kill(follower_id)
+            assert b"UNAVAILABLE" in shipper.communicate(timeout=TIMEOUT_S)[1]
+            assert shipper.returncode == 1
+        finally:
+            shipper.kill()
+
+
+def test_the_guides_shipper_stores_each_line_once_although_its_node_dies(nodes, follower_id, lines, tmp_path):
     topic, leader_id = nodes.topic(), nodes.wait_leader()
     target = f"ipv4:{nodes.address(leader_id)},{nodes.address(follower_id)}"
     with (

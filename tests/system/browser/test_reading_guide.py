@@ -1,4 +1,4 @@
-"""The script and the page of docs/how-to/read-a-topic.md read each record once, whatever happens to nodes."""
+"""The script and the page of docs/use/http.md read each record once, whatever happens to nodes."""
 
 import json
 import socket
@@ -12,7 +12,7 @@ from quorumlog.testing.cluster import LocalCluster
 from tests.support.docs.pages import DOCS, blocks
 from tests.support.docs.translation import to_nodes
 from tests.support.programs import found
-from tests.support.waiting import eventually
+from tests.support.waiting import UNIT_S, eventually
 
 PARTITIONS = 8
 # n1 serves whenever it can, so the test knows which node to kill.
@@ -52,7 +52,7 @@ def nodes(_nodes):
 
 
 def save(name, nodes, directory):
-    (text,) = (each.text for each in blocks(DOCS / "how-to" / "read-a-topic.md") if each.argument == name)
+    (text,) = (each.text for each in blocks(DOCS / "use" / "http.md") if each.argument == name)
     assert len(text.splitlines()) <= 20
     (directory / name).write_text(to_nodes("", list(map(nodes.http_address, nodes.node_ids)))(text))
 
@@ -98,6 +98,53 @@ def test_the_script_reads_through_the_death_of_its_node(nodes, tmp_path):
         finally:
             script.kill()
     assert sorted((json.loads(line)["value"] for line in lines), key=int) == sent
+
+
+def run_script(topic, directory, stubs=""):
+    """Run read.sh without its pauses."""
+    command = ["sh", "-c", f"sleep() {{ :; }}; {stubs} . ./read.sh", "read.sh", topic]
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=30 * UNIT_S)
+
+
+def test_the_script_gives_up_while_all_nodes_are_down_and_resumes_later(nodes, tmp_path):
+    found("curl"), found("jq")
+    topic, sent = nodes.topic(partitions=PARTITIONS), []
+    save("read.sh", nodes, tmp_path)
+    send(nodes, topic, sent, 1)
+    before = run_script(topic, tmp_path)
+    send(nodes, topic, sent, 1)
+    for node_id in nodes.node_ids:
+        nodes.kill(node_id)
+
+    during = run_script(topic, tmp_path)
+    assert (during.returncode, during.stdout) == (1, "")
+    assert "no node can serve" in during.stderr
+
+    nodes.start(*nodes.node_ids)
+    nodes.wait_caught_up()
+    lines = (before.stdout + run_script(topic, tmp_path).stdout).splitlines()
+    assert sorted((json.loads(line)["value"] for line in lines), key=int) == sent
+
+
+@pytest.mark.parametrize("body", ["", '{"records": []}', "<html>"])
+def test_the_script_keeps_its_cursor_if_a_response_has_none(nodes, tmp_path, body):
+    found("jq")
+    save("read.sh", nodes, tmp_path)
+    (tmp_path / "visits.cursor").write_text("saved")
+    (tmp_path / "visits.page").write_text(body)
+    assert run_script("visits", tmp_path, "curl() { echo 200; };").returncode != 0
+    assert (tmp_path / "visits.cursor").read_text() == "saved"
+
+
+def test_the_page_gives_up_while_all_nodes_are_down(browser, nodes, tmp_path):
+    save("visits.html", nodes, tmp_path)
+    for node_id in nodes.node_ids:
+        nodes.kill(node_id)
+    with nginx(nodes, tmp_path) as site, closing(browser.page(800, 600)) as page:
+        page.go(f"{site}/visits.html")
+        page.ask("{ const real = setTimeout; window.setTimeout = (call, ms) => real(call, ms / 100); } true")
+        eventually(lambda: "Disconnected" in page.text(), "the page gives up")
+        assert page.ask("source.readyState === EventSource.CLOSED")
 
 
 def test_the_page_reads_through_a_reload_a_freeze_a_death_and_a_restart_of_all_nodes(

@@ -55,7 +55,9 @@ def page_at(browser, url):
 def haproxy(nodes, mode, directory):
     """Yield the address of the documented configuration, and a function that lists the nodes in use."""
     port, stats_port = free_ports(2)
-    (text,) = (each.text for each in blocks(DOCS / "how-to" / "proxies.md") if each.argument == "haproxy.cfg")
+    (text,) = (
+        each.text for each in blocks(DOCS / "operate" / "proxies.md") if each.argument == "haproxy.cfg"
+    )
     text = text.replace("10.0.0.9:9650", f"127.0.0.1:{port}").replace("mode tcp", f"mode {mode}")
     for number in (1, 2, 3):
         text = text.replace(f"10.0.0.{number}:9650 port 9652", nodes.http_address(f"n{number}"))
