@@ -2,7 +2,7 @@
 
 Containers get what the manifest says: environment, user, read-only root, volumes, names in the DNS, probes,
 the command before a stop and the time for it. A pod that is replaced keeps its name and volume, and never its
-address. `kubectl` takes the commands that docs/how-to/kubernetes.md shows.
+address. `kubectl` takes the commands that docs/operate/kubernetes.md shows.
 
 Left out: scheduling, restarts of containers that end, services' own addresses, and everything that Kubernetes
 does to more than one cluster.
@@ -36,7 +36,7 @@ from tests.support.waiting import eventually
 from tests.support.web import fetch
 
 MANIFEST: Final = Path(__file__).resolve().parents[2] / "deploy" / "kubernetes" / "base" / "statefulset.yaml"
-PAGE: Final = DOCS / "how-to" / "kubernetes.md"
+PAGE: Final = DOCS / "operate" / "kubernetes.md"
 NAMESPACE: Final = "default"
 PODS_MAX: Final = 5
 _VARIABLE: Final = re.compile(r"\$\((\w+)\)")
@@ -226,7 +226,7 @@ class Pods:
                 return self.run(pod, *command)
             case ["apply", "-k", "deploy/kubernetes/base"]:
                 self.scale(self._set["spec"]["replicas"])
-            case ["rollout", "status", each] if each == target:
+            case ["rollout", "status", each, "--timeout", _] if each == target:
                 self.wait_until_ready()
             case ["scale", each, "--replicas", count] if each == target:
                 self.scale(int(count))

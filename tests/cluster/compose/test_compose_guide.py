@@ -34,26 +34,28 @@ class Repository:
         self.directory = directory
         self._docker = f'docker() {{ if [ $1 = compose ]; then shift; command {shlex.join(compose)} "$@"; '
         self._docker += 'else command docker "$@"; fi; }'
-        self._names = {**images, "shop_": f"{directory.name}_", "sudo ": ""}
+        self._names = {**images, "sudo ": ""}
         ports = set(re.findall(r"\$\{(\w+PORT_N\d)", (DEPLOY / "compose.yaml").read_text()))
         self._ports = dict(zip(ports, map(str, free_ports(len(ports))), strict=True))
         self.servers = [f"localhost:{self._ports[f'QUORUMLOG_PORT_{node.upper()}']}" for node in NODES]
 
     def block(self, part):
-        (text,) = (each.text for each in blocks(DOCS / "how-to" / "compose.md") if part in each.text)
+        (text,) = (each.text for each in blocks(DOCS / "operate" / "compose.md") if part in each.text)
         for shown, real in self._names.items():
             text = text.replace(shown, real)
         return text
 
     def run(self, script):
-        subprocess.run(
+        return subprocess.run(
             ["bash", "-ec", f"{self._docker}\n{script}"],
             cwd=self.directory,
             env=os.environ | self._ports,
             stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            text=True,
             timeout=240 * UNIT_S,
             check=True,
-        )
+        ).stdout
 
     def paste(self, part):
         """Return a block's exit code in an interactive shell, which has no `set -e` and must stay open."""
@@ -106,7 +108,7 @@ def repository(compose, image, first_image, tmp_path):
     directory.mkdir()
     idle = ["entrypoint: [sleep, infinity]", "stop_signal: SIGKILL", "healthcheck: {test: 'true'}"]
     # Without the tmpfs, each `down` would leave the image's anonymous volume behind.
-    app = "\n    ".join([image, *idle, "tmpfs: [/var/lib/quorumlog]"])
+    app = "\n    ".join([image, *idle, "tmpfs: ['/var/lib/quorumlog:uid=9650']"])
     images = {"quorumlog:latest": first_image, "quorumlog:next": image, "my-app:latest": app}
     shop = Repository(directory, compose, images)
     shop.run(shop.block("cp ../quorumlog"))
@@ -152,6 +154,7 @@ def test_a_cluster_is_upgraded_repaired_and_restored(shop):
 
         shop.run("echo QUORUMLOG_HTTP__RECORDS=true >> .env")
         shop.run(shop.block("check-stop"))
+        assert "-old" not in shop.run("docker compose config --images")
         shop.run("curl --fail localhost:$QUORUMLOG_HTTP_PORT_N1/v1/topics/orders/records")
         producer.send("orders", b"new")
         shop.run("docker compose exec n1 quorumlog cluster upgrade")
@@ -168,6 +171,7 @@ def test_a_cluster_is_upgraded_repaired_and_restored(shop):
     assert shop.orders() == [b"old", b"new"]
 
 
+@pytest.mark.sample(3)
 def test_the_old_data_survives_an_unusable_backup_and_an_unwritable_volume(backed_up):
     backups = backed_up.directory / "backups"
     moved = backups.rename(backed_up.directory / "moved")
@@ -245,3 +249,53 @@ def test_a_node_that_cannot_be_removed_keeps_its_volume(backed_up):
     assert backed_up.paste("cluster remove") != 0
     backed_up.run("docker compose up --wait n1 n2 n3")
     assert backed_up.orders() == WRITTEN
+
+
+@pytest.mark.long
+def test_an_upgrade_changes_nothing_with_an_invalid_setting_or_a_node_down(backed_up):
+    env = backed_up.directory / ".env"
+    valid, containers = env.read_text(), backed_up.run("docker compose ps --all --quiet")
+    env.write_text(f"{valid}QUORUMLOG_LOG__RETENTION_AGE=soon\n")
+    assert backed_up.paste("check-stop") != 0
+
+    env.write_text(changed := f"{valid}QUORUMLOG_LOG__RETENTION_AGE=7d\n")
+    backed_up.run("docker compose kill n3")
+    assert backed_up.paste("check-stop") != 0
+    assert env.read_text() == changed
+    assert backed_up.run("docker compose ps --all --quiet") == containers
+
+
+@pytest.mark.long
+def test_an_undo_without_a_restore_stops_no_node(backed_up):
+    containers = backed_up.run("docker compose ps --quiet")
+    assert backed_up.paste(UNDO) != 0
+    assert backed_up.run("docker compose ps --quiet") == containers
+
+
+@pytest.mark.long
+def test_the_old_data_is_not_deleted_without_a_backup_or_with_a_node_down(backed_up):
+    assert backed_up.paste(RESTORE) == 0
+    backups = backed_up.directory / "backups"
+    moved = backups.rename(backed_up.directory / "moved")
+    assert backed_up.paste(DELETE_OLD) != 0
+
+    moved.replace(backups)
+    backed_up.run("docker compose kill n3")
+    assert backed_up.paste(DELETE_OLD) != 0
+    assert backed_up.paste(UNDO) == 0
+    assert backed_up.orders() == WRITTEN
+
+
+@pytest.mark.long
+def test_a_new_cluster_takes_its_settings_and_fails_over(compose, image, tmp_path):
+    with repository(compose, image, image, tmp_path) as shop:
+        for line in ("LOG__RETENTION_AGE=7d", "LOG__RETENTION=1d", "DATA=/tmp/elsewhere"):
+            shop.run(f"echo QUORUMLOG_{line} >> .env")
+        checked = shop.run(shop.block("not for the nodes"))
+        assert re.findall(r"not for the nodes: (\w+)", checked) == ["QUORUMLOG_LOG__RETENTION"]
+        assert "elsewhere" not in checked
+
+        shop.run(shop.block("quorumlog doctor"))
+        assert "7d" in shop.run("docker compose exec n2 quorumlog cluster config get log.retention_age")
+        assert re.findall(r"(\w+) is ignored", shop.run("docker compose logs n2 2>&1")) == ["QUORUMLOG_DATA"]
+        assert shop.run(shop.block("kill n1")).splitlines()[-2:] == ["espresso", "tea"]

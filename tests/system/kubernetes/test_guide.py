@@ -1,4 +1,4 @@
-"""The chart and docs/how-to/kubernetes.md on a real Kubernetes of one host."""
+"""The chart and docs/operate/kubernetes.md on a real Kubernetes of one host."""
 
 from __future__ import annotations
 

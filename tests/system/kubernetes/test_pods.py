@@ -1,4 +1,4 @@
-"""The life of pods, by deploy/kubernetes and docs/how-to/kubernetes.md, on the Docker engine."""
+"""The life of pods, by deploy/kubernetes and docs/operate/kubernetes.md, on the Docker engine."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import docker
 import pytest
 
 from tests.support.csi_driver import CsiDriver
-from tests.support.docs.shell import Command, Shell
+from tests.support.docs.shell import Command, Differs, Shell
 from tests.support.kubectl import Kubectl
 from tests.support.load import Load, check_replica
 from tests.support.pods import MANIFEST, Pods, page_section
@@ -125,3 +125,19 @@ def test_three_become_five_become_three_and_a_lost_volume_is_replaced(pods: Pods
         promised = load.finish()
     for pod in FIRST:
         check_replica(pods.replica(pod), "scaled", promised)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("three_pods")
+def test_no_volume_is_deleted_without_a_majority(pods: Pods, shell: Shell) -> None:
+    run_section("From three nodes to five", shell)
+    down = ["quorumlog-1", "quorumlog-3", "quorumlog-4"]
+    for pod in down:
+        pods.end(pod)
+    eventually(lambda: not pods.passes("readinessProbe", "quorumlog-0"), "the leader steps down")
+    for heading in ("From five to three", "A volume is lost"):
+        with pytest.raises(Differs, match=r"cluster remove \S+ --yes ended with"):
+            run_section(heading, shell)
+    pods.start(*down)
+    pods.wait_until_ready()  # a pod with a new volume would not vote, and so never be ready
+    run_section("From five to three", shell)

@@ -1,4 +1,4 @@
-"""docs/how-to/hosts.md as printed, on hosts with systemd and sshd."""
+"""docs/operate/hosts.md as printed, on hosts with systemd and sshd."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = [
     pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the wheels are for the hosts' Python, 3.11"),
 ]
 
-PAGE = DOCS / "how-to" / "hosts.md"
+PAGE = DOCS / "operate" / "hosts.md"
 # What a command exports is there for those after it.
 _SCRIPT = """set -eo pipefail
 [ ! -f /tmp/exports ] || . /tmp/exports
@@ -51,6 +51,25 @@ def hosts(
         yield hosts
 
 
+def check_mishaps(hosts: Hosts) -> None:
+    """A block that is pasted at the wrong moment fails, and changes neither n1's files nor its process."""
+    state = "cksum /etc/quorumlog/*; systemctl show --property MainPID quorumlog@n1"
+    before = hosts.run(state, "n1")
+    for mishap, part in (
+        ("true", "apt-get install"),  # the nodes are running
+        ("cd $(mktemp -d)", "certs init"),
+        ("cd $(mktemp -d)", "n1.toml |"),
+        ("cd $(mktemp -d) && quorumlog certs init --cluster orders", "--out"),
+        ("WHEEL=missing.whl", "check-stop"),
+        ("ssh root@n3.example systemctl stop quorumlog@n3", "check-stop"),
+    ):
+        (text,) = (each.text for each in blocks(PAGE) if part in each.text)
+        code, printed = hosts.run(f". /tmp/exports\n{mishap} || exit 1\n{text}test $? != 0")
+        assert code == 0, f"{mishap}; {part}\n{printed}"
+        assert hosts.run(state, "n1") == before, f"{mishap}; {part}"
+    assert hosts.run("systemctl start quorumlog@n3", "n3")[0] == 0
+
+
 def test_the_page_leads_to_three_hosts(hosts: Hosts) -> None:
     for block in blocks(PAGE):
         if block.kind == "file":
@@ -60,6 +79,8 @@ def test_the_page_leads_to_three_hosts(hosts: Hosts) -> None:
             code, printed = hosts.run(_SCRIPT.format(command.text))
             if code != 0 or not matches(command.shown or "...", printed):
                 raise Differs(f"{block.where}: {command.text}\nexit code {code}\n{printed}")
+
+    check_mishaps(hosts)
 
     # systemd starts a node again that hangs. SIGSTOP holds up its loop; the shorter time is for this test.
     directory = "/run/systemd/system/quorumlog@.service.d"
