@@ -33,7 +33,7 @@ groups:
         annotations:
           summary: 'The cluster has no leader, so all writes fail'
           description: 'No reachable node of {{ $labels.cluster }} has a leader. Committed records can still be read.'
-          runbook: 'docs/runbooks.md#quorumlognoleader'
+          runbook: 'docs/reference/runbooks.md#quorumlognoleader'
       - alert: QuorumlogNodeDown
         expr: 'up{job="quorumlog"} == 0'
         for: 2m
@@ -42,7 +42,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is down'
           description: 'Prometheus has not reached {{ $labels.instance }} for two minutes.'
-          runbook: 'docs/runbooks.md#quorumlognodedown'
+          runbook: 'docs/reference/runbooks.md#quorumlognodedown'
       - alert: QuorumlogNoSpareNode
         expr: |-
           sum by (cluster) (quorumlog_is_voter) <= floor(max by (cluster) (quorumlog_voters) / 2) + 1
@@ -53,7 +53,7 @@ groups:
         annotations:
           summary: One more node failure loses quorum
           description: 'Only {{ $value }} voters of {{ $labels.cluster }} are up, which is a bare majority or less.'
-          runbook: 'docs/runbooks.md#quorumlognosparenode'
+          runbook: 'docs/reference/runbooks.md#quorumlognosparenode'
       - alert: QuorumlogNodeCutOff
         expr: 'quorumlog_has_leader == 0 and on (cluster) max by (cluster) (quorumlog_has_leader) == 1'
         for: 1m
@@ -62,7 +62,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot reach the leader'
           description: 'The other nodes have a leader. {{ $labels.instance }} serves neither writes nor up-to-date reads.'
-          runbook: 'docs/runbooks.md#quorumlognodecutoff'
+          runbook: 'docs/reference/runbooks.md#quorumlognodecutoff'
       - alert: QuorumlogNodeNotVoting
         expr: 'quorumlog_is_voter == 0'
         for: 15m
@@ -71,7 +71,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is not a voter'
           description: 'The node does not count towards quorum: it was not added to the cluster, or is still catching up.'
-          runbook: 'docs/runbooks.md#quorumlognodenotvoting'
+          runbook: 'docs/reference/runbooks.md#quorumlognodenotvoting'
       - alert: QuorumlogNodeRefused
         expr: 'quorumlog_alarm{alarm="refused"} == 1'
         for: 1m
@@ -80,7 +80,7 @@ groups:
         annotations:
           summary: 'The other nodes reject {{ $labels.instance }}'
           description: 'The node is not a member, or its data directory has lost acknowledged entries.'
-          runbook: 'docs/runbooks.md#quorumlognoderefused'
+          runbook: 'docs/reference/runbooks.md#quorumlognoderefused'
       - alert: QuorumlogKeyMissing
         expr: 'quorumlog_alarm{alarm="key_missing"} == 1'
         for: 1m
@@ -89,7 +89,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} lacks the encryption key'
           description: 'Without the encryption key, the node replicates but cannot serve new records or become leader.'
-          runbook: 'docs/runbooks.md#quorumlogkeymissing'
+          runbook: 'docs/reference/runbooks.md#quorumlogkeymissing'
       - alert: QuorumlogKeyNotShared
         expr: 'quorumlog_alarm{alarm="key_not_shared"} == 1'
         for: 1m
@@ -98,7 +98,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot enable encryption'
           description: 'A node lacks the encryption key or is unreachable, so new records are rejected or not encrypted.'
-          runbook: 'docs/runbooks.md#quorumlogkeynotshared'
+          runbook: 'docs/reference/runbooks.md#quorumlogkeynotshared'
       - alert: QuorumlogKeyRotationDue
         expr: 'max by (cluster) (quorumlog_alarm{alarm="key_rotation_due"}) == 1'
         for: 1m
@@ -107,7 +107,7 @@ groups:
         annotations:
           summary: The encryption key is due for rotation
           description: The active encryption key has reached a quarter of its safe number of uses. Rotate it.
-          runbook: 'docs/runbooks.md#quorumlogkeyrotationdue'
+          runbook: 'docs/reference/runbooks.md#quorumlogkeyrotationdue'
       - alert: QuorumlogTableNearlyFull
         expr: 'max by (cluster) (quorumlog_alarm{alarm="table_nearly_full"}) == 1'
         for: 1m
@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: 'Cluster metadata has reached 80% of a limit'
           description: 'At the limit, creating more (groups, for example) fails. `quorumlog doctor` names the limit.'
-          runbook: 'docs/runbooks.md#quorumlogtablenearlyfull'
+          runbook: 'docs/reference/runbooks.md#quorumlogtablenearlyfull'
       - alert: QuorumlogLogTimeAhead
         expr: 'max by (cluster) (quorumlog_alarm{alarm="log_time_ahead"}) == 1'
         for: 5m
@@ -125,7 +125,7 @@ groups:
         annotations:
           summary: 'Records get append times that are ahead of the nodes'' clocks'
           description: 'New records of {{ $labels.cluster }} get an append time in the future, and do not expire by age.'
-          runbook: 'docs/runbooks.md#quorumloglogtimeahead'
+          runbook: 'docs/reference/runbooks.md#quorumloglogtimeahead'
       - alert: QuorumlogLeaderChanges
         expr: 'max by (cluster) (increase(quorumlog_leader_changes_total[15m])) > 3'
         labels:
@@ -133,7 +133,7 @@ groups:
         annotations:
           summary: The leader changes frequently
           description: '{{ $value | humanize }} leader changes in 15 minutes. Writes wait for each election.'
-          runbook: 'docs/runbooks.md#quorumlogleaderchanges'
+          runbook: 'docs/reference/runbooks.md#quorumlogleaderchanges'
       - alert: QuorumlogReplicationLag
         expr: 'max by (cluster, peer) (quorumlog_replication_lag_entries) > 10000'
         for: 5m
@@ -142,7 +142,7 @@ groups:
         annotations:
           summary: '{{ $labels.peer }} has a high replication lag'
           description: '{{ $labels.peer }} is {{ $value | humanize }} entries behind the leader. The loss of another node may stop writes.'
-          runbook: 'docs/runbooks.md#quorumlogreplicationlag'
+          runbook: 'docs/reference/runbooks.md#quorumlogreplicationlag'
       - alert: QuorumlogNodeBehind
         expr: 'quorumlog_is_stale == 1 and on (cluster) min by (cluster) (quorumlog_is_stale) == 0'
         for: 5m
@@ -151,7 +151,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is too far out of date to serve reads'
           description: The node lags behind the leader or cannot reach it. Clients read from the other nodes.
-          runbook: 'docs/runbooks.md#quorumlognodebehind'
+          runbook: 'docs/reference/runbooks.md#quorumlognodebehind'
       - alert: QuorumlogVersionsDiffer
         expr: 'count by (cluster) (count by (cluster, version) (quorumlog_build_info)) > 1'
         for: 1d
@@ -160,7 +160,7 @@ groups:
         annotations:
           summary: The nodes run different versions
           description: '{{ $labels.cluster }} has run {{ $value }} versions for a day: an upgrade is not finished.'
-          runbook: 'docs/runbooks.md#quorumlogversionsdiffer'
+          runbook: 'docs/reference/runbooks.md#quorumlogversionsdiffer'
   - name: quorumlog.hosts
     rules:
       - alert: QuorumlogDiskFull
@@ -170,7 +170,7 @@ groups:
         annotations:
           summary: 'The disk of {{ $labels.instance }} is full'
           description: 'The node rejects writes until space is freed. Reads continue, and no data is lost.'
-          runbook: 'docs/runbooks.md#quorumlogdiskfull'
+          runbook: 'docs/reference/runbooks.md#quorumlogdiskfull'
       - alert: QuorumlogDiskNearlyFull
         expr: 'quorumlog_disk_free_bytes / quorumlog_disk_size_bytes < 0.1'
         for: 5m
@@ -179,7 +179,7 @@ groups:
         annotations:
           summary: 'The disk of {{ $labels.instance }} is nearly full'
           description: 'Only {{ $value | humanizePercentage }} of the node''s disk is free.'
-          runbook: 'docs/runbooks.md#quorumlogdisknearlyfull'
+          runbook: 'docs/reference/runbooks.md#quorumlogdisknearlyfull'
       - alert: QuorumlogDiskStalled
         expr: 'quorumlog_alarm{alarm="disk_stalled"} == 1'
         labels:
@@ -187,7 +187,7 @@ groups:
         annotations:
           summary: 'The disk of {{ $labels.instance }} is stalled'
           description: 'An fsync has been hanging for seconds. If this node leads, it steps down if the others have quorum.'
-          runbook: 'docs/runbooks.md#quorumlogdiskstalled'
+          runbook: 'docs/reference/runbooks.md#quorumlogdiskstalled'
       - alert: QuorumlogSlowFsync
         expr: 'instance:quorumlog_fsync_duration_seconds:p99 > 0.1'
         for: 10m
@@ -196,7 +196,7 @@ groups:
         annotations:
           summary: 'The disk of {{ $labels.instance }} is slow'
           description: 'The p99 fsync latency is {{ $value | humanizeDuration }}. Every write waits for an fsync.'
-          runbook: 'docs/runbooks.md#quorumlogslowfsync'
+          runbook: 'docs/reference/runbooks.md#quorumlogslowfsync'
       - alert: QuorumlogDamageFound
         expr: |-
           increase(quorumlog_checksum_failures_total[1h]) > 0
@@ -206,7 +206,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has detected data corruption'
           description: 'The node repairs corrupt data from its peers, and never serves it. The disk may be failing.'
-          runbook: 'docs/runbooks.md#quorumlogdamagefound'
+          runbook: 'docs/reference/runbooks.md#quorumlogdamagefound'
       - alert: QuorumlogDamageStays
         expr: 'quorumlog_damaged_files > 0'
         for: 10m
@@ -215,7 +215,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot repair its data'
           description: '{{ $value }} corrupt files have no intact copy on any reachable node.'
-          runbook: 'docs/runbooks.md#quorumlogdamagestays'
+          runbook: 'docs/reference/runbooks.md#quorumlogdamagestays'
       - alert: QuorumlogScrubBehind
         expr: 'quorumlog_scrub_overdue_seconds > 0'
         for: 1h
@@ -224,7 +224,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} verifies its files'' checksums too slowly'
           description: 'The background checksum scan is 20% overdue (log.scrub_period), so corruption may go unnoticed.'
-          runbook: 'docs/runbooks.md#quorumlogscrubbehind'
+          runbook: 'docs/reference/runbooks.md#quorumlogscrubbehind'
       - alert: QuorumlogTransactionOpen
         expr: 'max by (cluster) (quorumlog_kafka_oldest_transaction_seconds) > 300'
         for: 1m
@@ -233,7 +233,7 @@ groups:
         annotations:
           summary: A Kafka transaction has been open for more than five minutes
           description: 'Consumers of its partitions wait until it ends. `quorumlog producer ls` shows its transactional id.'
-          runbook: 'docs/runbooks.md#quorumlogtransactionopen'
+          runbook: 'docs/reference/runbooks.md#quorumlogtransactionopen'
       - alert: QuorumlogOverloaded
         expr: 'quorumlog_alarm{alarm="overloaded"} == 1'
         for: 5m
@@ -242,7 +242,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} receives peer messages late'
           description: 'This host or a peer is short of CPU, or the network is slow.'
-          runbook: 'docs/runbooks.md#quorumlogoverloaded'
+          runbook: 'docs/reference/runbooks.md#quorumlogoverloaded'
       - alert: QuorumlogLoopBlocked
         expr: 'quorumlog_alarm{alarm="loop_blocked"} == 1'
         labels:
@@ -250,7 +250,7 @@ groups:
         annotations:
           summary: 'The event loop of {{ $labels.instance }} stalled'
           description: 'The node''s event loop was blocked for a second or more. On a leader, this can cause an election.'
-          runbook: 'docs/runbooks.md#quorumlogloopblocked'
+          runbook: 'docs/reference/runbooks.md#quorumlogloopblocked'
       - alert: QuorumlogTaskFailed
         expr: 'quorumlog_alarm{alarm="task_failed"} == 1'
         labels:
@@ -258,7 +258,7 @@ groups:
         annotations:
           summary: 'A background task of {{ $labels.instance }} failed'
           description: 'The node has restarted the task. While it keeps failing, its work is not done.'
-          runbook: 'docs/runbooks.md#quorumlogtaskfailed'
+          runbook: 'docs/reference/runbooks.md#quorumlogtaskfailed'
       - alert: QuorumlogFewDescriptors
         expr: 'process_open_fds{job="quorumlog"} / process_max_fds{job="quorumlog"} > 0.8'
         for: 5m
@@ -267,7 +267,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is running out of file descriptors'
           description: '{{ $value | humanizePercentage }} of file descriptors are in use. At 100%, new connections fail.'
-          runbook: 'docs/runbooks.md#quorumlogfewdescriptors'
+          runbook: 'docs/reference/runbooks.md#quorumlogfewdescriptors'
       - alert: QuorumlogCertificateExpires
         expr: 'quorumlog_tls_certificate_expires_at_timestamp_seconds - time() < 14 * 86400'
         for: 5m
@@ -276,7 +276,7 @@ groups:
         annotations:
           summary: 'The certificate of {{ $labels.instance }} expires soon'
           description: 'The node''s certificate expires in {{ $value | humanizeDuration }}. Connections will then fail.'
-          runbook: 'docs/runbooks.md#quorumlogcertificateexpires'
+          runbook: 'docs/reference/runbooks.md#quorumlogcertificateexpires'
   - name: quorumlog.work
     rules:
       - alert: QuorumlogGroupLagGrows
@@ -290,7 +290,7 @@ groups:
         annotations:
           summary: 'Group {{ $labels.group }} is falling behind'
           description: 'The group''s lag is {{ $value | humanize }} records (more than a minute''s writes), and is growing.'
-          runbook: 'docs/runbooks.md#quorumloggrouplaggrows'
+          runbook: 'docs/reference/runbooks.md#quorumloggrouplaggrows'
       - alert: QuorumlogJobsGivenUp
         expr: |-
           sum by (cluster, group) (
@@ -301,7 +301,7 @@ groups:
         annotations:
           summary: 'Queue {{ $labels.group }} has dead-lettered or expired jobs'
           description: '{{ $value | humanize }} jobs used all their attempts or expired in the last 15 minutes.'
-          runbook: 'docs/runbooks.md#quorumlogjobsgivenup'
+          runbook: 'docs/reference/runbooks.md#quorumlogjobsgivenup'
       - alert: QuorumlogCleanerFails
         expr: |-
           sum by (cluster) (increase(quorumlog_cleaner_failures_total[1h])) > 5
@@ -311,7 +311,7 @@ groups:
         annotations:
           summary: The log cleaner is failing
           description: 'Compaction or retention of {{ $labels.cluster }} keeps failing, so its disks will fill up.'
-          runbook: 'docs/runbooks.md#quorumlogcleanerfails'
+          runbook: 'docs/reference/runbooks.md#quorumlogcleanerfails'
       - alert: QuorumlogRedactionWaits
         expr: 'max by (cluster) (quorumlog_redacted_records) > 0'
         for: 1d
@@ -320,7 +320,7 @@ groups:
         annotations:
           summary: Redacted records are still on disk
           description: '{{ $value }} redacted records are unreadable, but have not been erased from disk after a day.'
-          runbook: 'docs/runbooks.md#quorumlogredactionwaits'
+          runbook: 'docs/reference/runbooks.md#quorumlogredactionwaits'
       - alert: QuorumlogTieringFails
         expr: 'quorumlog_alarm{alarm="tiering_failed"} == 1'
         for: 5m
@@ -329,7 +329,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot use the object store'
           description: 'Uploads, downloads or deletions fail. Disks may fill up, and remote records may be unreadable.'
-          runbook: 'docs/runbooks.md#quorumlogtieringfails'
+          runbook: 'docs/reference/runbooks.md#quorumlogtieringfails'
       - alert: QuorumlogObjectDamaged
         expr: 'max by (cluster) (quorumlog_alarm{alarm="object_damaged"}) == 1'
         for: 1m
@@ -338,4 +338,4 @@ groups:
         annotations:
           summary: An object of tiered storage is missing or corrupt
           description: 'Its records are unreadable, and the nodes of {{ $labels.cluster }} have no copy to repair it from.'
-          runbook: 'docs/runbooks.md#quorumlogobjectdamaged'
+          runbook: 'docs/reference/runbooks.md#quorumlogobjectdamaged'

@@ -90,7 +90,10 @@ def _why_left_out(node: NodeStatus) -> str:
     ),
 )
 @click.option(
-    "--runbooks", default="", metavar="URL", help="URL of your copy of docs/runbooks.md, for links in alerts"
+    "--runbooks",
+    default="",
+    metavar="URL",
+    help="URL of your copy of docs/reference/runbooks.md, for links in alerts",
 )
 @click.option(
     "--faster",
