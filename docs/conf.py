@@ -1,12 +1,14 @@
 """How Sphinx builds these pages: `make docs`. Warnings are errors, links that lead nowhere among them.
 
-Why Sphinx: decisions/0008-sphinx-builds-the-pages.md. The tests of tests/system/docs run what the pages show.
+Why Sphinx: internals/decisions/operations.md. The tests of tests/system/docs run what the pages show.
 """
 
 from __future__ import annotations
 
 import re
 from importlib.metadata import version as installed_version
+
+from sphinx.application import Sphinx
 
 import quorumlog.client
 
@@ -122,7 +124,15 @@ def _parameters_as_list(lines: list[str]) -> list[str]:
     return shown
 
 
-def setup(app: object) -> None:
+def _redirect(app: Sphinx, page: str, _template: str, _context: object, _tree: object) -> None:
+    """Redirect a forwarding page (tools/generate/forwarding.py) to the same anchor of the new one."""
+    if moved_to := app.env.metadata.get(page, {}).get("moved_to"):
+        target = app.builder.get_relative_uri(page, moved_to)
+        app.builder.add_js_file("", body=f'location.replace("{target}" + location.hash);')
+
+
+def setup(app: Sphinx) -> None:
     """Called by Sphinx."""
-    app.connect("autodoc-process-docstring", _as_markup)  # type: ignore[attr-defined]
-    app.connect("autodoc-process-signature", _without_arguments)  # type: ignore[attr-defined]
+    app.connect("autodoc-process-docstring", _as_markup)
+    app.connect("autodoc-process-signature", _without_arguments)
+    app.connect("html-page-context", _redirect)
