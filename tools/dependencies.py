@@ -1,4 +1,4 @@
-"""Measures the figures in docs/dependencies.md: size, import time and licence of each package.
+"""Measures the figures in CONTRIBUTING.md: size, import time and licence of each package.
 
 Usage: .venv/bin/python tools/dependencies.py
 

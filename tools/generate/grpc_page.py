@@ -1,13 +1,12 @@
-"""Generates the table of methods in docs/grpc.md, and the gRPC code of each reason in its table of errors."""
+"""Generates the table of methods in docs/internals/grpc.md."""
 
 from __future__ import annotations
 
 from quorumlog.proto.identity import ROLES
 from quorumlog.proto.methods import Method, Scope, Streaming
-from quorumlog.proto.reason import Reason, Status
-from tools.generate import DOCS, Files, with_sections, with_values
+from tools.generate import DOCS, Files, with_sections
 
-PAGE = DOCS / "grpc.md"
+PAGE = DOCS / "internals" / "grpc.md"
 
 
 def _row(method: Method) -> str:
@@ -31,5 +30,4 @@ def files() -> Files:
     """Yield the page."""
     rows = [_row(method) for method in Method]
     table = "\n".join(["| Method | Role | Notes | No. |", "|---|---|---|---|", *rows])
-    codes = {f"`{reason.value}`": Status(reason.status).name for reason in Reason}
-    yield PAGE, with_values(with_sections(PAGE.read_text(), {"methods": f"\n{table}\n\n"}), codes, "[A-Z_]+")
+    yield PAGE, with_sections(PAGE.read_text(), {"methods": f"\n{table}\n\n"})

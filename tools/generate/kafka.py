@@ -1,4 +1,4 @@
-"""Generates the tables of API keys and topic configs in docs/kafka.md."""
+"""Generates the tables of API keys and topic configs in docs/reference/kafka.md."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from quorumlog.proto.identity import ROLES
 from quorumlog.proto.methods import Scope
 from tools.generate import DOCS, Files, with_sections
 
-PAGE = DOCS / "kafka.md"
+PAGE = DOCS / "reference" / "kafka.md"
 _WIDTH = 125
 
 

@@ -1,4 +1,4 @@
-"""Writes the limits that the code enforces into the tables of docs/limits.md and docs/kafka.md.
+"""Writes the limits that the code enforces into the tables of limits.md and kafka.md in docs/reference.
 
 A row is found by its description. Only the number at the start of the next cell is generated.
 """
@@ -77,7 +77,7 @@ def _state_tables() -> dict[str, str]:
 def files() -> Files:
     """Yield both pages with fresh values."""
     for page, values in (
-        (DOCS / "limits.md", _constants(ROWS) | _state_tables()),
-        (DOCS / "kafka.md", _constants(KAFKA_ROWS)),
+        (DOCS / "reference" / "limits.md", _constants(ROWS) | _state_tables()),
+        (DOCS / "reference" / "kafka.md", _constants(KAFKA_ROWS)),
     ):
         yield page, with_values(page.read_text(), values, _NUMBER)

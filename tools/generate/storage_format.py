@@ -1,11 +1,11 @@
-"""Copies the diagrams in the docstring of storage/format/__init__.py to docs/storage-format.md."""
+"""Copies the diagrams in the docstring of storage/format/__init__.py to docs/internals/storage-format.md."""
 
 from __future__ import annotations
 
 from quorumlog.storage import format as layout
 from tools.generate import DOCS, Files, with_sections
 
-PAGE = DOCS / "storage-format.md"
+PAGE = DOCS / "internals" / "storage-format.md"
 
 
 def files() -> Files:

@@ -11,9 +11,9 @@ from tools.generate import ROOT, CannotGenerate, Files
 PLACES = {
     "deploy/kubernetes/chart/Chart.yaml": "^version: |^appVersion: ",
     "deploy/kubernetes/chart/values.yaml": "quorumlog:",
-    "docs/how-to/hosts.md": "WHEEL=quorumlog-",
-    "docs/how-to/kubernetes.md": "quorumlog:|newTag: ",
-    "docs/quickstart.md": "^quorumlog ",
+    "docs/operate/hosts.md": "WHEEL=quorumlog-",
+    "docs/operate/kubernetes.md": "quorumlog:|newTag: ",
+    "docs/start/quickstart.md": "^quorumlog ",
 }
 
 
