@@ -15,13 +15,13 @@ from tests.support.docs.shell import Shell
 from tests.support.monitoring import program
 from tests.support.nodes import usual_ports
 
-TIERED_STORAGE = DOCS / "how-to" / "tiered-storage.md"  # tests/cluster/tiering runs it, with a store
+TIERED_STORAGE = DOCS / "operate" / "tiered-storage.md"  # tests/cluster/tiering runs it, with a store
 # Pages that need more than this project installs.
 PROGRAMS: Mapping[Path, tuple[str, ...]] = {
-    DOCS / "how-to" / "monitor.md": ("prometheus", "prometheus-alertmanager", "promtool", "amtool")
+    DOCS / "operate" / "monitor.md": ("prometheus", "prometheus-alertmanager", "promtool", "amtool")
 }
-CLIENT_PAGE = DOCS / "client.md"
-_CREATED = {CLIENT_PAGE: ("orders", "drinks"), DOCS / "cli.md": ("orders",)}
+CLIENT_PAGE = DOCS / "reference" / "client.md"
+_CREATED = {CLIENT_PAGE: ("orders", "drinks"), DOCS / "reference" / "cli.md": ("orders",)}
 
 
 def run_page(page: Path, servers: str, directory: Path, *, plain: bool = False, http=()) -> None:

@@ -1,4 +1,4 @@
-"""The programs of docs/how-to/frameworks.md as printed, under a real uvicorn and a real Celery worker."""
+"""The programs of docs/use/frameworks.md as printed, under a real uvicorn and a real Celery worker."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ RECEIPTS = [b"paid: " + order for order in ORDERS]
 @pytest.fixture
 def client(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
     """Of a node with the page's topics; the page's files are in the test's directory."""
-    for block in blocks(DOCS / "how-to" / "frameworks.md"):
+    for block in blocks(DOCS / "use" / "frameworks.md"):
         if block.kind == "file":
             (tmp_path / block.argument).write_text(block.text)
     with NodeCluster(tmp_path, 1) as cluster:

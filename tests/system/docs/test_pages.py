@@ -29,8 +29,8 @@ from tests.support.nodes import NodeCluster
 from tests.support.programs import found
 from tests.support.reports import SHOWN_ON_FAILURE
 
-QUICKSTART = DOCS / "quickstart.md"
-HTTP_PAGES = DOCS / "how-to" / "http.md", DOCS / "how-to" / "read-a-topic.md"
+QUICKSTART = DOCS / "start" / "quickstart.md"
+HTTP_PAGE = DOCS / "use" / "http.md"
 
 
 def pages_with(*languages: str) -> list[Any]:
@@ -38,7 +38,7 @@ def pages_with(*languages: str) -> list[Any]:
     return [
         pytest.param(page, id=name_of(page))
         for page in pages()
-        if page not in (QUICKSTART, *HTTP_PAGES, TIERED_STORAGE)
+        if page not in (QUICKSTART, HTTP_PAGE, TIERED_STORAGE)
         and any(block.language in languages and block.kind != "not run" for block in blocks(page))
     ]
 
@@ -77,13 +77,11 @@ def test_the_client_page_is_right_without_async_and_await(servers: str, tmp_path
     run_page(CLIENT_PAGE, servers, tmp_path, plain=True)
 
 
-def test_the_http_pages_do_what_they_say(tmp_path: Path) -> None:
+def test_the_http_page_does_what_it_says(tmp_path: Path) -> None:
     found("jq")
     with LocalCluster(tmp_path / "nodes", settings={"http.records": True}) as cluster:
         http = [cluster.http_address(node_id) for node_id in ("n1", "n2", "n3")]
-        for page in HTTP_PAGES:
-            (tmp_path / page.stem).mkdir()
-            run_page(page, cluster.servers, tmp_path / page.stem, http=http)
+        run_page(HTTP_PAGE, cluster.servers, tmp_path, http=http)
         prices = cluster.client().consumer("prices", end="latest", consistency="linearizable")
         assert {each.key: each.value for each in prices} == dict.fromkeys([b"tea", b"milk", b"cake"])
 

@@ -24,7 +24,7 @@ pytestmark = [
     pytest.mark.skipif(importlib.util.find_spec("ensurepip") is None, reason="needs python3-venv"),
 ]
 
-PAGE = DOCS / "quickstart.md"
+PAGE = DOCS / "start" / "quickstart.md"
 
 # How the package index is reached from here.
 _KEPT = re.compile(r"HOME|LANG|PIP_.*|SSL_CERT_.*|(https?|no)_proxy|(HTTPS?|NO)_PROXY")
@@ -48,7 +48,9 @@ def test_the_quickstart_does_what_it_says(directory: Path) -> None:
 @pytest.mark.long
 def test_the_other_ways_to_install_work_as_printed(directory: Path, way: str) -> None:
     (row,) = [
-        each for each in (DOCS / "dependencies.md").read_text().splitlines() if each.startswith(f"| {way}")
+        each
+        for each in (DOCS / "start" / "install.md").read_text().splitlines()
+        if each.startswith(f"| {way}")
     ]
     printed = [each.replace("/path/to/checkout", str(directory)) for each in re.findall("`(pip .*?)`", row)]
     lines = [

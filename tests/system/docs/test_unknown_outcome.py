@@ -1,7 +1,8 @@
-"""What how-to/produce.md says about an unknown outcome, on a cluster that loses its majority."""
+"""What docs/use/produce.md says about an unknown outcome, on a cluster that loses its majority."""
 
 import ast
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
@@ -11,7 +12,7 @@ from tests.support.waiting import UNIT_S, eventually
 
 
 def functions_of_the_page():
-    (block,) = [each for each in blocks(DOCS / "how-to" / "produce.md") if "def send_once" in each.text]
+    (block,) = [each for each in blocks(DOCS / "use" / "produce.md") if "def send_once" in each.text]
     module = ast.parse(block.text)
     module.body = [each for each in module.body if not isinstance(each, ast.With)]
     names = {}
@@ -46,6 +47,22 @@ def test_sending_again_stores_the_record_twice(cluster, client):
         cluster.wait_for_leader()
         producer.send("orders", b"espresso")
     assert values(cluster) == [b"first", b"espresso", b"espresso"]
+
+
+@pytest.mark.sample(3)
+def test_the_pages_function_gives_up_and_says_whether_the_record_may_be_stored(cluster, client):
+    send_once = functions_of_the_page()["send_once"]
+    send_once(client, "orders", b"first")
+    leader = cluster.wait_for_leader()
+    for name in cluster.followers():
+        cluster[name].kill()
+    with pytest.raises(OutcomeUnknown, match="may be stored"):
+        send_once(client, "orders", b"espresso", timeout_s=2 * UNIT_S)
+
+    cluster[leader].kill()
+    late = Client(cluster.bootstrap_servers, request_timeout_ms=200, connect_timeout_ms=200)
+    with closing(late), pytest.raises(TimeoutError, match="was not stored"):
+        send_once(late, "orders", b"tea", timeout_s=0.5)
 
 
 @pytest.mark.parametrize("request_is", ["committed later", "lost with the leader"])

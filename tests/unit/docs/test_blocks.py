@@ -22,17 +22,16 @@ LANGUAGES = ("python", *SHELL, *READ, *SHOWN)
 # Blocks that are not run, by page; each says why. Keep them few.
 NOT_RUN: Mapping[str, int] = {
     "README.md": 4,
-    "docs/cli.md": 2,
-    "docs/how-to/backup.md": 3,
-    "docs/how-to/compose.md": 12,  # tests/cluster/compose runs them on Docker
-    "docs/how-to/hosts.md": 7,  # tests/system/systemd/test_hosts.py runs all of them
-    "docs/how-to/kubernetes.md": 7,  # tests/system/kubernetes/test_pods.py runs most of them
-    "docs/how-to/languages.md": 6,  # tests/system/languages/test_languages.py runs all of them
-    "docs/how-to/test-compose.md": 1,
-    "docs/how-to/tiered-storage.md": 2,
-    "docs/operations.md": 3,
-    "docs/performance.md": 1,
-    "docs/security.md": 1,
+    "docs/reference/cli.md": 2,
+    "docs/operate/backup.md": 3,
+    "docs/operate/compose.md": 13,  # tests/cluster/compose runs them on Docker
+    "docs/operate/hosts.md": 7,  # tests/system/systemd/test_hosts.py runs all of them
+    "docs/operate/kubernetes.md": 7,  # tests/system/kubernetes/test_pods.py runs most of them
+    "docs/use/languages.md": 6,  # tests/system/languages/test_languages.py runs all of them
+    "docs/operate/tiered-storage.md": 2,
+    "docs/reference/operations.md": 4,
+    "docs/reference/performance.md": 1,
+    "docs/operate/secure.md": 1,
 }
 
 

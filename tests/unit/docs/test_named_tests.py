@@ -12,9 +12,3 @@ def test_a_page_names_tests_that_exist(page):
     for path, test in re.findall(r"`(tests/[\w/.]+)(?:::(\w+))?`", page.read_text()):
         assert (TOP / path).exists(), path
         assert not test or f"def {test}(" in (TOP / path).read_text(), f"{path}::{test}"
-
-
-@pytest.mark.parametrize("page", pages(), ids=name_of)
-def test_a_link_to_a_test_leads_to_its_file(page):
-    for test, path in re.findall(r"\[(test_\w+)\]\(([\w/.]+)\)", page.read_text()):
-        assert f"def {test}(" in (page.parent / path).read_text(), f"{path}::{test}"

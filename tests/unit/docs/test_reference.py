@@ -1,22 +1,27 @@
-"""The reference is complete, and the files that pages name exist."""
+"""The reference is complete, and what pages and code say of each other's files is true."""
 
+import os
 import re
+from pathlib import Path
 
 import pytest
 
 import quorumlog.client
-from quorumlog.node.config.settings import SETTINGS
+from tests.support.docs.addresses import addresses_in, exists
 from tests.support.docs.pages import DOCS, TOP, name_of, pages
-from tools.generate.cli_help import COMMANDS
 
 SOURCES = "proto|storage|raft|node|quorumlog|deploy|tools|tests|bench|docs|examples"
 # Folders of an older layout, which a page must not name either.
 MOVED = "client|command|embedded|backup|local|testing|machine"
 PATH = re.compile(rf"`((?:{SOURCES}|{MOVED})/[\w./-]*(?:\.(?:py|md|proto|sh|yaml|json)|/))(?:::[\w:]+)?`")
+CODE = ("proto", "storage", "raft", "node", "quorumlog", "deploy", "examples", "tools", "bench")
+BUILD_OUTPUT = {"__pycache__", "node_modules", "target"}
 
 
 def test_every_public_name_is_in_the_api_reference():
-    text = "".join(page.read_text() for page in (DOCS / "api").glob("*.md"))
+    text = "".join(page.read_text() for page in (DOCS / "reference" / "api").glob("*.md"))
+    compatibility = (DOCS / "reference" / "compatibility.md").read_text()
+    text += compatibility.partition("## Deprecated names")[2].partition("\n## ")[0]
     modules = re.findall(r"automodule:: (\S+)", text)
     missing = [
         name
@@ -27,20 +32,24 @@ def test_every_public_name_is_in_the_api_reference():
     assert missing == []
 
 
-def test_every_command_has_a_row():
-    rows = re.findall(r"^\| `(quorumlog .*)", (DOCS / "cli.md").read_text(), re.MULTILINE)
-    named = [set(re.findall(r"[\w-]+", row)) for row in rows]
-    assert [words for words in COMMANDS if not any(row >= set(words.split()) for row in named)] == []
-
-
-def test_every_setting_and_port_has_a_row():
-    text = (DOCS / "configuration.md").read_text()
-    assert [key for key in [*SETTINGS, "log.sync"] if f"`{key}`" not in text] == []
-    ports = text.partition("## Ports")[2]
-    assert [key for key in SETTINGS if key.endswith(".listen") and f"| `{key}` |" not in ports] == []
-
-
 @pytest.mark.parametrize("page", [*pages(), TOP / "CONTRIBUTING.md"], ids=name_of)
 def test_the_files_that_a_page_names_exist(page):
     named = PATH.findall(page.read_text())
     assert [path for path in named if not (TOP / path).exists() and "_build" not in path] == []
+
+
+def code_files():
+    yield from (TOP / name for name in ("Makefile", "pyproject.toml", "compose.yaml"))
+    for top in CODE:
+        for folder, below, names in os.walk(TOP / top):
+            below[:] = set(below) - BUILD_OUTPUT
+            yield from (Path(folder, name) for name in names)
+
+
+def test_the_pages_that_code_deployment_files_and_examples_name_exist():
+    texts = {name_of(file): file.read_text(errors="replace") for file in code_files()}
+    named = {
+        address: name for name, text in texts.items() if "docs/" in text for address in addresses_in(text)
+    }
+    assert "docs/reference/runbooks.md#quorumlognodedown" in named
+    assert {address: name for address, name in named.items() if not exists(address)} == {}

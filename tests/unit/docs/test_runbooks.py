@@ -11,7 +11,7 @@ from quorumlog.command.generate.alerts import ALERTS, anchor_of
 from tests.support.command.running import parsed
 from tests.support.docs.pages import DOCS
 
-RUNBOOKS = DOCS / "runbooks.md"
+RUNBOOKS = DOCS / "reference" / "runbooks.md"
 
 
 def test_each_alert_has_a_runbook_with_advice_and_no_runbook_is_left_over() -> None:
