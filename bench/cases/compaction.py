@@ -51,7 +51,7 @@ async def _compacted(run: Run, case: str, keys: int) -> Sequence[Result]:
     size = sum(path.stat().st_size for path in (group / "archive").iterdir())
 
     async def once() -> Sample:
-        return await asyncio.to_thread(_condense, group, order, size)
+        return await asyncio.to_thread(_rewrite, group, order, size)
 
     try:
         series = await run.repeat(once)
@@ -82,7 +82,7 @@ def _write(group: Path, keys: int) -> RewriteRequest:
     return replace(order, files=tuple(writer.sums), newest_only=True)
 
 
-def _condense(group: Path, order: RewriteRequest, size: int) -> Sample:
+def _rewrite(group: Path, order: RewriteRequest, size: int) -> Sample:
     """Carry out an order as a node does, and remove what came of it."""
     child = python_child("quorumlog.storage.archive", str(group), str(_UNLIMITED))
     began = time.perf_counter()

@@ -41,7 +41,7 @@ async def writes(run: Run) -> Sequence[Result]:
         async def while_compacting() -> Sample:
             topic = topics.pop()
             await begin_compaction(ours.client, topic)
-            await _condensing(ours.nodes[await ours.leader()].data)
+            await _rewriting(ours.nodes[await ours.leader()].data)
             sample = await load.measure()
             described = await ours.client.describe_topic(topic)
             assert described.archived is None, "the compaction has ended before the writes"
@@ -98,7 +98,7 @@ async def _filled(ours: Ours) -> str:
     return topic
 
 
-async def _condensing(data: Path) -> None:
+async def _rewriting(data: Path) -> None:
     """Wait until a node writes an archive file."""
     async with asyncio.timeout(_BEGUN_S):
         while not any((data / "group-0" / "archive").glob("*.tmp")):  # noqa: ASYNC110 - no event says it

@@ -74,18 +74,18 @@ async def _overwrite(client: AsyncClient) -> int:
 
 
 async def _steady_bytes(directory: Path) -> int:
-    """Return what the files take when nothing is condensed, and nothing has gone for a while."""
+    """Return what the files take when nothing is rewritten, and nothing has gone for a while."""
     least, since_s = _used_bytes(directory), time.monotonic()
     async with asyncio.timeout(_FREED_S):
         while time.monotonic() < since_s + _STEADY_S:
             await asyncio.sleep(1)
             used = _used_bytes(directory)
-            if used < least or _is_condensing(directory):
+            if used < least or _is_rewriting(directory):
                 least, since_s = used, time.monotonic()
     return least
 
 
-def _is_condensing(directory: Path) -> bool:
+def _is_rewriting(directory: Path) -> bool:
     return any(directory.glob("group-0/archive/*.tmp"))
 
 

@@ -75,7 +75,7 @@ def test_a_node_whose_last_fsync_fails_while_it_stops_says_so(
 @pytest.mark.sample(3)
 @pytest.mark.parametrize("number", [errno.EIO, errno.EROFS], ids=["EIO", "EROFS"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
-def test_a_node_whose_disk_takes_no_writes_is_done_without(
+def test_a_node_whose_disk_takes_no_writes_does_not_stop_the_cluster(
     shims: tuple[NodeCluster, dict[str, Shim]], role: str, number: int
 ) -> None:
     """The data directory cannot be written any more; others lead, nothing is lost."""
@@ -99,7 +99,7 @@ def test_a_node_whose_disk_takes_no_writes_is_done_without(
 
 
 @pytest.mark.sample(2)
-def test_a_leader_whose_data_directory_vanishes_is_done_without(start_cluster: StartCluster) -> None:
+def test_a_leader_whose_data_directory_vanishes_is_replaced(start_cluster: StartCluster) -> None:
     """Open files can still be written; the node notices that the directory is gone, and ends."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)
     cluster.replica("n1").create_topic(TOPIC)

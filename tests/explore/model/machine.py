@@ -783,7 +783,7 @@ class LogModel(RuleBasedStateMachine):
         uploads, deletions = store.uploads, store.deletions
         conditions = {
             "upload": lambda: store.uploads > uploads,
-            "stub": lambda: store.uploads > uploads and not self.world.is_condensing,
+            "stub": lambda: store.uploads > uploads and not self.world.is_rewriting,
             "entry": lambda: self._stubs() != stubs,
             "deletion": lambda: store.deletions > deletions,
         }

@@ -26,7 +26,7 @@ from tests.explore.model.store import StoreClient
 EPOCH_S = 1_800_000_000
 TURN_S = 1e-5  # what one turn of the loop takes
 TURNS_MAX = 200_000  # of one call: a hundred times the usual
-BATCH_S = 0.02  # what the condenser takes for a batch, so that other steps happen meanwhile
+BATCH_S = 0.02  # what the rewriter takes for a batch, so that other steps happen meanwhile
 SMALLEST = (compaction_steps, "GROUP_BYTES", 1), (planner, "STEP_S", 0), (planner, "STEP_BYTES", 1)
 
 
@@ -38,7 +38,7 @@ class World(asyncio.BaseEventLoop):
     """When nothing is ready, the clock moves to the next timer. Code on other loops sees the real clocks."""
 
     def __init__(self, file_bytes=1 << 20, smallest=(), many_ranges=planner.MANY_RANGES, store=None):
-        """`file_bytes`: the size at which the condenser begins another archive file.
+        """`file_bytes`: the size at which the rewriter begins another archive file.
 
         `smallest`: the constants of the cleaner that get their lowest value.
         """
@@ -47,7 +47,7 @@ class World(asyncio.BaseEventLoop):
         self.behind_s = 0  # how far the wall clock was set back; `now_ms` ignores that
         self.on_turn = lambda: None
         self._now_s = 1.0
-        self._turns = self._condensing = 0
+        self._turns = self._rewriting = 0
         self._file_bytes = file_bytes
         self._selector = self
         self._clock_resolution = TURN_S / 10
@@ -62,7 +62,7 @@ class World(asyncio.BaseEventLoop):
             (Deadline.__init__, "__defaults__", (monotonic,)),
             (engine.syncobj_module, "monotonicTime", monotonic),
             (consensus, "ThreadWorker", _Worker),
-            (rewrite_process, "run_rewrites", self._condense),
+            (rewrite_process, "run_rewrites", self._run_rewrites),
             (planner, "MANY_RANGES", many_ranges),
             (Bucket, "_client", None),  # a client without a stand-in must not reach the network
             (source, "Bucket", partial(StoreClient, store, "download")),
@@ -82,8 +82,8 @@ class World(asyncio.BaseEventLoop):
         return int((EPOCH_S + self._now_s) * 1000)
 
     @property
-    def is_condensing(self):
-        return bool(self._condensing)
+    def is_rewriting(self):
+        return bool(self._rewriting)
 
     def wall_s(self):
         return EPOCH_S + self._now_s - self.behind_s
@@ -95,7 +95,7 @@ class World(asyncio.BaseEventLoop):
     async def jump(self, seconds):
         """Let time pass at no cost, as if the process slept while it had nothing to do."""
         await asyncio.sleep(BATCH_S)
-        while self._condensing:  # noqa: ASYNC110 - virtual time
+        while self._rewriting:  # noqa: ASYNC110 - virtual time
             await asyncio.sleep(1)
         self._now_s += seconds
 
@@ -111,12 +111,12 @@ class World(asyncio.BaseEventLoop):
     async def _in_own_thread(self, work):
         return await self.run_in_executor(None, work)
 
-    async def _condense(self, log, orders, _bytes_per_s):
+    async def _run_rewrites(self, log, orders, _bytes_per_s):
         archive, outcomes = log.archive, []
         with blocking_allowed():
             archive.prepare()
         segments = SegmentDirectory(archive.directory.files, archive.directory.path.parent / "log")
-        self._condensing += 1
+        self._rewriting += 1
         try:
             steps = rewrite_all(orders, OpenFiles(segments, archive.directory), "model", self._file_bytes)
             for step in iter(blocking_allowed()(partial(next, steps, None)), None):
@@ -126,7 +126,7 @@ class World(asyncio.BaseEventLoop):
                     outcomes.append(step)
             archive.adopt_all(orders, outcomes)
         finally:
-            self._condensing -= 1
+            self._rewriting -= 1
             with blocking_allowed():
                 archive.remove_unfinished("model")
         return outcomes

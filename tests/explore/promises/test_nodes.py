@@ -21,7 +21,7 @@ HASTY = {"connect_timeout_ms": 2000, "request_timeout_ms": 2000, "attempt_timeou
 
 
 @pytest.mark.sample(4)
-async def test_senders_in_any_weather(cluster: FakeCluster) -> None:
+async def test_senders_under_random_faults(cluster: FakeCluster) -> None:
     for seed, dice in rounds():
         with reported(seed):
             cluster.create("one")
@@ -72,7 +72,7 @@ async def send_some(producer: Any, ledger: Ledger, number: int, dice: random.Ran
 
 
 @pytest.mark.slow
-async def test_readers_in_any_weather(cluster: FakeCluster) -> None:
+async def test_readers_under_random_faults(cluster: FakeCluster) -> None:
     """A reader gives everything in order, whatever it raises on the way."""
     expected = [b"%d" % number for number in range(300)]
     async with AsyncClient(addresses(cluster)) as client, client.producer(max_batch_size=300) as producer:

@@ -192,7 +192,7 @@ async def run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: 
 _RealCondense = rewrite_process.run_rewrites
 
 
-def _condense(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> Awaitable[list[Outcome]]:
+def _run_rewrites(log: Log, orders: Sequence[RewriteRequest], bytes_per_s: int) -> Awaitable[list[Outcome]]:
     is_simulated = isinstance(get_running(), NodeLoop)
     return (run_rewrites if is_simulated else _RealCondense)(log, orders, bytes_per_s)
 
@@ -226,7 +226,7 @@ def install() -> None:
     consensus_module.ThreadWorker = _worker  # type: ignore[assignment, misc]
     consensus_module.Replica = CountedReplica
     transport_module.Acceptor = _acceptor  # type: ignore[assignment, misc]
-    rewrite_process.run_rewrites = _condense  # type: ignore[assignment]
+    rewrite_process.run_rewrites = _run_rewrites  # type: ignore[assignment]
     keyring.urandom = lambda size: randomness.randbytes(size)  # type: ignore[attr-defined]
     transport_module.random = randomness  # type: ignore[assignment]
     engine_module.install_time(monotonic, randomness)

@@ -115,22 +115,22 @@ def test_a_damaged_file_goes_when_it_was_replaced() -> None:
 
 
 @pytest.mark.slow
-def test_two_leaders_condense_at_once() -> None:
+def test_two_leaders_archive_at_once() -> None:
     """The first sleeps in the middle of its work, and wakes up when the second has begun its own."""
     play = Compacted()
     cluster, first = play.cluster, play.leader
 
-    def is_condensing(node: Node) -> bool:
+    def is_rewriting(node: Node) -> bool:
         return any(path.name.endswith("process.tmp") for path in files_of(node))
 
     cluster.run(3.0)
     play.fill()
     cluster.conditions.disk_delay = (0.03, 0.03)
-    cluster.run_until(lambda: is_condensing(first))
+    cluster.run_until(lambda: is_rewriting(first))
     cluster.isolate(first.name)
     first.pause(3.0)
-    cluster.run_until(lambda: is_condensing(play.follower) or is_condensing(play.other))
-    assert is_condensing(first)
+    cluster.run_until(lambda: is_rewriting(play.follower) or is_rewriting(play.other))
+    assert is_rewriting(first)
     cluster.run(5.0)
     play.fill()
     play.end()

@@ -314,11 +314,11 @@ async def test_a_corrupt_archive_file_stays_local(tmp_path):
 
 @pytest.mark.sample(2)
 async def test_many_topics_share_a_child_process(log, monkeypatch):
-    rounds, condense = [], cleaner.Rewriter.rewrite
+    rounds, original = [], cleaner.Rewriter.rewrite
 
     async def counted(self, rewrites, *more):
         rounds.extend([len(rewrites)] * bool(rewrites))
-        return await condense(self, rewrites, *more)
+        return await original(self, rewrites, *more)
 
     monkeypatch.setattr(cleaner.Rewriter, "rewrite", counted)
     async with log.producer() as producer:

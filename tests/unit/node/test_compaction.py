@@ -284,7 +284,7 @@ async def test_young_records_are_moved_and_not_compacted(start_node: StartNode, 
 
 @pytest.mark.parametrize("is_there", [True, False])
 @pytest.mark.slow
-async def test_a_condensing_that_ends_early_leaves_nothing(
+async def test_a_rewrite_that_ends_early_leaves_nothing(
     node: LocalNode, client: AsyncClient, is_there: bool
 ) -> None:
     """Not even a task that goes on, if the directory has gone."""
@@ -303,7 +303,7 @@ async def test_a_condensing_that_ends_early_leaves_nothing(
     assert not directory.exists() or [*directory.iterdir()] == []
 
 
-async def test_condensing_leaves_room_for_new_records(node: LocalNode, client: AsyncClient) -> None:
+async def test_rewriting_leaves_disk_space_for_new_records(node: LocalNode, client: AsyncClient) -> None:
     await client.create_topic("users", 2)
     await send(client, 60, keys=5, seed=1)
     log = node.engine.log

@@ -1,4 +1,4 @@
-"""Archive files: what is condensed, how it is found again, and what a comparison notices."""
+"""Archive files: what is archived, how it is found again, and what a comparison notices."""
 
 from __future__ import annotations
 
