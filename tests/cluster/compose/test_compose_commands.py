@@ -122,6 +122,7 @@ def test_the_readme_fails_over(compose_v2: list[str], image: str, clone: Path) -
     check_readme(image, compose_v2, clone)
 
 
+@pytest.mark.sample(3)
 def test_the_readme_test_needs_only_the_docker_extra(image: str, tmp_path: Path) -> None:
     wheel = build_wheel(tmp_path / "dist")
     alone = Environment(tmp_path, f"{wheel}[docker]", "pytest")
@@ -145,7 +146,7 @@ def test_the_image_has_the_versions_that_ci_tests(image):
 
 
 def test_one_line_starts_a_single_node(image: str, tmp_path: Path) -> None:
-    page = DOCS / "how-to" / "compose.md"
+    page = DOCS / "operate" / "compose.md"
     (lines,) = (each.text for each in blocks(page) if each.text.startswith("docker run"))
     (port,) = free_ports(1)
     name = f"quorumlog-test-{uuid.uuid4().hex[:8]}"

@@ -186,7 +186,7 @@ def unstarted(tmp_path):
         yield cluster
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 def test_assignment_epochs_begin_with_the_upgrade_and_survive_a_snapshot(unstarted):
     cluster = unstarted
     node = cluster["n1"]

@@ -194,7 +194,7 @@ def test_a_second_process_with_the_instance_id_fences_the_first(scene):
     assert scene.offsets() == {0: 2}
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_a_fenced_static_member_stays_fenced_after_a_failover(three):
     with three.wire() as wire:
         old, new = (join_alone(wire, instance_id="a") for _ in range(2))

@@ -42,7 +42,7 @@ def test_writes_keep_their_order_while_leadership_leaves_and_returns(quorumlog_k
     assert stored(client, len(sent)) == sent
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_a_stopping_leader_serves_writes_until_the_producer_disconnects(quorumlog_kafka_cluster):
     cluster, client = quorumlog_kafka_cluster, quorumlog_kafka_cluster.client()
     client.create_topic("t")

@@ -165,7 +165,7 @@ def test_batches_that_decompress_beyond_the_limit(cluster):
     assert errors_of(response) == {"invalid_record"}
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_a_produce_request_that_is_larger_than_the_cap(cluster):
     large, small = bytes(20 * MIB), batch(Record(b"v", b"k"))
     topics = [

@@ -186,7 +186,7 @@ def test_every_producer_gets_another_id(wire):
     assert 0 < first.producer_id < again.producer_id
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_a_retry_is_recognized_by_the_next_leader(quorumlog_kafka_cluster):
     cluster = quorumlog_kafka_cluster
     name = cluster.topic()

@@ -125,7 +125,7 @@ def test_a_reverse_reader_waits_for_an_open_transaction(quorumlog_kafka, wire):
         assert texts(consumer) == [["k", "plain"], *written[::-1]]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_a_queue_and_a_group_reach_the_end_past_markers(quorumlog_kafka, wire):
     client, topic, producer = quorumlog_kafka.client(), quorumlog_kafka.topic(), Transactional(wire)
     with (
@@ -196,7 +196,7 @@ def test_no_release_restores_an_open_or_aborted_record(quorumlog_kafka, wire, tm
         log.delete_group("kafka")  # it has no pending offset
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_an_offline_backup_has_aborted_records_that_no_release_restores(quorumlog_kafka_cluster, tmp_path):
     cluster, backup = quorumlog_kafka_cluster, str(tmp_path / "backup")
     leader, topic = cluster.wait_leader(), cluster.topic()
@@ -236,7 +236,7 @@ def test_a_record_limit_counts_only_committed_records(quorumlog_kafka, wire):
     assert read(client, topic) == written[-3:]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_operators_see_an_open_transaction_and_can_abort_it(quorumlog_kafka, wire, capfd, caplog):
     topic, producer = quorumlog_kafka.topic(), Transactional(wire, "payments")
     for value, commits in ((b"kept", True), (b"dropped", False)):

@@ -93,7 +93,7 @@ def test_the_values_of_a_produce_response(quorumlog_kafka, version):
         assert response.node_endpoints == ()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 def test_a_followers_produce_response_in_every_version(quorumlog_kafka_cluster):
     cluster = quorumlog_kafka_cluster
     name = cluster.topic()

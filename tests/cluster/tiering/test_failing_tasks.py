@@ -3,6 +3,7 @@
 from contextlib import suppress
 from pathlib import Path
 
+import pytest
 from confluent_kafka import Consumer
 
 from quorumlog.proto.tasks import NodeDuty
@@ -22,6 +23,7 @@ class FailingCluster(KafkaCluster):
         await super()._start(*node_ids)
 
 
+@pytest.mark.sample(3)
 def test_every_task_is_reported_and_restarted(tmp_path, seaweed):
     settings = {"log.segment_bytes": "256KiB", "log.replay_bytes": "1B", "logging.audit_topic_bytes": "1MB"}
     settings["encryption.key_file"] = write_keys(tmp_path / "keys", OLD)

@@ -119,7 +119,7 @@ async def test_a_damaged_object_raises_an_alarm_until_it_is_restored(tiered, dam
     assert await tiered.read() == tiered.expected()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_a_missing_object_is_noticed_without_a_reader_and_can_be_trimmed(tiered, monkeypatch):
     monkeypatch.setattr(custody, "AUDIT_S", 0.2)
     await tiered.begin()
@@ -133,7 +133,7 @@ async def test_a_missing_object_is_noticed_without_a_reader_and_can_be_trimmed(t
     assert "tiered/notes.txt" in tiered.keys("")
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_an_audit_that_alone_fails_raises_an_alarm(tiered, monkeypatch):
     monkeypatch.setattr(custody, "AUDIT_S", 0.2)
     await tiered.begin()
@@ -145,14 +145,14 @@ async def test_an_audit_that_alone_fails_raises_an_alarm(tiered, monkeypatch):
     await until(lambda: not tiered.alarms)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_verify_does_not_pass_while_the_store_is_down(tiered):
     await tiered.begin()
     tiered.relay.fault = "down"
     assert not (await tiered.log.compare_replicas()).equal
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_remote_reads_take_no_space_on_a_full_disk(tiered, monkeypatch):
     await tiered.begin()
     monkeypatch.setattr(type(tiered.group.log), "free_bytes", 0)

@@ -36,7 +36,7 @@ async def test_old_records_leave_the_disk_and_stay_readable(tiered):
     assert (compared.equal, compared.remote_files > 0, tiered.alarms) == (True, True, "")
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_a_queue_delivers_remote_jobs(tiered):
     await tiered.begin(partitions=1)
     await tiered.log.redact("events", 0, 3)
@@ -50,7 +50,7 @@ async def test_a_queue_delivers_remote_jobs(tiered):
     assert done == tiered.expected(without={3})
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_records_within_the_local_retention_stay_local(tiered):
     tiered.partitions = 1
     await tiered.log.set_setting("tiering.bucket", tiered.url)
@@ -67,7 +67,7 @@ async def test_records_within_the_local_retention_stay_local(tiered):
     assert await tiered.log.offsets_for_time("events", middle_ms) == {0: 60}
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_topics_that_share_the_log_stay_local(tiered):
     await tiered.log.create_topic("kept")
     async with tiered.log.producer() as producer:
@@ -81,7 +81,7 @@ async def test_topics_that_share_the_log_stay_local(tiered):
         assert [each.value async for each in consumer] == [b"KEPT" * 10_000] * 10
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 @both_buckets
 async def test_retention_deletes_objects_without_reading_them(tiered):
     await tiered.begin()
@@ -128,7 +128,7 @@ async def test_a_redaction_ends_when_no_version_has_the_record(tiered):
     assert await tiered.read() == tiered.expected(without={7})
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 async def test_a_redaction_waits_and_says_why_while_the_bucket_forbids_deleting(tiered):
     await tiered.begin()
     tiered.relay.fault, tiered.relay.methods = "denied", (b"DELETE",)
@@ -158,7 +158,7 @@ async def test_a_key_rotation_rewrites_remote_files_a_few_at_a_time(tiered, tmp_
     assert await tiered.read() == tiered.expected()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(4)
 async def test_turning_tiering_off_brings_the_files_back(tiered):
     await tiered.begin()
     with pytest.raises(InvalidRequest, match="topic events uses s3://"):
@@ -175,7 +175,7 @@ async def test_turning_tiering_off_brings_the_files_back(tiered):
     await until(lambda: tiered.archived.before is not None)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(6)
 async def test_the_bucket_stays_until_redacted_records_are_erased_from_it(tiered, monkeypatch):
     await tiered.begin()
     monkeypatch.setattr(sweeper, "DELAY_S", 3600)

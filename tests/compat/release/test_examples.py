@@ -8,16 +8,24 @@ from pathlib import Path
 
 import pytest
 
+from quorumlog.testing.cluster import LocalCluster
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, Build, patched_build, released_build
 
 pytestmark = pytest.mark.slow
+
+DASK = "dask_count.py"  # its own test is in a system suite, whose fixtures are not available here
 
 
 def example_tests(release: Build) -> Path:
     """Return the folder with the tests of a release's examples. It moved after 0.3.0."""
     (file,) = release.source.glob("tests/**/examples/test_examples.py")
     return file.parent
+
+
+def untested_examples(build):
+    tests = "".join(file.read_text() for file in example_tests(build).glob("*.py"))
+    return {file.name for file in (build.source / "examples").glob("*.py") if f'"{file.stem}"' not in tests}
 
 
 def run_examples(release: Build, package: Build, directory: Path, *options: str) -> str:
@@ -30,14 +38,11 @@ def run_examples(release: Build, package: Build, directory: Path, *options: str)
     return build.python("-m", "pytest", *own, *options, str(example_tests(release)), units=280)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_examples_of_a_release_run(commit: str, tmp_path: Path) -> None:
     release = released_build(commit)
-    tests = "".join(file.read_text() for file in example_tests(release).glob("*.py"))
-    assert [
-        file.name for file in (release.source / "examples").glob("*.py") if f'"{file.stem}"' not in tests
-    ] == []
+    assert untested_examples(release) <= {DASK}
     assert re.search(
         r"^\d+ passed(, \d+ warnings?)? in ", run_examples(release, CHECKOUT, tmp_path), re.MULTILINE
     )
@@ -45,6 +50,19 @@ def test_the_examples_of_a_release_run(commit: str, tmp_path: Path) -> None:
 
 def test_the_next_release_has_example_tests() -> None:
     assert example_tests(CHECKOUT) == CHECKOUT.source / "tests" / "cluster" / "examples"
+    assert untested_examples(CHECKOUT) == {DASK}
+
+
+@pytest.mark.sample(4)
+@pytest.mark.parametrize("commit", COMMITS[COMMITS.index("4135624") :])
+def test_the_dask_example_of_a_release_runs(commit, tmp_path, monkeypatch):
+    example = released_build(commit).source / "examples" / DASK
+    with LocalCluster(tmp_path, count=1) as nodes:
+        topic = nodes.topic()
+        with nodes.client().producer() as producer:
+            producer.send_many(topic, [b'{"drink":"tea"}', b'{"drink":"mate"}', b'{"drink":"tea"}'])
+        monkeypatch.setenv("QUORUMLOG_SERVERS", nodes.servers)
+        assert CHECKOUT.python(str(example), topic, "drink") == "tea 2\nmate 1\n"
 
 
 @pytest.mark.sample(4)

@@ -22,11 +22,12 @@ def test_the_drawn_runs_include_uploads():
     assert runs.uploaded >= 1
 
 
-@pytest.mark.slow
-def test_only_what_may_go_is_missing_and_what_must_go_is_gone():
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("half", [0, 1])
+def test_only_what_may_go_is_missing_and_what_must_go_is_gone(half):
     runs = Runs()
-    runs.run(16, from_seed=seed_for("model"), shrinks=False)
-    assert runs.passed >= 16
+    runs.run(8, from_seed=seed_for(f"model {half}"), shrinks=False)
+    assert runs.passed >= 8
 
 
 # Runs with Kafka transactions that are rarely drawn.

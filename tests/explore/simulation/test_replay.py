@@ -58,7 +58,7 @@ def test_a_trace_can_be_read(capsys: pytest.CaptureFixture[str]) -> None:
     assert any("first to apply" in line for line in lines)
 
 
-@pytest.mark.slow
+@pytest.mark.sample(3)
 def test_many_runs_are_summed_up() -> None:
     summary = explore(Options(0, runs=2, seconds=5.0, mix="crashes"))
     assert (summary["seeds"], summary["violations"]) == (2, 0)

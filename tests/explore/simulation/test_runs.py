@@ -23,7 +23,7 @@ def check(seed: int, nodes: int, mix: str | None = None) -> None:
 
 
 @pytest.mark.parametrize("mix", sorted(MIXES))
-@pytest.mark.sample(3)
+@pytest.mark.sample(4)
 def test_three_nodes_under_each_mix_of_faults(mix: str) -> None:
     check(seed_for(f"three nodes {mix}") % SEEDS, 3, mix)
 

@@ -24,6 +24,7 @@ async def log(tmp_path):
         yield opened
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_backlog", [True, False], ids=["backlog", "burst at the tail"])
 async def test_a_slow_consumer_of_many_partitions_holds_one_buffer(cluster, is_backlog):
     def streams():

@@ -189,6 +189,7 @@ async def error_of(write):
     return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_applied", [True, False], ids=["applied", "dropped"])
 @pytest.mark.parametrize(("way", "wire", "source"), crossed(AMBIGUOUS))
 def test_no_refusal_hides_an_ambiguous_attempt(play, way, wire, source, is_applied):
@@ -216,12 +217,14 @@ def test_a_write_that_was_only_refused_is_certain(play, way, wire, source):
     assert (type(error), error.outcome_unknown, is_stored) == (errors.InvalidRequest, False, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("way", "wire", "when"), crossed(["before", "during"]))
 def test_closing_the_client_leaves_only_a_sent_write_unknown(play, way, wire, when):
     error, is_stored = play(way, wire, [Step(True, None)], closes=when)
     assert error.outcome_unknown == is_stored == (when == "during")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["before", "during"])
 @pytest.mark.parametrize("way", [*RECORD_WAYS, create_topic])
 async def test_closing_an_embedded_log_leaves_only_a_sent_write_unknown(

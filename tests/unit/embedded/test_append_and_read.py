@@ -67,6 +67,7 @@ async def test_a_record_is_read_at_the_offset_of_its_append(open_log, path):
             await log.append("orders", b"late", partition=0, expected_end=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["plain", "zstd", "encrypted", "reopened"])
 async def test_reads_return_what_a_consumer_returns(open_log, path, tmp_path, form):
     settings = {"log.segment_bytes": "128KiB"}

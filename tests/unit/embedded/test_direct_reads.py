@@ -175,6 +175,7 @@ async def own_lock():
     return IdleLock.of_running_loop()
 
 
+@pytest.mark.slow
 def test_work_and_callbacks_never_overlap(thread):
     lock, inside, overlaps = thread.run(own_lock()), [], []
 

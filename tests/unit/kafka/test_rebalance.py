@@ -447,6 +447,7 @@ class Run:
             self.now_s += self.draw.uniform(0, REBALANCE_S)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", range(0, 200, 50))
 def test_random_runs_keep_the_invariants_and_end_in_one_stable_generation(seeds):
     for seed in range(seeds, seeds + 50):

@@ -74,6 +74,7 @@ async def test_a_burst_on_one_channel_succeeds_although_it_arrives_while_the_nod
     assert [each.high_watermark for each in responses] == [1] * 2000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["late", "shutdown"])
 async def test_calls_that_wait_are_cancelled_without_their_handlers(ending, monkeypatch):
     if ending == "late":

@@ -191,6 +191,7 @@ async def attempt(nodes, at, way, source):
     return result, nodes.leader.engine.applied_index > before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", ["leader", "follower"])
 async def test_only_its_result_or_an_unknown_outcome_follows_a_proposal(nodes, at):
     others = [RuntimeError("a bug"), NoSpace("full"), NotLeader(None, None, 1)]
@@ -256,6 +257,7 @@ def on_a_retry(source, patch, node, method):
     patch.setitem(handlers, method, lose_the_first_attempt)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", ["leader", "follower"])
 async def test_no_refusal_of_a_channels_retry_denies_the_first_attempt(nodes, at, monkeypatch):
     denied = partial(before_the_handler, Refusal(Reason.PERMISSION_DENIED, "early"))

@@ -48,6 +48,7 @@ def check(records, results, count):
         assert offsets == sorted(set(offsets))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, 8, 11])
 @pytest.mark.parametrize(
     "options", [{}, {"max_batch_size": 200}, {"enable_idempotence": False}, {"compression_type": "lz4"}]
@@ -70,6 +71,7 @@ async def test_submitted_records_reach_the_partitions_of_their_keys(admin, own, 
     assert {type(each.partition) for each in results} == {int}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitioner", [None, partition_of_key])
 @pytest.mark.parametrize("call", ["send", "submit", "send_records"])
 async def test_a_blocking_producer(node, admin, call, partitioner):

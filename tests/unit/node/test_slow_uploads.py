@@ -60,6 +60,7 @@ def stored(node):
     return node.raft_group.machine.topics.named("t").partitions[0].next_offset
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("listener", [over_http, over_wire, over_kafka, over_kafka_streamed])
 async def test_slow_uploads_let_a_fast_one_pass_and_then_finish(node, listener):
     address, request = listener(node)
