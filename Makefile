@@ -84,7 +84,7 @@ chaos: setup
 		$(call option,kills,KILLS)
 
 # Benchmarks on real processes; the results are in var/bench.json. PUBLISH=1 measures the cases of
-# docs/performance.md instead, and updates that page and the README.
+# docs/reference/performance.md instead, and updates that page and the README.
 PEERS ?= etcd,nats,postgres,valkey
 PUBLISHED = --only $$($(BIN)/python -m tools.generate.performance --cases) --results bench/results/latest.json
 bench: setup
@@ -129,7 +129,7 @@ generate: setup
 	@$(@D)/bin/python tools/install.py 'installing the tools for releases' --requirement $<
 	@touch $@
 
-# Builds everything twice, and fails unless both builds are equal: docs/releases.md.
+# Builds everything twice, and fails unless both builds are equal: docs/internals/testing.md.
 release: .venv-release/.installed
 	@.venv-release/bin/python -m tools.release $(if $(BASE),--base $(BASE))
 

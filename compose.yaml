@@ -1,4 +1,4 @@
-# `docker compose up` starts the three nodes that deploy/compose.yaml defines. See docs/how-to/compose.md.
+# `docker compose up` starts the three nodes that deploy/compose.yaml defines. See docs/operate/compose.md.
 #
 # This file uses neither `include` nor `name`, which docker-compose 1.29 lacks.
 

@@ -1,4 +1,4 @@
-# One node of quorumlog, configured by QUORUMLOG_* variables (docs/configuration.md lists them).
+# One node of quorumlog, configured by QUORUMLOG_* variables (docs/reference/configuration.md lists them).
 #
 #   docker build -f deploy/Dockerfile -t quorumlog .       installs from the package index
 #   deploy/build_image.sh                                  installs from wheels made outside, without an index; works

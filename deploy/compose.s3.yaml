@@ -1,4 +1,4 @@
-# Passes the shell's AWS credentials and endpoint to the nodes, for tiered storage. See docs/how-to/compose.md.
+# Passes the shell's AWS credentials and endpoint to the nodes, for tiered storage. See docs/operate/compose.md.
 #
 #   docker compose -f compose.yaml -f deploy/compose.s3.yaml up --wait
 

@@ -1,6 +1,6 @@
 """Optional dependencies, and the error that explains how to install a missing one.
 
-pyproject.toml has the extras; docs/dependencies.md says what each package is for.
+pyproject.toml has the extras; docs/start/install.md says what each package is for.
 """
 
 from __future__ import annotations

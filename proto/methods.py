@@ -1,4 +1,4 @@
-"""The table of RPC methods, from which the listeners, access control and docs/grpc.md are derived.
+"""The table of RPC methods, from which the listeners, access control and docs/internals/grpc.md are derived.
 
 To add a method, declare it in a .proto file, add a row to `Method` with the next wire number, and mark its
 handler with `@handles` (node/requests/call.py).

@@ -56,7 +56,7 @@ a replica's pending work.
 
 Left out on purpose
 -------------------
-- pysyncobj's journal, transport, snapshots and membership: docs/raft.md gives the reasons.
+- pysyncobj's journal, transport, snapshots and membership: docs/internals/raft.md gives the reasons.
 - A persisted commit index: a node that lost its tail could commit new entries of its own.
 - Leases for reads: a round of messages costs little, and depends on no clock.
 - Forwarding commands: a follower names the leader, and the caller goes there.

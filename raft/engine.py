@@ -1,7 +1,8 @@
 """The adapter for pysyncobj, which elects the leader. No other file imports it.
 
 pysyncobj 0.3.17 keeps roles, terms and votes (§5.2, §5.4.1), and deposes a leader that has lost its majority
-(check-quorum). It never receives an entry or an acknowledgement. docs/raft.md explains these overrides:
+(check-quorum). It never receives an entry or an acknowledgement. docs/internals/raft.md explains these
+overrides:
 
     method                          replacement
     __getEntries                    nothing, so it commits nothing: Leader.advance_commit has the commit rule

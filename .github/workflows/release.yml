@@ -1,4 +1,4 @@
-# Builds the release of a tag. It publishes nothing until the repository's owner enables that: docs/releases.md.
+# Builds the release of a tag. It publishes nothing until the repository's owner enables that: docs/internals/testing.md.
 name: release
 
 on:

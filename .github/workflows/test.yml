@@ -1,4 +1,4 @@
-# The checks and the quick tests, on each supported Python. `.ci/run` adds the slow tests: docs/testing.md.
+# The checks and the quick tests, on each supported Python. `.ci/run` adds the slow tests: docs/internals/testing.md.
 name: test
 
 on:

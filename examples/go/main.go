@@ -1,4 +1,4 @@
-// A producer and a consumer for a topic with one partition. docs/how-to/languages.md says how to build it.
+// A producer and a consumer for a topic with one partition. docs/use/languages.md says how to build it.
 package main
 
 import (

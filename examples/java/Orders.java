@@ -1,4 +1,4 @@
-// Creates a topic, appends to it, and reads it from a group's committed offset: see docs/how-to/languages.md.
+// Creates a topic, appends to it, and reads it from a group's committed offset: see docs/use/languages.md.
 
 import static java.util.concurrent.TimeUnit.SECONDS;
 

@@ -1,4 +1,4 @@
-// A producer and a consumer for a topic with one partition, without packages: see docs/how-to/languages.md.
+// A producer and a consumer for a topic with one partition, without packages: see docs/use/languages.md.
 // The numbers of the fields are those in records.proto.
 import { Message, bytes, call, uint } from "./grpc.mjs";
 

@@ -1,7 +1,7 @@
 //! Generates the client. `PROTOS` names the folder that holds `records.proto`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let protos = std::env::var("PROTOS").map_err(|_| "set PROTOS: see docs/how-to/languages.md")?;
+    let protos = std::env::var("PROTOS").map_err(|_| "set PROTOS: see docs/use/languages.md")?;
     println!("cargo:rerun-if-env-changed=PROTOS");
     println!("cargo:rerun-if-changed={protos}/records.proto");
     let service = format!("{protos}/records.proto");

@@ -16,7 +16,7 @@ embedded log treats a copy as a separate log, and gives it a new id.
 A directory that lost files must not pass for a new one, or the node would vote without entries that it has
 acknowledged. So `node-id`, `manifest` and `term` all carry the directory's id, and `node-id` changes from
 `files new` to `files complete` once the other two are durable. After that, a file that is missing or belongs
-to another directory is corruption (docs/decisions/0011).
+to another directory is corruption (docs/internals/decisions/replication.md).
 """
 
 from __future__ import annotations

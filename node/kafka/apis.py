@@ -1,4 +1,6 @@
-"""The supported Kafka APIs. ApiVersions, the permission checks and docs/kafka.md derive from this table.
+"""The supported Kafka APIs.
+
+ApiVersions, the permission checks and docs/reference/kafka.md derive from this table.
 
 Do not narrow an API's version range. librdkafka before 2.11.1 enables a feature only if the range includes
 one specific old version, and some new clients support only the highest versions.

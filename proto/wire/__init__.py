@@ -5,5 +5,5 @@
     stream.py      Stream: bidirectional messages with flow control
 
 The overhead of a gRPC call exceeds the cost of the request itself. Here a call takes one write and one
-read on each side. docs/wire.md describes the format.
+read on each side. docs/internals/wire.md describes the format.
 """

@@ -1,4 +1,4 @@
-"""Diagrams of all on-disk formats. docs/storage-format.md has the same diagrams and an example.
+"""Diagrams of all on-disk formats. docs/internals/storage-format.md has the same diagrams and an example.
 
 All numbers are little-endian. `crc` is crc32c; `masked` is checksum.masked of it, so that zeros are never
 valid. Every file but a log's frames begins with eight bytes of magic and a u16 version. Positions count

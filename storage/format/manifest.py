@@ -1,7 +1,8 @@
 """Manifest: a small file with the identity and the start of a log, always replaced as a whole.
 
 It stores the data directory's id, as the files `node-id` and `term` do. If the three ids differ, or only some
-of these files exist, the directory is treated as corrupt rather than new (docs/decisions/0011).
+of these files exist, the directory is treated as corrupt rather than new
+(docs/internals/decisions/replication.md).
 """
 
 from __future__ import annotations

@@ -21,8 +21,8 @@ _OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_pro
 
 
 def failover_options():
-    """Return the shipped service config, and the channel options that docs/records.md prints."""
-    (block,) = (each for each in blocks(DOCS / "records.md") if each.argument == "connect.py")
+    """Return the shipped service config, and the channel options that docs/reference/records.md prints."""
+    (block,) = (each for each in blocks(DOCS / "reference" / "records.md") if each.argument == "connect.py")
     (options,) = (each.value for each in ast.parse(block.text).body if isinstance(each, ast.Assign))
     return [("grpc.service_config", SERVICE_CONFIG.read_text()), *ast.literal_eval(options).items()]
 

@@ -1,8 +1,8 @@
 """Transcripts: what happens on disks and between nodes, as text that a reader can follow.
 
 A test tells a story; its docstring is the beginning of the text, and the rest is what the simulation saw. The
-text is kept in a file beside the test and compared with it (snapshots.py). docs/transcripts.md shows the
-files.
+text is kept in a file beside the test and compared with it (snapshots.py). docs/internals/transcripts.md
+shows the files.
 
 Left out is what a reader need not see:
 

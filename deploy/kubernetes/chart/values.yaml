@@ -6,10 +6,10 @@ image: quorumlog:0.6.0
 cluster: quorumlog
 
 # The first three pods bootstrap the cluster. Members are added and removed by hand, before and after you change this:
-# docs/how-to/kubernetes.md.
+# docs/operate/kubernetes.md.
 replicas: 3
 
-# More settings of the nodes, by their keys (docs/configuration.md), such as
+# More settings of the nodes, by their keys (docs/reference/configuration.md), such as
 #   log.retention_age: 7d
 settings: {}
 
@@ -43,7 +43,7 @@ tls:
 kafka:
   enabled: false
 
-# Access to the object store, for tiered storage (docs/how-to/tiered-storage.md).
+# Access to the object store, for tiered storage (docs/operate/tiered-storage.md).
 s3:
   # An existing Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Empty: use an IAM role.
   secret: ""

@@ -1,4 +1,4 @@
-// Creates a topic, and commits a group's offset in it: see docs/how-to/languages.md.
+// Creates a topic, and commits a group's offset in it: see docs/use/languages.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-//! A producer and a consumer for a topic with one partition: see docs/how-to/languages.md.
+//! A producer and a consumer for a topic with one partition: see docs/use/languages.md.
 
 use std::process::ExitCode;
 use std::time::Duration;

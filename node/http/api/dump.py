@@ -17,7 +17,7 @@ class DumpCall(JsonCall):
     async def write(self, message: bytes) -> None:
         line = await self.page_json(message)
         del message  # a slow reader holds only the bytes that the response budget counts
-        if not self.exchange.has_begun:  # until now, a refusal could have its status code
+        if not self.exchange.has_begun:  # the headers wait, so that a refusal gets its status code
             await self.begin_stream(MEDIA_TYPE)
         await self.exchange.write(line)
 

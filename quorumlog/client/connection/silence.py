@@ -3,7 +3,7 @@
 A node is judged by whether anything arrives from it, never by how long a request takes. A busy node answers
 pings, so it keeps its clients. On a slow network every node is silent for seconds, so requests leave one
 early only if another node, the witness, responds. A deposed leader may answer pings too, so overdue records
-leave it if the witness follows another. docs/architecture.md has the table of states.
+leave it if the witness follows another. docs/internals/architecture.md has the table of states.
 """
 
 from __future__ import annotations

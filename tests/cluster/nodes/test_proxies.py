@@ -1,4 +1,4 @@
-"""Clients that reach the nodes only through the proxies of docs/how-to/proxies.md."""
+"""Clients that reach the nodes only through the proxies of docs/operate/proxies.md."""
 
 import itertools
 import json
@@ -26,7 +26,7 @@ from tests.support.records import LARGEST_RECORDS, Records, failover_options, st
 from tests.support.spans import collect
 from tests.support.waiting import UNIT_S, eventually
 
-PRINTED = {each.argument: each.text for each in blocks(DOCS / "how-to" / "proxies.md")}
+PRINTED = {each.argument: each.text for each in blocks(DOCS / "operate" / "proxies.md")}
 DEFAULTS = re.sub(r"(?m)^ *(ssl_|client_|grpc_read|keepalive).*\n| ssl\b", "", PRINTED["quorumlog.conf"])
 CONFIGS = {
     "haproxy": PRINTED["haproxy.cfg"],

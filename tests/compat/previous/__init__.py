@@ -1,4 +1,4 @@
-"""The releases that this checkout must stay compatible with (docs/releases.md).
+"""The releases that this checkout must stay compatible with (docs/reference/compatibility.md).
 
 Never remove or change a line to make a test pass: a failure against a release is a break of compatibility.
 """

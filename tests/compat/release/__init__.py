@@ -1,1 +1,1 @@
-"""The files of a release, and the compatibility of this checkout with every release (docs/releases.md)."""
+"""The files of a release, and the compatibility of this checkout with every release."""

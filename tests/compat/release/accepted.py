@@ -3,7 +3,7 @@
 # Release -> a regular expression for whole lines of the comparison -> why they are accepted.
 ACCEPTED = {
     "e65d860": {
-        # The first two releases contradict each other, and the second applies (docs/api/deprecated.md).
+        # The first two releases contradict each other, and the second applies.
         r"quorumlog: __all__ lacks open": "`import *` would shadow the builtin",
         r".*\.Record: tuple field 8 was absent, is fence": "a tuple has only one length",
         r".*\.RecordMetadata: tuple field 4 was raft_index, is token": "a position has only one field",

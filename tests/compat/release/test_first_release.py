@@ -73,7 +73,7 @@ def retried(cluster: NodeCluster, *words: str) -> None:
 
 
 def upgrade_node(cluster: NodeCluster, name: str) -> None:
-    """Follow the steps of docs/how-to/upgrade.md for one node."""
+    """Follow the steps of docs/operate/upgrade.md for one node."""
     retried(cluster, "cluster", "check-stop", name)
     cluster[name].stop()
     cluster[name].environment.update(CHECKOUT.environment)

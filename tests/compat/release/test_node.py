@@ -54,7 +54,7 @@ def of_checkout(extract):
 @pytest.mark.parametrize("commit", COMMITS)
 def test_nothing_of_a_release_is_missing(commit: str, extract: Extract, tmp_path: Path) -> None:
     missing = extract(released_build(commit), tmp_path / "old") - of_checkout(extract)
-    # This default is now the minimum of a rate that follows the data: see docs/how-to/upgrade.md.
+    # This default is now the minimum of a rate that follows the data: see docs/reference/compatibility.md.
     assert missing <= {'log.scrub_mb_per_s = "4"'}
 
 

@@ -15,7 +15,7 @@ from tests.compat.release.accepted import REMOVED_TYPES
 from tests.compat.release.surfaces import python_api, signature_types
 
 STORAGE = [f"quorumlog.storage.{name.lower()}.{name}" for name in ("Store", "Index", "Segment", "Log")]
-# Earlier releases had other names for some of their methods (docs/api/deprecated.md).
+# Earlier releases had other names for some of their methods (docs/reference/compatibility.md).
 SAME_STORAGE_METHODS = COMMITS[COMMITS.index("9b4750e") :]
 
 SAMPLE = {

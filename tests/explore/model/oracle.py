@@ -2,7 +2,7 @@
 
 It does not predict the cleaner. It is shown what a consumer reads after each step, and judges the change:
 
-    may    a record that is missing needs a reason from "When a record may disappear" in docs/guarantees.md
+    may    a record that is missing needs a reason from "When a record may disappear" in guarantees.md
     must   after SETTLE_S without a change, what has to go is no longer readable, or no longer on disk
 
 Of a topic with Kafka transactions it is shown what a read_uncommitted consumer reads, so that it also misses

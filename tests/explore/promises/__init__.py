@@ -1,4 +1,4 @@
-"""The two promises of docs/guarantees.md, under odd arguments, interruptions and broken nodes:
+"""The two promises of docs/reference/guarantees.md, under odd arguments, interruptions and broken nodes:
 
 - Every call ends within its deadline, whatever is passed in and whatever the nodes do.
 - An accepted record is delivered, or reported as not delivered. An interrupted read loses no record.

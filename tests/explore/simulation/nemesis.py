@@ -115,7 +115,7 @@ MIXES: Final[Mapping[str, Weights]] = {
         "kill": 1,
     },
     # No other node ends meanwhile: a process saves its knowledge of its peers up to a segment late, and an
-    # old state goes unnoticed if all nodes that know better have restarted (decision 11).
+    # old state goes unnoticed if all nodes that know better have restarted.
     "old-images": {"old-image": 2, "old-image-of-the-witness": 5, "isolate-leader": 1, "break": 1},
     "old-copies": {"old-copy": 3, "old-copy-of-the-witness": 4, "power": 1, "isolate-leader": 1, "kill": 3},
     "elections": {"late-candidate": 3, "depose-slow-leader": 3, "crash-at-vote": 1},
@@ -702,7 +702,7 @@ class Nemesis:
             self._put_back(witness)
 
         def meet() -> None:
-            # If the nodes that know are gone before it meets them, no node could notice (decision 11).
+            # If the nodes that know are gone before it meets them, no node could notice.
             if not witness.running or any(_is_joined(node, witness) for node in knowing):
                 self._isolate_with(witness, behind, ahead, lambda witness: None)
 

@@ -85,7 +85,7 @@ def test_an_old_image_in_the_place_of_a_witness_is_noticed_by_those_who_know() -
 
 
 def test_what_nothing_notices_an_old_image_while_those_who_know_are_away() -> None:
-    """The limit, as docs/guarantees.md states it: acknowledged records can be lost then."""
+    """The limit, as docs/reference/guarantees.md states it: acknowledged records can be lost then."""
     play = Witness(0)
     image = play.witness.disk.copy()
     play.send(30)

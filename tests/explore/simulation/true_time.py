@@ -5,7 +5,8 @@ C2  a record is not deleted by age while it is young                        dele
 C3  with correct clocks and after a rewind, every record expires            run.Run
 
 Stuck jobs are found by the wait for the queue's end, during which the clocks stay wrong. The excuses here are
-the limits in docs/guarantees.md. All need wrong clocks on a majority, and a process that starts afterwards.
+the limits in docs/reference/guarantees.md. All need wrong clocks on a majority, and a process that starts
+afterwards.
 """
 
 from __future__ import annotations

@@ -6,11 +6,11 @@ what was committed:
 
 - Nothing is committed or acknowledged that no handler finished.
 - A processor, process() and SqlOffsets have exactly one result for each record, from a finished handler.
-- No record is handled twice, except those that docs/how-to/shutdown.md says are redelivered.
+- No record is handled twice, except those that docs/reference/client.md says are redelivered.
 - Every worker returns, and the group can be drained.
 
 A seed decides the program, not the schedule of its threads: timing changes what a run covers, never what it
-may do. The spellings that shutdown.md lists as undecidable are not generated.
+may do. The spellings that docs/use/groups.md lists as unsafe are not generated.
 
     program.py   Program: what a seed stands for
     ledger.py    Ledger: what the handlers did

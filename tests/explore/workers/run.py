@@ -187,7 +187,7 @@ class _Run:
             return [self._ledger.calls[int(record.value)] for record in results]
 
     def _in_doubt(self) -> set[int]:
-        """Return the values that may be handled twice: see docs/how-to/shutdown.md."""
+        """Return the values that may be handled twice: see docs/reference/client.md."""
         program, last = self._program, self._worker.in_flight
         everything = {call.value for call in self._ledger.finished if call.member == "worker"}
         if program.times_out:

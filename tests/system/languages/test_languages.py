@@ -1,4 +1,4 @@
-"""docs/how-to/languages.md as printed, and its programs against the Python client."""
+"""docs/use/languages.md as printed, and its programs against the Python client."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def shell(follower: str, tmp_path: Path) -> Iterator[Shell]:
 def follow_the_page(language: str, shell: Shell, server: str) -> None:
     if missing := [tool for tool in TOOLS[language] if not shutil.which(tool)]:
         pytest.skip(f"not installed: {', '.join(missing)}")
-    first, *others = blocks(DOCS / "how-to" / "languages.md")
+    first, *others = blocks(DOCS / "use" / "languages.md")
     own = (block for block in others if block.argument.startswith(f"needs {language};"))
     for block in (first, *own):
         text = block.text.replace("localhost:9650", server)
@@ -79,7 +79,7 @@ def test_grpcurl(shell: Shell, follower: str) -> None:
         records = client.consumer("notes", end="latest", consistency="linearizable")
         assert [record.value for record in records] == [b"milk"]
     value = largest_record(follower)
-    page = (DOCS / "how-to" / "languages.md").read_text()
+    page = (DOCS / "use" / "languages.md").read_text()
     (read,) = (line[2:] for line in page.splitlines() if line.startswith("$ grpcurl") and "/Consume " in line)
     read = read.replace("notes", "largest").replace("localhost:9650", follower)
     printed = subprocess.check_output(["sh", "-c", read])

@@ -52,7 +52,7 @@ def test_all_expressions_have_data_and_a_dead_node_is_told(
         cluster[dead].kill()
         told = monitoring.wait_for("QuorumlogNodeDown", "firing", instance=dead)
         assert told["annotations"]["summary"] == f"{dead} is down"
-        assert told["annotations"]["runbook"] == "docs/runbooks.md#quorumlognodedown"
+        assert told["annotations"]["runbook"] == "docs/reference/runbooks.md#quorumlognodedown"
         monitoring.wait_for("QuorumlogNoSpareNode", "firing")
         cluster.start(dead)
         monitoring.wait_for("QuorumlogNodeDown", "resolved", instance=dead)

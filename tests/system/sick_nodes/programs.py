@@ -24,7 +24,7 @@ KEY = b"count"
 OUTPUT = "output"
 MARKER = "marker-"  # the prefix of the topics and groups whose names count up
 INTERVAL_S = 0.5
-# As docs/kafka.md recommends. With its defaults, librdkafka waits for a frozen node for over a minute.
+# As the Kafka reference recommends. By default, librdkafka waits for a frozen node for over a minute.
 _KAFKA_TIMEOUTS = {"socket.timeout.ms": 3000, "topic.metadata.refresh.interval.ms": 3000}
 
 Steps = AsyncGenerator[int | None, None]

@@ -1,4 +1,4 @@
-"""The names in docs/api/deprecated.md work, without a warning."""
+"""The names in docs/reference/compatibility.md work, without a warning."""
 
 from __future__ import annotations
 

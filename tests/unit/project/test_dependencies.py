@@ -17,7 +17,7 @@ from quorumlog.proto.extras import EXTRAS, MissingExtra, missing_extra, require
 from tests.support.project import MEGABYTES_MAX, PACKAGES_MAX
 
 ROOT = Path(__file__).parents[3]
-PAGE = ROOT / "docs" / "dependencies.md"
+PAGE = ROOT / "docs" / "start" / "install.md"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 REQUIREMENTS: dict[str, list[str]] = {
     "always": PROJECT["dependencies"],
@@ -26,7 +26,7 @@ REQUIREMENTS: dict[str, list[str]] = {
 
 
 def test_what_everybody_installs_is_small() -> None:
-    section = PAGE.read_text().partition("### Always\n")[2].partition("\n##")[0]
+    section = (ROOT / "CONTRIBUTING.md").read_text().partition("### Always\n")[2].partition("\n##")[0]
     always = re.findall(r"^\| [a-z\d-]+ \| ([\d.]+) \|", section, re.MULTILINE)
     megabytes = sum(map(float, always))
     assert len(always) <= PACKAGES_MAX

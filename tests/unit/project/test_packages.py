@@ -36,7 +36,9 @@ def test_the_import_root_links_to_the_packages_beside_it() -> None:
 
 def test_every_package_is_documented() -> None:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
-    told = (ROOT / "quorumlog" / "__init__.py").read_text() + (ROOT / "docs" / "architecture.md").read_text()
+    told = (ROOT / "quorumlog" / "__init__.py").read_text() + (
+        ROOT / "docs" / "internals" / "architecture.md"
+    ).read_text()
     for name in list(settings["package-dir"])[1:]:
         assert name in told, name
 

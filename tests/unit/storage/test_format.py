@@ -9,7 +9,7 @@ from quorumlog.storage import format as layout
 
 ROOT = Path(__file__).parents[3]
 GOLDEN = ROOT / "tests" / "compat" / "golden" / "version-2" / "group-0"
-DOCUMENT = (ROOT / "docs" / "storage-format.md").read_text()
+DOCUMENT = (ROOT / "docs" / "internals" / "storage-format.md").read_text()
 DUMPED = re.compile(r"^([0-9a-f]{8})  ((?:[0-9a-f]{2} ?)+)\s*\|", re.MULTILINE)
 
 
