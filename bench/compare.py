@@ -1,9 +1,9 @@
 """`make compare BASE=COMMIT [ROUNDS=9] [ONLY=case,...]`: this checkout beside another commit, in turns.
 
-Each side has three nodes and one client, in an environment with only its runtime dependencies: the
-developers' packages would hold back the version of protobuf. Both get the same confluent-kafka. Each round
-runs every case on both sides, in alternating order, so that other load affects both alike. The processes
-restart every few rounds, since two clusters of the same code can differ by 5% for as long as they run.
+Each side has three nodes and one client, in an environment with only its runtime dependencies. Both get the
+versions that this checkout pins, so that only the code differs. Each round runs every case on both sides, in
+alternating order, so that other load affects both alike. The processes restart every few rounds, since two
+clusters of the same code can differ by 5% for as long as they run.
 
 Prints the median rates and the median of the ratios; the last line is JSON.
 """
@@ -20,13 +20,13 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
-from importlib.metadata import version
 from pathlib import Path
 
 from quorumlog.local.addresses import free_ports
 
 ROOT = Path(__file__).resolve().parent.parent
 CHECKOUTS = ROOT / "var" / "compare"  # kept: the next run finds the environment
+CONSTRAINTS = ROOT / "tools" / "ci" / "constraints.txt"
 WORK = Path(__file__).with_name("usual_work.py")
 START_TIMEOUT_S = 120.0
 ROUNDS_PER_START = 3
@@ -166,10 +166,10 @@ def _runtime_python(directory: Path, venv: str) -> Path:
     command = ["make", "--silent", "-C", str(directory), f"VENV={venv}", f"{venv}/.runs"]
     subprocess.run(command, check=True, env=_environment())
     python = directory / venv / "bin" / "python"
-    if _has_kafka(directory):
-        wanted = ["--editable", ".[kafka]", f"confluent-kafka=={version('confluent-kafka')}"]
-        command = [str(python), "tools/install.py", "installing the packages for Kafka", *wanted]
-        subprocess.run(command, check=True, cwd=directory, env=_environment())
+    wanted = [".[kafka]", "confluent-kafka"] if _has_kafka(directory) else ["."]
+    command = [str(python), str(ROOT / "tools" / "install.py"), "installing the pinned versions"]
+    command += ["--constraint", str(CONSTRAINTS), "--editable", *wanted]
+    subprocess.run(command, check=True, cwd=directory, env=_environment())
     return python
 
 
