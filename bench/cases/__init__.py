@@ -60,7 +60,7 @@ class Case:
 
     names: tuple[str, ...]
     work: Callable[[Run], Awaitable[Sequence[Result]]]
-    timeout_s: float = 120.0
+    timeout_s: float = 240.0
     only_by_name: bool = False  # it takes very long
     repeat_factor: int = 1  # more repeats, since the sides differ by less than their noise
 
@@ -82,16 +82,16 @@ CASES = (
     Case(("produce-calls",), calls.produces),
     Case(("produce-at-rate",), writes.at_rate, repeat_factor=2),
     Case(("produce-concurrent",), writes.concurrent),
-    Case(("produce-processes",), processes.single, timeout_s=240, repeat_factor=2),
-    Case(("produce-connections",), processes.connections, timeout_s=240),
+    Case(("produce-processes",), processes.single, repeat_factor=2),
+    Case(("produce-connections",), processes.connections),
     Case(("produce-per-record",), pipelined.per_record),
     Case(("produce-batches",), pipelined.batches),
     Case(("produce-pipelined-100",), pipelined.small),
     Case(("produce-pipelined-1k",), pipelined.large),
     Case(("produce-pipelined-100-lz4",), pipelined.small_lz4),
     Case(("produce-pipelined-1k-lz4",), pipelined.large_lz4),
-    Case(("plain-submit", "plain-send", "plain-jobs"), plain.cluster, timeout_s=240),
-    Case(("embedded-submit", "embedded-awaited", "embedded-replay"), plain.embedded, timeout_s=240),
+    Case(("plain-submit", "plain-send", "plain-jobs"), plain.cluster),
+    Case(("embedded-submit", "embedded-awaited", "embedded-replay"), plain.embedded),
     Case(records.NAMES, records.beside_batches, timeout_s=400, repeat_factor=4),
     *(Case((name,), partial(plain_grpc.measured, name)) for name in plain_grpc.LOADS),
     Case(tuple(grpc_streams.STREAMS), grpc_streams.measured, timeout_s=600),
@@ -108,7 +108,7 @@ CASES = (
         timeout_s=400,
     ),
     Case(("kafka-validation-100", "kafka-validation-1k"), kafka.validation, timeout_s=400),
-    Case(("kafka-transaction", "kafka-transaction-raw"), kafka_transactions.single, timeout_s=240),
+    Case(("kafka-transaction", "kafka-transaction-raw"), kafka_transactions.single),
     Case(("kafka-transactional-100", "kafka-transactional-1k"), kafka_transactions.bulk, timeout_s=400),
     Case(("kafka-failover",), kafka.failover, timeout_s=400),
     Case(("kafka-idle-1000",), kafka.idle, timeout_s=400),
@@ -117,7 +117,7 @@ CASES = (
     Case(("replay-singles",), singles.replay, timeout_s=400, repeat_factor=2),
     Case(("kafka-replay-native", "kafka-replay"), singles.kafka, timeout_s=400),
     Case(("consume-tail",), consume.tail, repeat_factor=2),
-    Case(("consume-tail-100",), processes.tails, timeout_s=240),
+    Case(("consume-tail-100",), processes.tails),
     Case(("group-join-1", "group-join-10", "group-join-100"), groups.joins),
     Case(("group-move",), groups.moves),
     Case(("group-killed",), groups.losses),
@@ -126,7 +126,7 @@ CASES = (
     Case(("processor",), groups.processing),
     Case(("queue-jobs",), queues.jobs, timeout_s=300),
     Case(("bystander-tiny-records",), bystanders.tiny_records),
-    Case(("bystander-many-partitions",), bystanders.many_partitions, timeout_s=240),
+    Case(("bystander-many-partitions",), bystanders.many_partitions),
     Case(("bystander-kafka-scan",), overload.kafka_scan),
     Case(("idle-queues",), idle_objects.queues),
     Case(("idle-groups",), idle_objects.groups),
@@ -140,7 +140,7 @@ CASES = (
     Case(
         ("produce-while-compacting", "produce-while-compacting-pipelined"), beside_load.writes, timeout_s=600
     ),
-    Case(("read-archived", "read-archived-thinned", "read-archived-cold"), reading.consumed, timeout_s=180),
+    Case(("read-archived", "read-archived-thinned", "read-archived-cold"), reading.consumed),
     Case(
         ("aged-singles-disk", "aged-singles-replay", "aged-singles-batches"),
         aged_batches.single_records,
@@ -162,9 +162,9 @@ CASES = (
     Case(("tiering-small-disks",), small_disks.acceptance, timeout_s=1800, only_by_name=True),
     Case(("failover",), failover.killed, timeout_s=400),
     Case(("failover-frozen",), failover.frozen, timeout_s=400),
-    Case(("transfer",), failover.transferred, timeout_s=180),
+    Case(("transfer",), failover.transferred),
     Case(fleet.NAMES, fleet.measured, timeout_s=900),
-    Case(("open-1g-clean", "open-1g-killed"), opening.one_gib, timeout_s=180),
+    Case(("open-1g-clean", "open-1g-killed"), opening.one_gib),
     Case(("open-10g-clean", "open-10g-killed", "growth-after-10g"), opening.ten_gib, timeout_s=400),
     Case(("csv-memory",), csv_input.memory, timeout_s=900),
     Case(("tables-frame", "tables-distinct", "tables-timed"), tables.frames, timeout_s=400),
@@ -177,7 +177,7 @@ CASES = (
     Case(("memory-load",), memory.loaded),
     Case(("memory-partitions",), memory.partitions),
     Case(("memory-entry", "memory-producer", "memory-consumer"), memory.units),
-    Case(("growth-nodes-1", "growth-nodes-3", "growth-nodes-5"), growth.nodes, timeout_s=180),
+    Case(("growth-nodes-1", "growth-nodes-3", "growth-nodes-5"), growth.nodes),
     Case(("growth-partitions-1", "growth-partitions-100", "growth-partitions-1000"), growth.partitions),
     # Last, because it leaves tracing on for every later client of this process.
     Case(("tracing-values", "tracing-records"), tracing.pipelined),

@@ -1,8 +1,8 @@
-"""Fills the tables of docs/performance.md and README.md from bench/results/.
+"""Fills the tables of the performance page, the README and bench/results/README.md from bench/results/.
 
-A row of the page that begins with the name of a case keeps its description; its other cells are generated.
-Those of latest.json must come from one run of one commit, with an optimized Python. The other JSON files have
-the long cases, which run separately. A text file is a command's output, whose table fills its section.
+A row that begins with the name of a case keeps its description; its other cells are generated. The page and
+the README use only latest.json, which must come from an unchanged commit and an optimized Python. The other
+files have the minor cases. A text file is a command's output, whose table fills its section.
 
     python -m tools.generate.performance [--cases]
 """
@@ -14,15 +14,15 @@ import json
 import re
 import sys
 from collections import defaultdict
+from pathlib import Path
 from typing import Any
 
 from tools.generate import ROOT, CannotGenerate, Files, refresh
 
-PAGE = ROOT / "docs" / "performance.md"
+PAGE = ROOT / "docs" / "reference" / "performance.md"
 README = ROOT / "README.md"
 RESULTS = ROOT / "bench" / "results" / "latest.json"
-GRPC_RESULTS = RESULTS.with_name("grpc.json")
-READ_RESULTS = RESULTS.with_name("random-reads.json")
+MINOR_PAGE = RESULTS.with_name("README.md")
 
 _ROW = re.compile(r"^\| `(?P<case>[a-z0-9-]+)` \| (?P<work>[^|]+) \|.*$", re.MULTILINE)
 _SECTION = re.compile(r"(<!-- begin (\w+):.*?-->\n).*?(<!-- end \2 -->)", re.DOTALL)
@@ -37,13 +37,16 @@ _LIMITS = {"produce-pipelined-1k": "plain files", "failover-frozen": "the electi
 _FLOOR = "plain asyncio"  # ends the description of a limit that bench/floor.py has measured
 _VERSION = re.compile(r"\b(?:nats-server|etcd|PostgreSQL|Valkey) \d[\d.]*")
 _SET_UPS = ("direct", "balancer", "forked", "login", "kafka")
+_GRPC_CASES = ("grpc-leader-64", "grpc-follower-64", "grpc-leader-1", "grpc-read-stale")
 _HEADLINES = {
     "produce-per-record": "pipelined writes, one call per record",
     "replay-singles": "replay of records that were written one at a time",
     "produce-concurrent": "64 coroutines that each await their write",
-    "grpc-leader-64": "64 writers over [plain gRPC](docs/performance.md#plain-grpc), with h2load",
-    "stream-leader": "one [gRPC stream](docs/performance.md#grpc-streams) of single records (etcd: 64 calls)",
-    "produce-awaited": "one write at a time, over the [fast wire](docs/wire.md)",
+    "grpc-leader-64": "64 writers over [plain gRPC](docs/reference/performance.md#plain-grpc), with h2load",
+    "stream-leader": (
+        "one [gRPC stream](docs/reference/performance.md#grpc-streams) of single records (etcd: 64 calls)"
+    ),
+    "produce-awaited": "one write at a time, over the [fast wire](docs/internals/wire.md)",
     "failover-frozen": "pause of writes when the leader freezes",
     "memory-idle": "memory of an idle node",
 }
@@ -114,7 +117,7 @@ def longest_pauses(table: str) -> str:
 
 
 def grpc_table(run: dict[str, Any]) -> str:
-    """Return the rates of plain gRPC calls, each with its ratio to etcd's, and where they come from."""
+    """Return the rates of plain gRPC calls, each with its ratio to etcd's."""
     lines = ["| Requests per second | etcd | Log | Records | Empty grpcio server |", "|---|--:|--:|--:|--:|"]
     for result in run["cases"]:
         peers = result["peers"]
@@ -126,7 +129,7 @@ def grpc_table(run: dict[str, Any]) -> str:
         for side in (result, peers["Records"], peers.get("empty grpcio")):
             cells.append(f"{number(side['value'])} (**{side['value'] / etcd:.2f}**)" if side else "")
         lines.append(f"| {' | '.join(cells)} |")
-    return "\n".join([*lines, "", provenance(run)])
+    return "\n".join(lines) + "\n"
 
 
 def streams_table(run: dict[str, Any]) -> str:
@@ -150,45 +153,62 @@ def provenance(run: dict[str, Any]) -> str:
     )
 
 
+def runs_table(runs: dict[str, Any]) -> str:
+    """Return where each file of results comes from."""
+    lines = ["| File | Commit | Machine |", "|---|---|---|"]
+    lines += [f"| [{name}]({name}) | {run['commit']} | {run['machine']} |" for name, run in runs.items()]
+    return "\n".join(lines) + "\n"
+
+
 def why_unpublishable(run: dict[str, Any], cases: list[str]) -> str:
-    """Return what is wrong with a run, or ""."""
-    if missing := {*cases, *_HEADLINES} - {*separate_results()} - {each["case"] for each in run["cases"]}:
+    """Return what is wrong with the run of the main cases, or ""."""
+    if missing := {*cases} - {*by_case(run)}:
         return f"no result for {', '.join(sorted(missing))}"
     if not re.fullmatch("[0-9a-f]+", run["commit"]):
         return f"expected the results of an unchanged commit, got {run['commit']}"
-    return "expected the results of an optimized Python" if "without" in run["machine"] else ""
+    if "without" in run["machine"]:
+        return "expected the results of an optimized Python"
+    return ""
 
 
 def cases() -> list[str]:
-    """Return the cases of the main run that the page has a row for."""
-    separate = separate_results()
-    return [match["case"] for match in _ROW.finditer(PAGE.read_text()) if match["case"] not in separate]
+    """Return the cases of the page and the README."""
+    rows = (match["case"] for match in _ROW.finditer(PAGE.read_text()))
+    return list(dict.fromkeys((*rows, *_GRPC_CASES, *_HEADLINES)))
 
 
-def separate_results() -> dict[str, Any]:
-    """Return the results of the long cases."""
-    runs = (json.loads(path.read_text()) for path in RESULTS.parent.glob("*.json") if path != RESULTS)
-    return {each["case"]: each for run in runs for each in run["cases"]}
+def by_case(*runs: dict[str, Any]) -> dict[str, Any]:
+    """Return the results of these runs. Raises CannotGenerate if a case has two."""
+    results: dict[str, Any] = {}
+    for result in (each for run in runs for each in run["cases"]):
+        if result["case"] in results:
+            raise CannotGenerate(f"bench/results has two results for {result['case']}; delete the older one")
+        results[result["case"]] = result
+    return results
+
+
+def filled(page: Path, sections: dict[str, str], results: dict[str, Any]) -> str:
+    """Return a page with these sections, and with these results in its rows."""
+    text = _SECTION.sub(lambda match: match[1] + sections[match[2]] + match[3], page.read_text())
+    return _ROW.sub(lambda match: row(results[match["case"]], match["work"]), text) if results else text
 
 
 def files() -> Files:
-    """Yield the page and the README with the figures of the latest run."""
-    run = json.loads(RESULTS.read_text())
+    """Yield the three pages with their figures."""
+    runs = {path.name: json.loads(path.read_text()) for path in sorted(RESULTS.parent.glob("*.json"))}
+    results = by_case(*runs.values())
+    run = runs[RESULTS.name]
     if problem := why_unpublishable(run, cases()):
         raise CannotGenerate(f"{RESULTS.name}: {problem}; run `make bench PUBLISH=1`")
-    results = separate_results() | {each["case"]: each for each in run["cases"]}
-    sections = {"provenance": provenance(run), "headlines": headlines(results)}
-    grpc_run = json.loads(GRPC_RESULTS.read_text())
-    sections |= {"grpc": grpc_table(grpc_run), "streams": streams_table(grpc_run)}
-    sections["random_reads"] = provenance(json.loads(READ_RESULTS.read_text()))
+    sections = {"grpc": grpc_table(run), "streams": streams_table(run), "provenance": provenance(run)}
+    yield PAGE, filled(PAGE, sections, by_case(run))
+    yield README, filled(README, {"headlines": headlines(by_case(run))}, {})
+
+    sections = {"minor_grpc": grpc_table(runs["grpc.json"]), "runs": runs_table(runs)}
     for path in RESULTS.parent.glob("*.txt"):
         sections[path.stem] = "".join(re.findall(r"(?m)^\|.*\n", path.read_text()))
     sections["sick_nodes"] = longest_pauses(sections["sick_nodes"])
-    for path in (PAGE, README):
-        text = _SECTION.sub(lambda match: match[1] + sections[match[2]] + match[3], path.read_text())
-        if path == PAGE:
-            text = _ROW.sub(lambda match: row(results[match["case"]], match["work"]), text)
-        yield path, text
+    yield MINOR_PAGE, filled(MINOR_PAGE, sections, results)
 
 
 if __name__ == "__main__":
