@@ -32,6 +32,8 @@ os.execv(sys.argv[3], sys.argv[3:])
 
 _ANSWER_UNITS = 30
 _NAMES = ("chromium", "chromium-browser", "google-chrome")
+# Chromium drops its pending connections when it configures itself after a start, or an interface changes.
+_INTERRUPTED = ("net::ERR_CERT_VERIFIER_CHANGED", "net::ERR_NETWORK_CHANGED")
 
 
 def browser_command() -> str | None:
@@ -110,8 +112,12 @@ class Page:
         return self._browser.call(method, self._session, **parameters)
 
     def go(self, url: str) -> None:
-        """Begin to load."""
-        self.call("Page.navigate", url=url)
+        """Begin to load, and fail with the browser's error code if it gets no document."""
+        for _ in range(3):
+            code = self.call("Page.navigate", url=url).get("errorText")
+            if code not in _INTERRUPTED:
+                break
+        assert not code, f"{url}: {code}"
 
     def close(self) -> None:
         """Close it, so that its timers stop."""
@@ -161,6 +167,7 @@ def start_browser(command: str, profile: Path) -> Iterator[Browser]:
         "--disable-background-networking", "--disable-component-update", "--no-proxy-server",
         "--ignore-certificate-errors", "--hide-scrollbars",
         "--host-resolver-rules=MAP *.test 127.0.0.1",  # other sites, and what DNS rebinding achieves
+        "--explicitly-allowed-ports=10080",  # browsers block it, but free_ports() can return it
     ]  # fmt: skip
     launcher = [sys.executable, "-I", "-S", "-c", _LAUNCHER, str(child_reads), str(child_writes)]
     process = subprocess.Popen(

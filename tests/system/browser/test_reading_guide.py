@@ -141,8 +141,9 @@ def test_the_page_gives_up_while_all_nodes_are_down(browser, nodes, tmp_path):
     for node_id in nodes.node_ids:
         nodes.kill(node_id)
     with nginx(nodes, tmp_path) as site, closing(browser.page(800, 600)) as page:
+        faster = "{ const real = setTimeout; window.setTimeout = (call, ms) => real(call, ms / 100); }"
+        page.call("Page.addScriptToEvaluateOnNewDocument", source=faster)
         page.go(f"{site}/visits.html")
-        page.ask("{ const real = setTimeout; window.setTimeout = (call, ms) => real(call, ms / 100); } true")
         eventually(lambda: "Disconnected" in page.text(), "the page gives up")
         assert page.ask("source.readyState === EventSource.CLOSED")
 
