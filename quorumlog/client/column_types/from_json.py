@@ -73,6 +73,8 @@ def floating(kind: pa.DataType, value: Any) -> float | None:
 def decimal(kind: pa.DataType, value: Any) -> bytes | None:
     if type(value) not in (str, int, Fractional):
         return None
+    if type(value) is str and "_" in value:  # Python alone reads "2024_01" as a number
+        return None
     exactly = Context(prec=kind.precision, traps=[Inexact, InvalidOperation])
     unscaled = exactly.quantize(exactly.scaleb(Decimal(value), kind.scale), 1)
     return int(unscaled).to_bytes(kind.byte_width, sys.byteorder, signed=True)

@@ -49,6 +49,8 @@ def check_finite(column: pa.Array) -> None:
 def string(column: pa.Array) -> Pieces:
     text = column.cast(_TEXT)
     content = pa.concat_arrays([text]).buffers()[2].to_pybytes()  # a slice alone has its parent's buffer
+    if not content.isascii():  # readers of Parquet and of Arrow's streams do not check the encoding
+        _check_valid(text, "a string is not UTF-8; cast the column to binary, and pass binary='base64'")
     for code in sorted(set(content.translate(None, _UNESCAPED)), reverse=True):  # the backslash first
         text = pc.replace_substring(text, chr(code), json.dumps(chr(code))[1:-1])
     return ['"', text, '"']
@@ -102,7 +104,9 @@ def check_years(ticks: pa.Array, ticks_per_day: int) -> None:
     """Raise ValueError if integers that count from 1970 exceed the range of ISO 8601 and datetime."""
     for extreme in pc.min_max(ticks).as_py().values():
         if not _FIRST_S <= (extreme or 0) // ticks_per_day * DAY_S < _END_S:
-            raise ValueError("expected the years 1 to 9999; check its unit")
+            raise ValueError(
+                "expected the years 1 to 9999; check its unit, or replace the values outside them"
+            )
 
 
 def _check_valid(column: pa.Array, problem: str) -> None:

@@ -179,6 +179,23 @@ def test_a_map_may_have_a_field_that_is_always_null(stored, pa):
     assert json.loads(stored(frame)[0].value) == {"m": [{"key": "a", "value": {"note": None}}] * 2}
 
 
+@pytest.mark.parametrize("layout", ["plain", "view", "dictionary", "list", "struct"])
+def test_a_string_that_is_not_utf_8_is_refused(stored, pa, layout):
+    halves = pa.array(["é".encode(), b"\xc3", b"\xa9"]).view(pa.string())  # valid only if they are joined
+    column = {
+        "plain": halves,
+        "view": halves.cast(pa.string_view()),
+        "dictionary": halves.dictionary_encode(),
+        "list": pa.ListArray.from_arrays([0, 1, 2, 3], halves),
+        "struct": pa.StructArray.from_arrays([halves], ["name"]),
+    }[layout]
+    frame = pa.table({"legacy": column})
+    with pytest.raises(errors.InvalidRequest, match="'legacy"):
+        stored(frame)
+    (record,) = stored(frame[:1])
+    assert "é" in record.value.decode()
+
+
 def test_an_index_that_repeats_a_column_is_stored_once(stored, pd):
     frame = pd.DataFrame({"id": [5, 6, 7, 8], "name": list("abcd")})
     for table in frame, frame.iloc[[0, 1, 3]], frame.astype({"id": "int32"}):
