@@ -59,6 +59,10 @@ OUTCOMES: Final = "node/requests/outcomes.py"
 _PROPOSERS: Final = frozenset(("propose_one", "propose_all"))
 _PROPOSES: Final = re.compile(r"consensus\.(propose|begin|submit)\(")
 UNTRACKED: Final = {"node/service/appending/produce.py:begin": "its callers count the request as a whole"}
+GRPC_CALL: Final = "node/grpc/call.py"
+_BEGINS_CALL: Final = frozenset(("new_call", "_new_call"))
+_SENDS: Final = re.compile(r"\bcontext\.(write|send_initial_metadata)\(")
+OWN_SENDS: Final = {"node/grpc/login.py:_wrap": "it sends in the task that gRPC cancels with the call"}
 
 
 def problems(name: str, source: str) -> Iterator[str]:
@@ -146,6 +150,21 @@ def private_read_rules(name: str, source: str) -> Iterator[str]:
                 yield f"{name}:{node.lineno}: charges the read quota: use {READ_QUOTA}"
 
 
+def unfinished_streams(name: str, source: str) -> Iterator[str]:
+    """Yield a message for each function in a file of the node that can leave a gRPC stream without a status.
+
+    GrpcCall sends the headers in a task. respond() and refuse() wait for it, and the runner calls them.
+    """
+    for function in _definitions(ast.parse(source)) if name != GRPC_CALL else ():
+        if _SENDS.search(ast.unparse(function)) and f"{name}:{function.name}" not in OWN_SENDS:
+            yield f"{name}:{function.lineno}: {function.name} sends on a gRPC context: use {GRPC_CALL}"
+        called = {ast.unparse(node.func) for node in ast.walk(function) if isinstance(node, ast.Call)}
+        methods = {each.rpartition(".")[2] for each in called}
+        is_ended = {"respond", "refuse"} <= methods or any(each.endswith("runner.run") for each in called)
+        if methods & _BEGINS_CALL and not is_ended:
+            yield f"{name}:{function.lineno}: {function.name} begins a call: use respond() and refuse()"
+
+
 def _definitions(
     parent: ast.Module | ast.ClassDef,
 ) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef]:
@@ -223,7 +242,7 @@ def main() -> int:
     for path in sorted({*paths, *(ROOT / "quorumlog").rglob("*.py")}):
         found += text_matches(path.relative_to(ROOT).as_posix(), path.read_text())
     for path in sorted((ROOT / "node").rglob("*.py")):
-        for rule in (unbudgeted_conversions, unadmitted_writes, private_read_rules):
+        for rule in (unbudgeted_conversions, unadmitted_writes, private_read_rules, unfinished_streams):
             found += rule(path.relative_to(ROOT).as_posix(), path.read_text())
     for path in sorted((ROOT / "tests").rglob("*.py")):
         found += imports_of_tests(path.relative_to(ROOT).as_posix(), path.read_text())

@@ -10,6 +10,7 @@ from quorumlog.node.peers.pipeline_server import PipelineServer
 from quorumlog.proto.pipeline import PIPELINE
 from quorumlog.proto.reason import Reason
 from tests.support.local_node import TIMEOUT_S
+from tools.lint import unfinished_streams
 
 
 @pytest.mark.parametrize("steps", [1, 2, 4])
@@ -28,3 +29,18 @@ async def test_a_stream_ends_after_its_first_send_is_cancelled(node, monkeypatch
     stream = node.channel.unary_stream(PIPELINE)(b"", timeout=TIMEOUT_S)
     await asyncio.gather(stream.read(), return_exceptions=True)  # an unread message holds back the status
     assert await stream.code() is code
+
+
+@pytest.mark.parametrize(
+    ("body", "count"),
+    [
+        ("await context.write(b'')", 1),
+        ("await call.context.send_initial_metadata(())", 1),
+        ("call = new_call(context); await call.write(b'')", 1),
+        ("call = self._new_call(context); await call.refuse(refused)", 1),
+        ("call = self._new_call(context); await call.respond(None); await call.refuse(refused)", 0),
+        ("await self._runner.run(method, request, new_call(context))", 0),
+    ],
+)
+def test_the_linter_finds_a_handler_that_can_lose_its_status(body, count):
+    assert len(list(unfinished_streams("node/grpc/new.py", f"async def handle(context): {body}"))) == count
