@@ -59,9 +59,11 @@ def test_it_writes_and_reads_through_a_follower(commit: str, nodes: LocalCluster
 
 @pytest.mark.parametrize("commit", COMMITS)
 def test_it_reads_its_own_write_at_a_lagging_follower(commit: str, nodes: LocalCluster) -> None:
+    # The last retry may have too little time for a response. The first release has no class Timeout for that.
+    timeout = "OutcomeUnknown" if commit == "e65d860" else "Timeout"
     with reading_at_a_lagging_follower(commit, nodes) as read:
         assert read("committed") == "[]"  # the follower responds, and lacks the record
-        assert read("session") in ("NotCaughtUp", "Timeout")
+        assert read("session") in ("NotCaughtUp", timeout)
         nodes.heal()
         values = eventually(lambda: re.fullmatch(r"\[.*]", read("session")), "the follower catches up", 60)
         assert values[0] == "[b'mine']"
