@@ -78,7 +78,7 @@ def restore(
 ) -> None:
     """Restore a backup as a node's data directory. `report` is called with the bytes restored so far.
 
-    `keeps_all` removes the topics' retention by age, which would delete the records of an old backup.
+    `keeps_all` removes the age limits of the topics and the log, which would delete an old backup's records.
     `is_tiered` puts the records of tiered topics into the cluster's bucket instead of the directory.
     `bucket` replaces that bucket; "none" turns tiering off. `is_unredacted`: the files still have the records
     of pending redactions.
@@ -186,6 +186,8 @@ def restored_state(
     if bucket is not None:
         _set_bucket(state, bucket)
     _raise_level(state)
+    if keeps_all:
+        _lift_log_age_limit(state)
     state.previous_state_bytes = 0
     fence_producers(state)
     abort_open_transactions(state)
@@ -233,6 +235,14 @@ def _raise_level(state: entry_pb2.StateSnapshot) -> None:
     if state.feature_level and not Feature.INDEXES_COUNT.is_in(state.feature_level):
         state.log_limits.add(limit=entry_pb2.LOG_RETENTION_OMITS_INDEXES, value=1)
     state.feature_level = max(state.feature_level, Feature.PRODUCER_RANGES.level)
+
+
+def _lift_log_age_limit(state: entry_pb2.StateSnapshot) -> None:
+    """Set `log.retention_age` to none. Merely removing it would let the nodes' configurations apply."""
+    limits = {each.limit: each.value for each in state.log_limits} | {entry_pb2.LOG_RETENTION_AGE_MS: 0}
+    del state.log_limits[:]
+    for limit, value in sorted(limits.items()):
+        state.log_limits.add(limit=limit, value=value)
 
 
 def _set_bucket(state: entry_pb2.StateSnapshot, url: str) -> None:

@@ -212,7 +212,7 @@ backup = _BackupGroup(
 @click.option(
     "--keep-all",
     is_flag=True,
-    help="turn off time-based retention in the restored topics, so that old records do not expire at once",
+    help="turn off the topics' age limits and log.retention_age, so that old records do not expire at once",
 )
 @click.option(
     "--tiered",
@@ -267,6 +267,8 @@ def _restore_directory(options: Options) -> int:
         _print_missing(found)
         if "not_uploaded" in found:
             print_info("the bucket has no groups, users, grants or untiered topics: create them again")
+        if options.keep_all:
+            print_info("retention by age is off: set the topics' limits and log.retention_age again later")
         identity = f"--node-id {options.node_id} --cluster {found['restored_as']}"
         print_info(f"start it: quorumlog serve --data {options.directory} {identity} ...")
     return 0

@@ -28,12 +28,15 @@ from quorumlog.client import AsyncClient, DirectoryRefused, InvalidRequest, Prod
 from quorumlog.embedded import AsyncEmbeddedLog
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.machine.settings import Settings
-from quorumlog.proto.entry_pb2 import StateSnapshot
+from quorumlog.proto.entry_pb2 import LOG_REPLAY_BYTES, LOG_RETENTION_AGE_MS, StateSnapshot
 from tests.support.backups import back_up, content, fill, log, silent, target
 from tests.support.commands import machine_on_log
+from tests.support.embedded.cleaning import group_of, passes
+from tests.support.embedded.clock import clock
 from tests.support.machine.operations import rise
+from tests.support.waiting import until
 
-__all__ = ["log", "target"]
+__all__ = ["clock", "log", "target"]
 
 
 @pytest.mark.slow
@@ -253,6 +256,34 @@ async def test_an_old_backup_keeps_what_its_topics_would_let_go(
         async with quorumlog.open_async(place) as copy:
             topic = await copy.describe_topic("orders")
             assert (topic.retention_ms, topic.retention_records, topic.records) == (0, 100, 10)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("source", ["cluster", "node"])
+async def test_keep_all_also_lifts_the_age_limit_of_the_log(log, target, tmp_path, clock, source):
+    await fill(log, "orders", 10)
+    await log.set_setting("log.replay_bytes", "2GiB")
+    if source == "cluster":
+        await log.set_setting("log.retention_age", "1h")
+    settings = {"log.retention_age": "1h"} if source == "node" else {}
+    backup = await back_up(log, target)
+    before = await content(log)
+    await log.close()
+    clock.ahead_ms = 2 * 3_600_000
+    restore(backup, target, tmp_path / "copy", "n1", "quorumlog", silent, keeps_all=True)
+    async with quorumlog.open_async(tmp_path / "copy", settings=settings) as copy:
+        await copy.create_topic("later")  # the log's time moves only with an entry
+        await until(lambda: group_of(copy).consensus.retention_time_ms)
+        await passes(copy)
+        assert await content(copy) == before
+        limits = group_of(copy).machine.log_limits
+        assert list(limits.items()) == [(LOG_RETENTION_AGE_MS, 0), (LOG_REPLAY_BYTES, 2 * 1024**3)]
+
+        async def is_expired():
+            return not (await copy.describe_topic("orders")).records
+
+        await copy.set_setting("log.retention_age", "default" if source == "node" else "1h")
+        await until(is_expired)
 
 
 async def test_another_attempt_trusts_no_file_of_an_earlier_one(

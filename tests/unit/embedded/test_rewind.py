@@ -6,25 +6,15 @@ from types import SimpleNamespace
 import pytest
 
 import quorumlog
-from quorumlog.node.cleaner import cleaner
-from quorumlog.raft import consensus
 from quorumlog.raft.maintenance import retention
 from tests.support.embedded.cleaning import SETTINGS, cleaner_of, group_of, passes, purge, values
+from tests.support.embedded.clock import clock
 from tests.support.waiting import until
+
+__all__ = ["clock"]
 
 pytestmark = pytest.mark.slow
 YEAR_MS = 365 * 86_400_000
-
-
-@pytest.fixture
-def clock(monkeypatch):
-    """The node's wall clock."""
-    clock = SimpleNamespace(ahead_ms=0, monotonic=time.monotonic)
-    clock.time_ns = lambda: time.time_ns() + clock.ahead_ms * 1_000_000
-    monkeypatch.setattr(consensus, "time", clock)
-    monkeypatch.setattr(cleaner, "PAUSE_S", 0.02)
-    monkeypatch.setattr(retention, "CHECK_S", 0.02)
-    return clock
 
 
 @pytest.fixture
