@@ -46,6 +46,10 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         found = {probe.node.node_id for probe in external if probe.node is not None}
         advertised = {node.client_address for node in nodes if node.node_id not in found} - {"", *addresses}
         others = await _probe_all(link, sorted(advertised), given=False)
+        if any(probe.node is not None for probe in others):
+            # This is the nodes' own network, where a published port can lead to this container's node.
+            skipped = {node.client_address for node in nodes} - {"", *addresses, *advertised}
+            others += await _probe_all(link, sorted(skipped), given=False)
         served = await asyncio.gather(
             *(_as_seen_from_here(link, node, (*given, *others)) for node in nodes if node.http_address)
         )

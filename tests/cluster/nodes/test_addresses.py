@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 from contextlib import closing
 
@@ -9,6 +10,7 @@ import pytest
 
 from quorumlog.client import Client
 from quorumlog.client.base import errors
+from quorumlog.command.doctor.evidence import collect
 from tests.support.cluster.operator import run
 from tests.support.nodes import NodeCluster, free_ports
 from tests.support.waiting import eventually
@@ -57,6 +59,23 @@ def test_nodes_that_have_all_moved_elect_a_leader_and_take_the_new_addresses(clu
         for node in cluster:
             members = client.set_member_address(node.node_id, node.peer_address)
     assert [each.peer_address for each in members] == [node.peer_address for node in cluster]
+
+
+@pytest.mark.sample(2)
+def test_doctor_probes_every_internal_address_if_one_responds(start_cluster):
+    """In a container, the published address of its own node can respond, while those of the others do not."""
+    cluster = start_cluster(serving=False)
+    ports = iter(free_ports(6))
+    for node in cluster:
+        listen, closed = (f"127.0.0.1:{next(ports)}" for _ in range(2))
+        external = listen if node.node_id == "n1" else closed
+        addresses = {"client.external_listen": listen, "client.external": external}
+        node.configure(cluster._nodes.settings_of(node.node_id) | addresses)
+    cluster.start()
+    cluster.wait_for_leader()
+    evidence = asyncio.run(collect([cluster["n1"].client_address.replace("127.0.0.1", "localhost")], None))
+    reached = {probe.address for probe in evidence.probes if probe.node is not None}
+    assert reached >= {node.client_address for node in cluster}
 
 
 def test_adding_a_voters_address_under_another_name_does_not_disturb_it(cluster: NodeCluster) -> None:
