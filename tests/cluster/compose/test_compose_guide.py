@@ -299,3 +299,11 @@ def test_a_new_cluster_takes_its_settings_and_fails_over(compose, image, tmp_pat
         assert "7d" in shop.run("docker compose exec n2 quorumlog cluster config get log.retention_age")
         assert re.findall(r"(\w+) is ignored", shop.run("docker compose logs n2 2>&1")) == ["QUORUMLOG_DATA"]
         assert shop.run(shop.block("kill n1")).splitlines()[-2:] == ["espresso", "tea"]
+
+
+def test_the_check_of_variable_names_also_works_in_a_checkout(tmp_path):
+    (tmp_path / "deploy").symlink_to(DEPLOY)
+    (tmp_path / ".env").write_text("QUORUMLOG_LOG__RETENTION_AGE=7d\nQUORUMLOG_LOG__RETENTION=1d\n")
+    checkout = Repository(tmp_path, ["true"], {})  # only the names are checked here, which needs no engine
+    checked = checkout.run(checkout.block("not for the nodes"))
+    assert re.findall(r"not for the nodes: (\w+)", checked) == ["QUORUMLOG_LOG__RETENTION"]
