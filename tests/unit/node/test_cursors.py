@@ -9,7 +9,10 @@ import grpc
 import pytest
 
 from quorumlog.client import AsyncClient
+from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
+from quorumlog.node.service.records.cursor import Cursor
+from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
 from quorumlog.proto.records_pb2_grpc import RecordsStub
 from tests.support.local_node import TIMEOUT_S, error_info
@@ -230,3 +233,21 @@ async def test_a_cursor_is_refused_where_it_does_not_belong(node, admin):
     await admin.delete_topic("orders")
     await node.create("orders", 3)
     assert refusal(await read(node, cursor=whole)) == (404, "TOPIC_REPLACED")
+
+
+async def test_a_partition_that_was_read_to_its_end_passes_its_turn_on(node):
+    for partition in range(2):
+        await append(node, partition, b"first")
+    cursor = (await consume(node, all_partitions=True, max_records=2)).cursor
+    for partition in range(3):
+        await append(node, partition, b"second")
+    (record,) = (await consume(node, cursor=cursor, max_records=1)).records
+    assert record.partition == 2
+
+
+async def test_a_node_without_its_state_does_not_refuse_a_cursor_for_good(node):
+    cursor = Cursor(b"another cluster", 1, None, [0, 0, 0], 0)
+    node.engine.lacks_snapshot = True
+    with pytest.raises(Refusal) as raised:
+        cursor.check_cluster(node.engine)
+    assert raised.value.refused.reason is Reason.NOT_CONFIRMED

@@ -382,3 +382,15 @@ async def test_the_leader_takes_the_trace_context_from_a_forwarded_request(node)
     (outcome,) = ForwardedOutcomes.FromString(await stream.read()).outcomes
     stream.cancel()
     assert outcome.response.decode() == parent
+
+
+async def test_a_message_may_have_exactly_the_maximum_size(node):
+    message = ForwardedCalls(calls=[ForwardedCall(number=1, request=bytes(MESSAGE_BYTES_MAX))])
+    message.calls[0].request = bytes(2 * MESSAGE_BYTES_MAX - message.ByteSize())
+    assert message.ByteSize() == MESSAGE_BYTES_MAX
+    stream = node.channel.stream_stream(PIPELINE)(timeout=TIMEOUT_S)
+    await stream.read()
+    await stream.write(message.SerializeToString())
+    while not (outcomes := ForwardedOutcomes.FromString(await stream.read()).outcomes):
+        pass
+    assert [each.number for each in outcomes] == [1]

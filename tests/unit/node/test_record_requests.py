@@ -5,11 +5,17 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
+from quorumlog.client import AsyncClient
+from quorumlog.node.service.appending.append_request import KEY_HASHES_MAX
 from quorumlog.node.service.records import appender
+from quorumlog.node.service.records.grouping import groups_of
 from quorumlog.node.service.records.immediate import select_immediately
+from quorumlog.node.service.records.sequencing import producer_id_of
+from quorumlog.proto.delays import PREFIX
 from quorumlog.proto.methods import Method
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
 from quorumlog.proto.records_pb2_grpc import RecordsStub
+from quorumlog.proto.service_pb2 import DeleteTopicRequest, OpenProducerRequest
 from tests.support.local_node import TIMEOUT_S, error_info
 from tests.support.node.streams import ScriptedStream
 from tests.support.records import positions, write
@@ -74,3 +80,69 @@ async def test_a_record_gets_the_node_s_time_while_the_cluster_time_is_unknown(n
     await stub.Produce(write("orders", b"second", partition=0), timeout=TIMEOUT_S)
     response = await stub.Consume(ConsumeRecordsRequest(topic="orders", offset=1), timeout=TIMEOUT_S)
     assert [each.timestamp_ms for each in response.records] == [1_700_000_000_500]
+
+
+async def test_an_exact_read_that_is_linearizable_returns_its_record(stub):
+    request = ConsumeRecordsRequest(topic="orders", offset=0, exact=True)
+    assert [each.value for each in (await stub.Consume(request, timeout=TIMEOUT_S)).records] == [b"first"]
+
+
+async def test_a_read_by_offset_leaves_the_fast_path_if_its_record_may_be_remote(node, stub, monkeypatch):
+    group = node.raft_group
+    archived = {group.machine.topics.named("orders").topic_id: None}
+    monkeypatch.setattr(group.machine.offset_indexes.archive, "topics", archived)
+    monkeypatch.setattr(group.reader, "look_up_now", lambda _: None)  # the index is not in memory
+    assert select_immediately(group, "orders", 0, topic_id=0, offset=0, count=1, after=()) is None
+
+
+async def new_producer(node):
+    opened = await node.log.OpenProducer(OpenProducerRequest(), timeout=TIMEOUT_S)
+    return producer_id_of(opened.producer_id, b"")
+
+
+async def test_a_producer_id_with_a_wrong_checksum_is_refused(node, stub):
+    *content, last = await new_producer(node)
+    request = write("orders", b"second", producer_id=bytes([*content, last ^ 1]), sequence=1)
+    assert await reason_of(stub.Produce(request, timeout=TIMEOUT_S)) == "BAD_REQUEST"
+
+
+async def test_a_retry_is_not_stored_again_after_its_topic_was_recreated(node, stub):
+    request = write("orders", b"second", producer_id=await new_producer(node), sequence=1)
+    await stub.Produce(request, timeout=TIMEOUT_S)
+    await node.topics.DeleteTopic(DeleteTopicRequest(name="orders"), timeout=TIMEOUT_S)
+    await node.create("orders", 2)
+    assert await reason_of(stub.Produce(request, timeout=TIMEOUT_S)) == "ALREADY_DONE"
+
+
+async def test_a_retry_stays_in_doubt_until_its_first_result_is_sent(node, stub):
+    request = write("orders", b"second", producer_id=await new_producer(node), sequence=1)
+    await stub.Produce(request, timeout=TIMEOUT_S)
+    call, service = ScriptedStream(), node.node.services._record_streams._service
+    assert await service.appender.first_responses([request.SerializeToString()], call)
+    assert call.writes.in_doubt
+
+
+async def test_a_bad_request_without_a_producer_is_refused_without_a_majority(node, stub):
+    node.engine.unconfirmed = 1000
+    assert await reason_of(stub.Produce(write("orders"), timeout=TIMEOUT_S)) == "BAD_REQUEST"
+
+
+async def test_a_request_with_too_many_records_for_key_guards_stores_no_hashes(node):
+    async with AsyncClient(node.address) as client:
+        await client.create_topic("guarded", key_guards=True)
+    sizes = []
+    for count in (KEY_HASHES_MAX, KEY_HASHES_MAX + 1):
+        records = [{"key": b"k"}] * count
+        await RecordsStub(node.channel).Produce(write("guarded", *records), timeout=TIMEOUT_S)
+        sizes.append(node.engine.entries[-1].size)
+    assert sizes[1] < sizes[0] - KEY_HASHES_MAX
+
+
+@pytest.mark.parametrize(
+    "alone",
+    [write("orders"), write("orders", b"x", open_producer=True), write(f"{PREFIX}jobs", b"x")],
+    ids=["empty", "opens a producer", "delayed job"],
+)
+def test_only_plain_appends_share_a_group(alone):
+    plain = write("orders", b"x")
+    assert list(map(len, groups_of([plain, plain, alone, plain, plain]))) == [2, 1, 2]

@@ -17,7 +17,7 @@ from quorumlog.proto.records_pb2_grpc import RecordsStub
 from quorumlog.raft.base.errors import Busy, NoSpace, OutcomeUnknown
 from quorumlog.raft.base.proposal import Proposal
 from tests.support.node.streams import ScriptedStream
-from tests.support.records import positions, write
+from tests.support.records import TIMEOUT_S, positions, write
 from tests.support.waiting import until
 
 TOPICS = "first", "second"
@@ -149,10 +149,11 @@ async def test_the_refusal_of_a_repeated_request_does_not_deny_its_first_attempt
     assert (ending, len(responses)) == ("OUTCOME_UNKNOWN", 4)
 
 
-async def test_a_retry_of_a_groups_last_request_gets_its_own_positions(site):
-    requests = await site.requests(20)
+@pytest.mark.parametrize("count", [3, 20])  # the first request is stored alone
+async def test_a_retry_of_a_groups_last_request_gets_its_own_positions(site, count):
+    requests = await site.requests(count)
     _, responses = await site.stream(requests)
-    await site.grow("second")
+    await site.grow(requests[-1].topic)
     requests[-1].pipelined = False
     again = await site.stub.Produce(requests[-1])
     assert (again.positions, again.token, again.duplicate) == (
@@ -251,3 +252,50 @@ async def test_a_stored_request_without_a_producer_is_not_repeated_after_a_retri
     monkeypatch.setattr(Appender, "append", busy_afterwards)
     ending, responses = await site.stream(await site.requests(1, is_sequenced=False))
     assert (ending, responses, len(await site.stored())) == ("OUTCOME_UNKNOWN", [], 1)
+
+
+async def test_a_stream_gives_up_at_its_deadline_if_the_queue_stays_full(start_node, monkeypatch):
+    async def busy(*_):
+        raise Busy("the queue is full")
+
+    node = await start_node(limits__produce_timeout="200ms")
+    monkeypatch.setattr(Appender, "append", busy)
+    streaming = Site(node, node).stream([write("first", b"0", pipelined=True)])
+    assert await asyncio.wait_for(streaming, TIMEOUT_S) == ("BUSY", [])
+
+
+async def test_a_lagging_follower_catches_up_before_it_recovers_positions(pair, monkeypatch):
+    leader, follower = pair
+    await leader.create("first", 3)
+    site = Site(leader, follower)
+    requests = await site.requests(10, topics=["first"])
+    wait_applied = follower.engine.wait_applied
+
+    async def catch_up(index, timeout_s):
+        follower.engine.release()
+        await wait_applied(index, timeout_s)
+
+    follower.engine.hold()
+    monkeypatch.setattr(follower.engine, "wait_applied", catch_up)
+    lose_a_groups_response(monkeypatch)
+    ending, responses = await site.stream(requests)
+    assert (ending, list(map(positions, responses))) == ("OK", await site.stored())
+
+
+async def test_a_group_is_stored_while_the_responses_to_the_last_one_are_written(site):
+    class Slow(ScriptedStream):
+        async def write(self, message):
+            await super().write(message)
+            if len(self.responses) > 1:
+                await is_writable.wait()
+
+    is_writable = asyncio.Event()
+    requests = await site.requests(10, is_sequenced=False)
+    stream = Slow(*requests[:5])
+    running = site.start(stream)
+    await until(lambda: len(stream.responses) > 1)
+    stored = site.leader.engine.applied_index
+    stream.send(*requests[5:], None)
+    await until(lambda: site.leader.engine.applied_index > stored, units=10)
+    is_writable.set()
+    assert (await running, len(stream.responses)) == ("OK", 10)
