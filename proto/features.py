@@ -1,6 +1,6 @@
 """The features that a log may use, and the feature level that introduced each.
 
-Levels 1 to 6 are released, and never change. Even a new field of an existing operation needs a new level.
+Levels 1 to 7 are released, and never change. Even a new field of an existing operation needs a new level.
 Level 1 has topics, appends, idempotent producers, and retention of the whole log.
 
 Code asks for a feature by name and never compares a level with a number. tools/lint.py checks.

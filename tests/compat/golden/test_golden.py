@@ -168,7 +168,7 @@ def unpack_with_bucket(version: int, directory: Path) -> Store:
     return store
 
 
-@pytest.mark.parametrize("version", [5, 6])
+@pytest.mark.parametrize("version", [5, 6, 7])
 def test_a_bucket_manifest_lists_its_objects(version: int, tmp_path: Path) -> None:
     store = unpack_with_bucket(version, tmp_path)
     (name,) = filter(index_of, store.current)
@@ -180,7 +180,7 @@ def test_a_bucket_manifest_lists_its_objects(version: int, tmp_path: Path) -> No
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [5, 6])
+@pytest.mark.parametrize("version", [5, 6, 7])
 async def test_a_bucket_restores_whole_and_by_topic(version: int, tmp_path: Path) -> None:
     restores = Restores(unpack_with_bucket(version, tmp_path), tmp_path / "restores")
     report, topics = await restores.whole()
@@ -191,7 +191,7 @@ async def test_a_bucket_restores_whole_and_by_topic(version: int, tmp_path: Path
         assert all(each.value == make_tiered.VALUES[2 * each.offset + each.partition] for each in read)
 
 
-@pytest.mark.parametrize("version", [4, 5, 6])
+@pytest.mark.parametrize("version", [4, 5, 6, 7])
 def test_a_directory_with_tiered_storage_opens(
     version: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -11,6 +11,7 @@ RELEASES = {
     "42e0e66e2ad7fb336fbac9e116196a61aadcbef9": 4,
     "9b4750eef6b86912b98b4e90803a83fc50c944ff": 5,
     "41356244c5c534a63de1e6bcff472f3236152b87": 6,
+    "6f31a0f2a66abc11aa8432caf453802c3e3ccd2e": 7,
 }
 
 COMMITS = [commit[:7] for commit in RELEASES]  # short, for the names of tests
