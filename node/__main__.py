@@ -17,6 +17,7 @@ import os
 import signal
 import sys
 from collections.abc import Sequence
+from functools import partial
 
 if __name__ == "__main__":
     gc.disable()  # until run(): imports leave little garbage, and looking for it takes a fifth of their time
@@ -33,6 +34,8 @@ from quorumlog.node.config.node_config import (
     gather,
     ignored_variables,
 )
+from quorumlog.node.grpc.accepting import warn_if_untested
+from quorumlog.node.listener_watch import listening_sockets, watch_listeners
 from quorumlog.node.logs.audit import write_audit_to
 from quorumlog.node.logs.output import try_write, write_log
 from quorumlog.node.logs.request import record_with_ids
@@ -120,6 +123,7 @@ def run(config: Config) -> int:
         logger.warning("%s: under load, this node may be killed or lose its leadership", shortage)
     for variable in ignored_variables(os.environ):
         logger.warning("%s is ignored: set it for each node, in a compose override file", variable)
+    warn_if_untested()
     exporting = export_spans(config.node_id, os.environ)
     try:
         with asyncio.Runner(loop_factory=EventLoop) as runner:
@@ -149,8 +153,11 @@ async def _serve(config: Config) -> None:
     # Register the handlers first, so that a signal during startup takes effect once startup is complete.
     stopping = spawn(stop_requested((signal.SIGTERM, signal.SIGINT)))
     await asyncio.sleep(0)  # let it register
+    foreign = listening_sockets()  # those of a debugger, or inherited ones
     node = await assemble(config)
     await node.start()
+    watch = partial(watch_listeners, listening_sockets() - foreign)
+    watching = node.supervisor.keep(NodeDuty.LISTENER_WATCH, watch)
     # Startup objects live forever. Rescanning them would block the event loop for milliseconds.
     gc.collect()
     gc.freeze()
@@ -169,6 +176,7 @@ async def _serve(config: Config) -> None:
     manager.notify("READY=1", f"STATUS=serving clients at {node.client_address}")
     living = node.supervisor.keep(NodeDuty.WATCHDOG, manager.keep_alive)
     await stopping
+    watching.cancel()
     manager.notify("STOPPING=1", "STATUS=stopping")
     await node.stop()
     living.cancel()

@@ -35,6 +35,7 @@ class NodeDuty(enum.StrEnum):
     STATUS_HISTORY = enum.auto()
     RESPONSE_SWEEP = enum.auto()
     WATCHDOG = enum.auto()
+    LISTENER_WATCH = enum.auto()
     # Only on the leader.
     GROUP_COORDINATOR = enum.auto()
     KAFKA_COORDINATOR = enum.auto()

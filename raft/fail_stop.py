@@ -40,7 +40,7 @@ class FailStop:
         self.why_failed: str | None = None
         self._log = log
         self._failed = failed
-        self._fatal = fatal or _exit
+        self._fatal = fatal or exit_at_once
 
     def run(self, work: Callable[[], object]) -> object:
         """Return `work()`. Any exception is fatal, except BadFrame (bad data from a peer): it is raised."""
@@ -87,6 +87,7 @@ class FailStop:
         self._fatal(exit_code, why)
 
 
-def _exit(exit_code: int, message: str) -> NoReturn:
+def exit_at_once(exit_code: int, message: str) -> NoReturn:
+    """End the process without a shutdown, after its log messages are written."""
     logging.shutdown()
     os._exit(exit_code)

@@ -10,13 +10,15 @@ of the event loop and for waking grpcio's thread. The node starts the calls of i
 several at once.
 
 grpcio has no public hook for either, so this module uses its private parts. It does so only for the versions
-whose source has been checked. Any other version keeps grpcio's queue.
+that it is tested with. Any other version keeps grpcio's queue, and the node warns at its start.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
+import re
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final, TypeAlias
@@ -24,10 +26,15 @@ from typing import Any, Final, TypeAlias
 import grpc
 
 from quorumlog.node.grpc.accept_queue import LONG, SHORT, AcceptQueue
+from quorumlog.node.requests.runner import AcceptCounts
 from quorumlog.proto.tasks import spawn
 
-# To add one, read `_server_main_loop` in its _cygrpc/aio/server.pyx.pxi.
-CHECKED_VERSIONS: Final = ("1.86.",)
+logger = logging.getLogger(__name__)
+
+# The extra `server` in pyproject.toml has the same range. To widen it, read `_server_main_loop` in the new
+# version's _cygrpc/aio/server.pyx.pxi, and run the tests and the benchmark of overload with that version.
+TESTED_FROM: Final = (1, 86, 1)
+TESTED_BEFORE: Final = (1, 87)
 _STEP_REQUESTS: Final = 64  # about a millisecond of the event loop's time
 # Calls of one method that start together, and the turns until the next ones do. More would save little, and
 # slow down streams, which get one message in two turns.
@@ -40,13 +47,37 @@ _Request: TypeAlias = Coroutine[asyncio.Future[None], None, object]  # awaits on
 _cygrpc: Final[Any] = vars(grpc)["_cython"].cygrpc
 
 
+def is_tested(version: str) -> bool:
+    """Return whether the accept queue is tested with this version of grpcio."""
+    return TESTED_FROM <= tuple(map(int, re.findall(r"\d+", version)[:3])) < TESTED_BEFORE
+
+
+def tested_requirement() -> str:
+    """Return the tested versions of grpcio, as pip takes them."""
+    return f"grpcio>={'.'.join(map(str, TESTED_FROM))},<{'.'.join(map(str, TESTED_BEFORE))}"
+
+
+def warn_if_untested() -> None:
+    """Log that the node runs without its accept queue, if it does."""
+    if not is_tested(grpc.__version__):
+        logger.warning(
+            "grpcio %s is not tested with this node, so its protection against floods of gRPC calls is off; "
+            "run: pip install '%s'",
+            grpc.__version__,
+            tested_requirement(),
+        )
+
+
 def create_server(
-    interceptors: Sequence[grpc.aio.ServerInterceptor], options: Sequence[tuple[str, int]], calls_max: int
+    interceptors: Sequence[grpc.aio.ServerInterceptor],
+    options: Sequence[tuple[str, int]],
+    calls_max: int,
+    counts: AcceptCounts,
 ) -> grpc.aio.Server:
-    """Return a server that allows `calls_max` concurrent calls."""
+    """Return a server that allows `calls_max` concurrent calls. Its accept queues update `counts`."""
     original, pending = _cygrpc.AioServer, LONG
-    if grpc.__version__.startswith(CHECKED_VERSIONS):
-        _cygrpc.AioServer, pending = _QueueingServer, SHORT
+    if is_tested(grpc.__version__):
+        _cygrpc.AioServer, pending = partial(_QueueingServer, counts), SHORT
     options = (
         *options,
         ("grpc.server.max_pending_requests", pending),
@@ -109,10 +140,11 @@ class _Acceptor:
         request: Callable[[], _Request],
         starter: _Starter,
         is_running: Callable[[], bool],
+        counts: AcceptCounts,
     ) -> None:
         """`method` is None for the queue of all unregistered methods, which only grpcio can tell apart."""
         self._method = method
-        self._queue: AcceptQueue[object] = AcceptQueue()
+        self._queue: AcceptQueue[object] = AcceptQueue(counts)
         self._request = request
         self._requested_count = 0
         self._starter = starter
@@ -120,9 +152,12 @@ class _Acceptor:
         self._loop = asyncio.get_running_loop()
         self._is_idle = False  # the queue is empty, and the next call may start as it arrives
         self._next: asyncio.Future[object] = self._loop.create_future()
+        self._error: Exception | None = None
 
     def next_call(self) -> asyncio.Future[object]:
         """Return what grpcio's accept loop waits for: a call that it must start, or an error at shutdown."""
+        if self._error is not None:
+            raise self._error
         self._next = self._loop.create_future()
         self._start_waiting()
         return self._next
@@ -153,15 +188,24 @@ class _Acceptor:
         if turns:
             self._loop.call_soon(self._pause, turns - 1)
         else:
-            self._start_waiting()
+            self._run_or_crash(self._start_waiting)
+
+    def _run_or_crash(self, step: Callable[..., None], *arguments: object) -> None:
+        """Run a callback. An error would leave this queue's calls waiting, so it ends the whole server."""
+        try:
+            step(*arguments)
+        except Exception as error:  # noqa: BLE001 - grpcio's accept loop raises and logs it
+            self._error = error
+            if not self._next.done():
+                self._next.set_exception(error)
 
     def _request_more(self) -> None:
         count = self._queue.free_count - self._requested_count if self._is_running() else 0
         if count > _STEP_REQUESTS:
-            self._loop.call_soon(self._request_more)
+            self._loop.call_soon(self._run_or_crash, self._request_more)
         for _ in range(min(count, _STEP_REQUESTS)):
             request = self._request()  # stepped by hand: a task for each would take three times the memory
-            request.send(None).add_done_callback(partial(self._finish, request))
+            request.send(None).add_done_callback(partial(self._run_or_crash, self._finish, request))
             self._requested_count += 1
 
     def _finish(self, request: _Request, _awaited: object) -> None:
@@ -191,6 +235,7 @@ class _Acceptor:
 class _QueueingServer(_cygrpc.AioServer):  # type: ignore[misc]  # it has no stubs
     def __init__(
         self,
+        counts: AcceptCounts,
         loop: object,
         threads: object,
         handlers: object,
@@ -199,6 +244,7 @@ class _QueueingServer(_cygrpc.AioServer):  # type: ignore[misc]  # it has no stu
         calls_max: int,
     ) -> None:
         super().__init__(loop, threads, handlers, interceptors, options, None)
+        self._counts = counts
         self._starter = _Starter(interceptors, calls_max)
         self._acceptors: dict[bytes | None, _Acceptor] = {}
 
@@ -224,7 +270,6 @@ class _QueueingServer(_cygrpc.AioServer):  # type: ignore[misc]  # it has no stu
         """Return a future of the next call of a registered method, or with None, of any other method."""
         if method not in self._acceptors:
             accept = self._request_call if method is None else partial(self._request_registered_call, method)
-            self._acceptors[method] = _Acceptor(
-                None if method is None else method.decode(), accept, self._starter, self.is_running
-            )
+            name = None if method is None else method.decode()
+            self._acceptors[method] = _Acceptor(name, accept, self._starter, self.is_running, self._counts)
         return self._acceptors[method].next_call()

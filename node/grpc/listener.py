@@ -28,7 +28,7 @@ from quorumlog.node.peers.channels import MESSAGE_BYTES_MAX
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.external import ExternalView
 from quorumlog.node.requests.response_budget import ResponseBudget
-from quorumlog.node.requests.runner import CallRunner
+from quorumlog.node.requests.runner import AcceptCounts, CallRunner
 from quorumlog.proto.methods import Method
 from quorumlog.proto.tasks import NodeDuty
 from quorumlog.raft.base.supervisor import Kept
@@ -59,6 +59,7 @@ class ClientPort:
     server: grpc.aio.Server
     address: Address  # advertised
     disconnect: Callable[[str], None]  # closes a peer's connection; thread-safe
+    counts: AcceptCounts
 
 
 def open_port(
@@ -92,10 +93,12 @@ def _bound(
     interceptor: AuthInterceptor | None,
     certificates: Certificates | None,
 ) -> ClientPort:
+    counts = AcceptCounts()
     server = create_server(
         [interceptor] if interceptor is not None else [],
         (*_options(config.limits.connections), *_buffer_options(config.limits.sizes.stream_window)),
         config.limits.concurrent_calls,
+        counts,
     )
     listen, advertised = endpoint.listen, endpoint.advertised
     try:
@@ -106,7 +109,7 @@ def _bound(
     except RuntimeError as error:
         raise OSError(f"{key}: {listen} cannot be bound: {error}") from error
     address = advertised.with_port(port) if advertised.port == 0 else advertised
-    return ClientPort(server, address, partial(close_connection, port=port))
+    return ClientPort(server, address, partial(close_connection, port=port), counts)
 
 
 def open_login_port(
@@ -117,10 +120,12 @@ def open_login_port(
     It has its own server, so that unauthenticated clients cannot exhaust the connections that nodes need.
     """
     assert config.login is not None, "the login port requires login.listen to be set"
+    counts = AcceptCounts()
     server = create_server(
         [interceptor],
         (*_options(config.limits.connections), *_buffer_options(_UNAUTHENTICATED_WINDOW_BYTES)),
         config.limits.concurrent_calls,
+        counts,
     )
     listen, advertised = config.login.listen, config.login.advertised
     try:
@@ -128,7 +133,7 @@ def open_login_port(
     except RuntimeError as error:
         raise OSError(f"login.listen: {listen} cannot be bound: {error}") from error
     address = advertised if advertised.port else advertised.with_port(port)
-    return ClientPort(server, address, partial(close_connection, port=port))
+    return ClientPort(server, address, partial(close_connection, port=port), counts)
 
 
 def _options(connections: int) -> tuple[tuple[str, int], ...]:
@@ -245,6 +250,7 @@ class GrpcListener:
 
         Handlers(self._runner, view, new_call).add_to(port.server)
         self.health.add_to(port.server)
+        self._runner.calls.accepting.append(port.counts)
 
     async def start(self) -> None:
         """Start the gRPC health service, which reports NOT_SERVING until serve() is called."""

@@ -9,6 +9,9 @@ from collections.abc import Mapping
 from typing import Final
 
 MEANINGS: Final[Mapping[str, str]] = {
+    "accepting.grpcio_is_not_tested_with_this_node_so": (
+        "The node serves few calls in time during a flood. Install the version of grpcio that it names."
+    ),
     "acceptor.a_peer_connection_ended_during_its_handshake": (
         "A connection ended before the other side had identified itself."
     ),
@@ -171,6 +174,9 @@ MEANINGS: Final[Mapping[str, str]] = {
         "`kafka.sasl_plaintext` is on, so Kafka traffic is not encrypted."
     ),
     "listener.tls_is_off_anyone_who_can_reach_or": "The node runs without TLS, and trusts every connection.",
+    "listener_watch.a_listener_has_ended_exiting_accepts_no_connections": (
+        "One of the node's ports has closed, so it exits with code 69. Earlier lines may have the cause."
+    ),
     "member_changes.adding_at_as_a_learner": "A new member starts to copy the log.",
     "member_changes.changing_the_peer_address_of_from_to": (
         "The leader replicates a member's new peer address."

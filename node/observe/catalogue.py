@@ -143,8 +143,21 @@ BY_SUBJECT: Final[Mapping[str, tuple[Definition, ...]]] = {
             "requests_shed_total",
             "counter",
             (),
-            "Requests refused with `BUSY` because of overload. It omits the calls that expire or are "
-            "cancelled before grpcio accepts them.",
+            "Requests refused with `BUSY` because of overload. It omits the gRPC calls that are "
+            "cancelled before they start.",
+        ),
+        Definition(
+            "grpc_calls_cancelled_total",
+            "counter",
+            (),
+            "gRPC calls that the accept queue cancelled, because they had waited for most of their time.",
+        ),
+        Definition(
+            "grpc_accept_queue_full_total",
+            "counter",
+            (),
+            "gRPC calls that took the last place in an accept queue. While this rises, grpcio can cancel "
+            "further calls, which the node never sees.",
         ),
         Definition("request_budget_bytes", "gauge", (), "The memory budget for requests."),
         Definition(

@@ -191,6 +191,8 @@ class Metrics:
             "streams_ended_total",
             [({"method": method, "code": code}, n) for (method, code), n in calls.ended_streams.items()],
         )
+        yield counter("grpc_calls_cancelled_total", [({}, sum(each.cancelled for each in calls.accepting))])
+        yield counter("grpc_accept_queue_full_total", [({}, sum(each.full for each in calls.accepting))])
 
     def _about_load(self) -> Iterator[Metric]:
         scheduler, requests = self._admission.scheduler, self._admission.memory

@@ -7,6 +7,7 @@ refusal is sent. At the end its resources are released and it is counted.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from dataclasses import dataclass
 from time import perf_counter
 from typing import Protocol
 
@@ -47,6 +48,14 @@ class ListenerCall(Call, Protocol):
         """Release the call's resources. This is called at the end of every call, even a refused one."""
 
 
+@dataclass(slots=True)
+class AcceptCounts:
+    """What the accept queues of one gRPC port have done with calls that no handler has seen yet."""
+
+    cancelled: int = 0  # they had waited too long
+    full: int = 0  # they took the last place. grpcio cancels the calls that find none, and does not tell
+
+
 class CallMetrics:
     """Call metrics, by the label of the method and the status code."""
 
@@ -54,6 +63,7 @@ class CallMetrics:
         self.durations: defaultdict[tuple[str, str], Histogram] = defaultdict(Histogram)  # of unary calls
         self.open_streams: Counter[str] = Counter()
         self.ended_streams: Counter[tuple[str, str]] = Counter()
+        self.accepting: list[AcceptCounts] = []  # of each gRPC port
 
 
 class CallRunner:

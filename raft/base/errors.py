@@ -24,6 +24,7 @@ from typing import NoReturn
 from quorumlog.storage.errors import Corrupt, SyncFailed
 
 EXIT_TOO_OLD = 1  # the log needs a newer version; the same code as when a node finds that at its start
+EXIT_LISTENER_ENDED = 69  # a port no longer accepts connections; a restart helps (EX_UNAVAILABLE)
 EXIT_BUG = 70  # internal error, an invariant does not hold (sysexits: EX_SOFTWARE)
 EXIT_DIRECTORY_GONE = 72  # the data directory was deleted or moved under the node (EX_OSFILE)
 EXIT_SYNC_FAILED = 74  # fsync failed: the state of the disk is unknown (EX_IOERR)

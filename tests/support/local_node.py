@@ -73,7 +73,7 @@ class LocalNode:
     ) -> LocalNode:
         """Start a node that leads, or one that knows no leader yet; the stubs show `tls`.
 
-        Unless it `queues_calls`, it runs as with an unchecked grpcio, which starts and stops much faster.
+        Unless it `queues_calls`, it runs as with an untested grpcio, which starts and stops much faster.
         """
         engines: list[LocalConsensus] = []
 
@@ -84,7 +84,7 @@ class LocalNode:
             machine.birth_id = directory.directory_id  # LocalConsensus writes no entries of members
             return cast(Consensus, engines[0])
 
-        with patch.object(accepting, "CHECKED_VERSIONS", accepting.CHECKED_VERSIONS if queues_calls else ()):
+        with patch.object(accepting, "TESTED_BEFORE", accepting.TESTED_BEFORE if queues_calls else ()):
             node = await assemble(config, make)
         await node.start()
         (engine,) = engines
