@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from quorumlog.proto import service_pb2 as quorumlog_dot_proto_dot_service__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n quorumlog/proto/forwarding.proto\x12\x0cquorumlog.v1\x1a\x1dquorumlog/proto/service.proto\"O\n\x0e\x46orwardedCalls\x12*\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32\x1b.quorumlog.v1.ForwardedCall\x12\x11\n\tcancelled\x18\x02 \x03(\x04\"\x9c\x01\n\rForwardedCall\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0e\n\x06method\x18\x02 \x01(\r\x12\x0f\n\x07request\x18\x03 \x01(\x0c\x12\x12\n\ntimeout_us\x18\x04 \x01(\x04\x12\x0e\n\x06\x63\x61ller\x18\x05 \x01(\x0c\x12\r\n\x05owner\x18\x06 \x01(\t\x12\x12\n\nrequest_id\x18\x07 \x01(\t\x12\x13\n\x0btraceparent\x18\x08 \x01(\t\"p\n\x11\x46orwardedOutcomes\x12\x30\n\x08outcomes\x18\x01 \x03(\x0b\x32\x1e.quorumlog.v1.ForwardedOutcome\x12\x14\n\x0c\x61\x63knowledged\x18\x02 \x01(\r\x12\x13\n\x0bis_draining\x18\x03 \x01(\x08\"k\n\x10\x46orwardedOutcome\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x12\n\x08response\x18\x02 \x01(\x0cH\x00\x12(\n\x07\x66\x61ilure\x18\x03 \x01(\x0b\x32\x15.quorumlog.v1.FailureH\x00\x42\t\n\x07outcome\"!\n\x0cMessageGroup\x12\x11\n\x08messages\x18\xff\x0f \x03(\x0c\x32[\n\nForwarding\x12M\n\x08Pipeline\x12\x1c.quorumlog.v1.ForwardedCalls\x1a\x1f.quorumlog.v1.ForwardedOutcomes(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n quorumlog/proto/forwarding.proto\x12\x0cquorumlog.v1\x1a\x1dquorumlog/proto/service.proto\"e\n\x0e\x46orwardedCalls\x12*\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32\x1b.quorumlog.v1.ForwardedCall\x12\x11\n\tcancelled\x18\x02 \x03(\x04\x12\x14\n\x0clacks_memory\x18\x03 \x01(\x08\"\xaf\x01\n\rForwardedCall\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0e\n\x06method\x18\x02 \x01(\r\x12\x0f\n\x07request\x18\x03 \x01(\x0c\x12\x12\n\ntimeout_us\x18\x04 \x01(\x04\x12\x0e\n\x06\x63\x61ller\x18\x05 \x01(\x0c\x12\r\n\x05owner\x18\x06 \x01(\t\x12\x12\n\nrequest_id\x18\x07 \x01(\t\x12\x13\n\x0btraceparent\x18\x08 \x01(\t\x12\x11\n\tstream_id\x18\t \x01(\t\"p\n\x11\x46orwardedOutcomes\x12\x30\n\x08outcomes\x18\x01 \x03(\x0b\x32\x1e.quorumlog.v1.ForwardedOutcome\x12\x14\n\x0c\x61\x63knowledged\x18\x02 \x01(\r\x12\x13\n\x0bis_draining\x18\x03 \x01(\x08\"k\n\x10\x46orwardedOutcome\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x12\n\x08response\x18\x02 \x01(\x0cH\x00\x12(\n\x07\x66\x61ilure\x18\x03 \x01(\x0b\x32\x15.quorumlog.v1.FailureH\x00\x42\t\n\x07outcome\"!\n\x0cMessageGroup\x12\x11\n\x08messages\x18\xff\x0f \x03(\x0c\x32[\n\nForwarding\x12M\n\x08Pipeline\x12\x1c.quorumlog.v1.ForwardedCalls\x1a\x1f.quorumlog.v1.ForwardedOutcomes(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,15 +33,15 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'quorumlog.proto.forwarding_
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_FORWARDEDCALLS']._serialized_start=81
-  _globals['_FORWARDEDCALLS']._serialized_end=160
-  _globals['_FORWARDEDCALL']._serialized_start=163
-  _globals['_FORWARDEDCALL']._serialized_end=319
-  _globals['_FORWARDEDOUTCOMES']._serialized_start=321
-  _globals['_FORWARDEDOUTCOMES']._serialized_end=433
-  _globals['_FORWARDEDOUTCOME']._serialized_start=435
-  _globals['_FORWARDEDOUTCOME']._serialized_end=542
-  _globals['_MESSAGEGROUP']._serialized_start=544
-  _globals['_MESSAGEGROUP']._serialized_end=577
-  _globals['_FORWARDING']._serialized_start=579
-  _globals['_FORWARDING']._serialized_end=670
+  _globals['_FORWARDEDCALLS']._serialized_end=182
+  _globals['_FORWARDEDCALL']._serialized_start=185
+  _globals['_FORWARDEDCALL']._serialized_end=360
+  _globals['_FORWARDEDOUTCOMES']._serialized_start=362
+  _globals['_FORWARDEDOUTCOMES']._serialized_end=474
+  _globals['_FORWARDEDOUTCOME']._serialized_start=476
+  _globals['_FORWARDEDOUTCOME']._serialized_end=583
+  _globals['_MESSAGEGROUP']._serialized_start=585
+  _globals['_MESSAGEGROUP']._serialized_end=618
+  _globals['_FORWARDING']._serialized_start=620
+  _globals['_FORWARDING']._serialized_end=711
 # @@protoc_insertion_point(module_scope)

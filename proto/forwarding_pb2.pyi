@@ -8,15 +8,17 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ForwardedCalls(_message.Message):
-    __slots__ = ("calls", "cancelled")
+    __slots__ = ("calls", "cancelled", "lacks_memory")
     CALLS_FIELD_NUMBER: _ClassVar[int]
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    LACKS_MEMORY_FIELD_NUMBER: _ClassVar[int]
     calls: _containers.RepeatedCompositeFieldContainer[ForwardedCall]
     cancelled: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, calls: _Optional[_Iterable[_Union[ForwardedCall, _Mapping]]] = ..., cancelled: _Optional[_Iterable[int]] = ...) -> None: ...
+    lacks_memory: bool
+    def __init__(self, calls: _Optional[_Iterable[_Union[ForwardedCall, _Mapping]]] = ..., cancelled: _Optional[_Iterable[int]] = ..., lacks_memory: bool = ...) -> None: ...
 
 class ForwardedCall(_message.Message):
-    __slots__ = ("number", "method", "request", "timeout_us", "caller", "owner", "request_id", "traceparent")
+    __slots__ = ("number", "method", "request", "timeout_us", "caller", "owner", "request_id", "traceparent", "stream_id")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     METHOD_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
@@ -25,6 +27,7 @@ class ForwardedCall(_message.Message):
     OWNER_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
+    STREAM_ID_FIELD_NUMBER: _ClassVar[int]
     number: int
     method: int
     request: bytes
@@ -33,7 +36,8 @@ class ForwardedCall(_message.Message):
     owner: str
     request_id: str
     traceparent: str
-    def __init__(self, number: _Optional[int] = ..., method: _Optional[int] = ..., request: _Optional[bytes] = ..., timeout_us: _Optional[int] = ..., caller: _Optional[bytes] = ..., owner: _Optional[str] = ..., request_id: _Optional[str] = ..., traceparent: _Optional[str] = ...) -> None: ...
+    stream_id: str
+    def __init__(self, number: _Optional[int] = ..., method: _Optional[int] = ..., request: _Optional[bytes] = ..., timeout_us: _Optional[int] = ..., caller: _Optional[bytes] = ..., owner: _Optional[str] = ..., request_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., stream_id: _Optional[str] = ...) -> None: ...
 
 class ForwardedOutcomes(_message.Message):
     __slots__ = ("outcomes", "acknowledged", "is_draining")

@@ -24,3 +24,9 @@ GROUP_FULL_BYTES: Final = 256 * 1024
 GROUP_BYTES_MAX: Final = 2 * GROUP_FULL_BYTES
 # Initial metadata of a leader that accepts a MessageGroup on a relayed Log/ProduceStream.
 ACCEPTS_GROUPS: Final = "x-accepts-groups"
+# Request metadata from a follower: its name for the client's produce stream that the call serves.
+STREAM_ID: Final = "x-stream-id"
+# Error metadata of BUSY: the group only waits for its quota, and its stream keeps its place in the queue.
+KEEPS_PLACE: Final = "keeps_place"
+# The interval at which a follower repeats `lacks_memory`.
+SCARCITY_REPORT_S: Final = 0.25

@@ -22,7 +22,7 @@ from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.response_budget import ResponseBudget, ResponseSlot
 from quorumlog.node.requests.runner import CallRunner
 from quorumlog.proto.methods import Method
-from quorumlog.proto.pipeline import ACCEPTS_GROUPS
+from quorumlog.proto.pipeline import ACCEPTS_GROUPS, STREAM_ID
 from quorumlog.proto.protocol import NODE
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
@@ -31,6 +31,7 @@ LEADER: Final = "x-leader"
 CLUSTER: Final = "x-cluster"  # the name that the caller expects
 CLUSTER_ID: Final = "x-cluster-id-bin"
 _WITH_FAILURES: Final = Method.PRODUCE, Method.PRODUCE_STREAM  # their responses have a result for each batch
+_OF_STREAMS: Final = Method.RECORDS_PRODUCE, Method.PRODUCE_STREAM  # carry a produce stream to the leader
 _UNCOUNTED_BYTES: Final = 1024  # a unary response this small takes less memory than its call
 ACCEPTED: Final[Metadata] = (("x-accepted", "1"),)
 
@@ -97,6 +98,7 @@ class GrpcCall:
         if self._access is None:  # with TLS, the interceptor has done this
             begin_request(metadata)
         is_from_node = False  # clients also send NO_FORWARD, but name no other client
+        is_trusted, stream_id = self._access is None, ""  # with TLS, only nodes may send CALLER
         for key, value in metadata:
             if key == NO_FORWARD:
                 self.may_forward = value in ("", "0", "false")
@@ -104,7 +106,9 @@ class GrpcCall:
                 self._client = str(value)
                 is_from_node = True
             elif key == CALLER:
-                is_from_node = True
+                is_from_node = is_trusted = True
+            elif key == STREAM_ID:
+                stream_id = str(value)
             elif key == CLUSTER:
                 self.cluster = value
             elif key == CLUSTER_ID:
@@ -113,6 +117,8 @@ class GrpcCall:
                 self.is_resent = method is not None and method.is_write
         if is_from_node and intake is not None:
             intake.is_forwarded = not self.may_forward
+            if is_trusted and method in _OF_STREAMS:
+                self.writes.stream_id = stream_id
 
     @property
     def owner(self) -> str:

@@ -12,6 +12,7 @@ from quorumlog.node.machine.result import Refused
 from quorumlog.node.requests.call import Call
 from quorumlog.proto import error_details
 from quorumlog.proto.identity import Identity
+from quorumlog.proto.pipeline import STREAM_ID
 from quorumlog.proto.protocol import UPGRADE_STEP
 from quorumlog.proto.reason import Reason
 
@@ -28,9 +29,10 @@ _FORWARDED: Final[Metadata] = ((NO_FORWARD, "1"),)
 def forwarded(call: Call) -> Metadata:
     """Return the metadata to send with a request that is forwarded to the leader."""
     identity = call.caller.identity
+    stream: Metadata = ((STREAM_ID, call.writes.stream_id),) if call.writes.stream_id else ()
     if identity is None:  # fair scheduling and quotas apply to the client, not to the forwarding node
-        return *_FORWARDED, (OWNER, call.owner), *current_metadata()
-    return *_FORWARDED, (CALLER, encode_caller(identity)), *current_metadata()
+        return *_FORWARDED, (OWNER, call.owner), *stream, *current_metadata()
+    return *_FORWARDED, (CALLER, encode_caller(identity)), *stream, *current_metadata()
 
 
 def encode_caller(identity: Identity) -> bytes:

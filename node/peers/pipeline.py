@@ -67,6 +67,7 @@ class Pipeline:
         self._unsent: dict[int, _Pending] = {}  # by number, in order of arrival
         self._sent: dict[int, _Pending] = {}
         self._cancelled: list[int] = []  # the leader does not know of these yet
+        self._lacks_memory = False  # nor of this
         self._unacknowledged = 0
         self._may_send = asyncio.Event()
         self._opened_s = self._loop.time()
@@ -104,6 +105,12 @@ class Pipeline:
             timer.cancel()
             self._forget(number)
 
+    def report_scarcity(self) -> None:
+        """Tell the leader that requests wait here for memory that relayed streams hold."""
+        self._lacks_memory = True
+        if self.is_open:
+            self._wake_sender()
+
     def drain(self) -> None:
         """Send no more calls, and close the stream once those that were sent have ended."""
         if self._state is _State.CLOSED:
@@ -128,7 +135,7 @@ class Pipeline:
             self._close()
 
     def _wake_sender(self) -> None:
-        if self._unacknowledged < WINDOW and (self._unsent or self._cancelled):
+        if self._unacknowledged < WINDOW and (self._unsent or self._cancelled or self._lacks_memory):
             self._may_send.set()
 
     async def _send(self) -> None:
@@ -144,7 +151,8 @@ class Pipeline:
 
     def _next_message(self) -> bytes:
         """Return a message with the waiting calls, which count as sent from now on."""
-        message = ForwardedCalls(cancelled=self._cancelled[:CALLS_MAX])
+        message = ForwardedCalls(cancelled=self._cancelled[:CALLS_MAX], lacks_memory=self._lacks_memory)
+        self._lacks_memory = False
         del self._cancelled[:CALLS_MAX]
         now_s = self._loop.time()
         size = 0
@@ -214,6 +222,8 @@ class Pipeline:
 def _forwarded_call(number: int, method: Method, request: bytes, call: Call) -> ForwardedCall:
     forwarded = ForwardedCall(number=number, method=method.number, request=request, owner=call.owner)
     forwarded.request_id, forwarded.traceparent = current_ids()
+    if call.writes.stream_id:
+        forwarded.stream_id = call.writes.stream_id
     identity = call.caller.identity
     if identity is not None:
         forwarded.caller = encode_caller(identity)

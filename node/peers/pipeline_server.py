@@ -132,6 +132,8 @@ class _Session:
             if self._unacknowledged == WINDOW:
                 self.must_send.set()
             message = _parse(raw)
+            if message.lacks_memory:
+                self.server.runner.admission.note_follower_lacks_memory()
             for number in message.cancelled:
                 self._cancel(number)
             await self._start_all(message.calls)
@@ -212,6 +214,7 @@ class _PipelinedCall:
         self.caller: Caller = ANYONE  # until `admit`
         self.owner = forwarded.owner
         self.writes = Writes()
+        self.writes.stream_id = forwarded.stream_id
         self._session = session
         self._number = forwarded.number
         self._claimed = forwarded.caller

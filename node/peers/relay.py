@@ -2,13 +2,16 @@
 
 Messages pass through unchanged, but the produce requests that have arrived together travel as one. When the
 leader changes, the relay ends, and the caller opens another stream that reaches the new leader.
+
+A relayed request holds memory here until its response, and only the leader can refuse it in its place in the
+stream. So the leader is told when other requests wait for that memory, and stops waiting for quotas.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, TypeAlias
 
@@ -22,7 +25,7 @@ from quorumlog.node.requests.message_groups import pack, split_at_large, unpack_
 from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.read_ahead import ReadAhead
 from quorumlog.proto.methods import Method
-from quorumlog.proto.pipeline import ACCEPTS_GROUPS
+from quorumlog.proto.pipeline import ACCEPTS_GROUPS, SCARCITY_REPORT_S
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.tasks import spawn
 from quorumlog.raft.base.status import Role
@@ -37,7 +40,11 @@ StreamCallable: TypeAlias = "grpc.aio.StreamStreamMultiCallable[bytes, bytes]"
 class Relays:
     """The client streams that this follower proxies to the leader."""
 
-    def __init__(self, consensus: Consensus, tracer: NodeTracer | None) -> None:
+    def __init__(
+        self, consensus: Consensus, tracer: NodeTracer | None, report_scarcity: Callable[[], None]
+    ) -> None:
+        self._report_scarcity = report_scarcity
+        self._timer: asyncio.TimerHandle | None = None  # runs while produce streams are relayed
         self._consensus = consensus
         self._tracer = tracer
         self._relays: dict[_Relay, None] = {}  # in order of arrival
@@ -50,6 +57,8 @@ class Relays:
         spans = None if self._tracer is None else self._tracer.stream(method)
         relay = _Relay(method, channel, call, self._consensus, spans, ahead)
         self._relays[relay] = None
+        if self._timer is None and ahead is not None:
+            self._check_memory()
         try:
             await relay.run()
         finally:
@@ -59,6 +68,14 @@ class Relays:
         """End all proxied streams with SHUTTING_DOWN, once the leader has answered their pending requests."""
         for relay in self._relays:
             relay.finish()
+
+    def _check_memory(self) -> None:
+        streams = [relay.ahead for relay in self._relays if relay.ahead is not None]
+        self._timer = None
+        if streams:
+            self._timer = asyncio.get_running_loop().call_later(SCARCITY_REPORT_S, self._check_memory)
+        if any(each.may_hold_up_others for each in streams):
+            self._report_scarcity()
 
     def _on_role(self, role: Role, term: int, leader_id: str | None) -> None:
         for relay in self._relays:
@@ -87,7 +104,7 @@ class _Relay:
         self._is_reading = False  # from the client
         self._call = call
         self._spans = spans
-        self._ahead = ahead
+        self.ahead = ahead
         left_s = call.time_left_s(math.inf)
         stream: StreamCallable = channel.stream_stream(method)
         self._leader = stream(timeout=None if left_s == math.inf else left_s, metadata=forwarded(call))
@@ -147,8 +164,8 @@ class _Relay:
             self._writes.end()
             if self._spans is not None:
                 self._spans.answered()
-        if self._ahead is not None:
-            self._ahead.answered(len(responses))
+        if self.ahead is not None:
+            self.ahead.answered(len(responses))
 
     def _stop_sending(self, _stream: object) -> None:
         """Abandon a write in flight. In grpc.aio, its failure would overwrite the leader's status."""
@@ -165,7 +182,7 @@ class _Relay:
 
     async def _pass_on(self) -> None:
         try:
-            with self._ahead or nullcontext():
+            with self.ahead or nullcontext():
                 while not self._is_finishing and (requests := await self._read()):
                     await self._forward(requests)
                     del requests  # an idle stream must not keep its last request in memory
@@ -186,8 +203,8 @@ class _Relay:
         """Return the client's next requests, or none after the last."""
         self._is_reading = True
         try:
-            if self._ahead is not None:
-                return await self._ahead.take()
+            if self.ahead is not None:
+                return await self.ahead.take()
             raw = await self._call.read()
             return [] if raw is None else [raw]
         except Exception as failure:  # noqa: BLE001 - an expired certificate, a caller that is gone: run() raises it

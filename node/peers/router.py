@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import enum
+import itertools
 from contextlib import nullcontext
 from typing import TypeAlias
 
@@ -61,8 +62,9 @@ class Router:
         self._leader_wait_s = raft_group.leader_wait_s
         self._changed = Signal()
         self._tracer = raft_group.tracer
-        self._relays = Relays(raft_group.consensus, raft_group.tracer)
+        self._relays = Relays(raft_group.consensus, raft_group.tracer, self._report_scarcity)
         self._pipeline: Pipeline | None = None
+        self._stream_numbers = itertools.count(1)
         self._is_stopping = False
         raft_group.consensus.on_role.append(self._on_role)
         raft_group.consensus.on_leader_ready.append(self._changed.fire)
@@ -72,6 +74,9 @@ class Router:
         self._is_stopping = True
         self._drain_pipeline()
         self._relays.stop()
+
+    def new_stream_id(self) -> str:
+        return f"{self._consensus.node_id}.{next(self._stream_numbers)}"
 
     async def submit(
         self, method: Method, raw: bytes, call: Call, apply: Apply, timeout_s: float | None = None
@@ -109,6 +114,8 @@ class Router:
         lease = await self._leader_channel(call, connect_s)
         if lease is None:
             return False
+        if ahead is not None:
+            call.writes.stream_id = self.new_stream_id()
         try:
             await call.accept()
             await self._relays.run(method, lease.channel, call, ahead)
@@ -189,6 +196,11 @@ class Router:
             self._drain_pipeline()
             self._pipeline = Pipeline(channel, leader_id)
         return self._pipeline
+
+    def _report_scarcity(self) -> None:
+        if self._route() is _Route.LEADER and not self._is_stopping:
+            channel = self._channels.to(self._leader_address())
+            self._pipeline_on(channel, self._consensus.leader_id).report_scarcity()
 
     def _drain_pipeline(self) -> None:
         if self._pipeline is not None:

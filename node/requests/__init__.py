@@ -19,7 +19,8 @@ Guarantees:
 - Whatever a call has taken, it returns when it ends, however it ends.
 
 A produce stream is read ahead (read_ahead.py), and the requests that have arrived together travel to the
-leader as one message (message_groups.py).
+leader as one message (message_groups.py). Between two such calls, the leader keeps the stream's place in its
+quota's queue (quota_places.py).
 
 call.py defines the interfaces between the three parts, and external.py rewrites the addresses in responses
 for clients of an external port. Kafka has its own dispatch, because its errors and ordering differ, but its

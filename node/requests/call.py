@@ -175,6 +175,9 @@ _Function = TypeVar("_Function", bound=Callable[..., Awaitable[bytes | None]])
 class WriteRouter(Protocol):
     """Runs a request on the leader. See node/peers/router.py."""
 
+    def new_stream_id(self) -> str:
+        """Return a name by which the leader can recognize the calls of one of this node's streams."""
+
     async def submit(
         self, method: Method, raw: bytes, call: Call, apply: Apply, timeout_s: float | None = None
     ) -> bytes:

@@ -27,10 +27,11 @@ _CAUSE: Final = "cause"  # metadata of OUTCOME_UNKNOWN: the reason that it repla
 class Writes:
     """Counts the writes of one call that may be applied, and whose results the caller has not received."""
 
-    __slots__ = ("_unsent", "attempts")
+    __slots__ = ("_unsent", "attempts", "stream_id")
 
     def __init__(self) -> None:
         self.attempts = 0  # that were proposed or forwarded, and not refused
+        self.stream_id = ""  # of the produce stream that they belong to, by which a leader knows them
         self._unsent = 0  # responses to a stream's stored requests
 
     @property

@@ -11,6 +11,7 @@ its responses are written. Writing takes as long as reading, so each group is la
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Final, Self
 
 from quorumlog.node.base.signal import Signal
@@ -22,7 +23,8 @@ from quorumlog.raft.proposals import PIPELINE_BYTES
 
 # Requests without a response: one group is read, one is replicated, and one is answered.
 WINDOW_REQUESTS: Final = 3 * GROUP_REQUESTS_MAX
-# The same while memory is scarce. It still keeps the disk and the network busy with large requests.
+# The same while memory is scarce. It still keeps the disk and the network busy with large requests. A client
+# with a quota gets one instead, because its requests may stay for minutes.
 _SCARCE_WINDOW_REQUESTS: Final = 64
 
 
@@ -35,7 +37,10 @@ class ReadAhead:
 
     _reader: asyncio.Task[None]
 
-    def __init__(self, call: StreamCall, memory: RequestBudget) -> None:
+    def __init__(
+        self, call: StreamCall, memory: RequestBudget, has_quota: Callable[[], bool] = lambda: False
+    ) -> None:
+        self._has_quota = has_quota
         self._call = call
         self._memory = memory
         self._group: list[bytes] = []
@@ -61,6 +66,11 @@ class ReadAhead:
     def is_idle(self) -> bool:
         """Whether the stream is being read, and every request so far has its response."""
         return not (self._unanswered or self._group or self._has_ended)
+
+    @property
+    def may_hold_up_others(self) -> bool:
+        """Whether others wait for the memory of requests that may be waiting for a quota."""
+        return bool(self._unanswered) and self._memory.is_wanted(self._last_size) and self._has_quota()
 
     def add(self, raw: bytes) -> None:
         """Add a request that was read from the stream to the next group."""
@@ -120,6 +130,6 @@ class ReadAhead:
         """Return whether another request may be read."""
         count = len(self._group)
         if not self._memory.has_spare(self._last_size):
-            return not count and self._unanswered < _SCARCE_WINDOW_REQUESTS
+            return not count and self._unanswered < (1 if self._has_quota() else _SCARCE_WINDOW_REQUESTS)
         is_full = count >= GROUP_REQUESTS_MAX or self._group_bytes >= GROUP_FULL_BYTES
         return not is_full and count + self._unanswered < WINDOW_REQUESTS

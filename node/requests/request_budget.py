@@ -28,7 +28,7 @@ import asyncio
 import enum
 import logging
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, Protocol, TypeAlias
 
 logger = logging.getLogger("quorumlog.node.base.request_budget")  # its released name
@@ -183,9 +183,10 @@ class Pool:
         self._call_later = call_later
         self._alternates = alternates
         self._grant_count = 0
+        self._tick_count = 0
         self.limit_bytes = limit_bytes
         self.used_bytes = 0
-        self.waiting: dict[Charge, None] = {}  # oldest first
+        self.waiting: dict[Charge, int] = {}  # oldest first, with the tick at which each arrived
         self._waiting_forwarded: dict[Charge, None] = {}  # these are also in `waiting`
         self.parked: dict[Charge, int] = {}  # oldest first, with the bytes that each holds
         self._held: dict[Charge, None] = {}
@@ -200,6 +201,11 @@ class Pool:
             return self.used_bytes - sum(self._lane_bytes.values())
         return self._lane_bytes[lane]
 
+    def is_wanted(self, for_s: float) -> bool:
+        """Return whether a charge has waited for at least this long."""
+        arrived = next(iter(self.waiting.values()), None)
+        return arrived is not None and (self._tick_count - arrived) * TICK_S >= for_s
+
     def add(self, charge: Charge) -> None:
         # The comparison saves the usual request a call.
         if not self.waiting and (self.used_bytes + charge.size <= self.limit_bytes or self._fits(charge)):
@@ -212,7 +218,7 @@ class Pool:
 
     def _enqueue(self, charge: Charge) -> None:
         charge.is_waiting = True
-        self.waiting[charge] = None
+        self.waiting[charge] = self._tick_count
         if charge.is_forwarded:
             self._waiting_forwarded[charge] = None
         if not self._is_ticking:
@@ -289,6 +295,7 @@ class Pool:
 
     def tick(self) -> None:
         """Take memory back from senders that do not use it. It runs every TICK_S while charges wait."""
+        self._tick_count += 1
         slow_count = sum(each.lane is Lane.SLOW for each in self._held)
         for charge in [each for each in self._held if self._is_timed(each)]:
             # Slow uploads may share one link, so each owes only its part of the lowest rate.
@@ -358,7 +365,7 @@ class Pool:
                 _drop(sender, f"its requests of {size} bytes do not finish")
 
 
-def _halve_estimates(waiting: dict[Charge, None]) -> None:
+def _halve_estimates(waiting: Iterable[Charge]) -> None:
     """Admit twice as many after a round of idle streams, so that a thousand of them pass in seconds."""
     for charge in waiting:
         if charge.awaiting is Awaiting.START:
@@ -395,11 +402,11 @@ class RequestBudget:
         """How many connections and gRPC calls are not read for lack of memory."""
         return sum(len(pool.waiting) + len(pool.parked) for pool in self._pools)
 
-    def is_wanted(self, size: int) -> bool:
-        """Return whether others wait for the memory that a request of this size holds."""
+    def is_wanted(self, size: int, for_s: float = 0.0) -> bool:
+        """Return whether others have waited `for_s` for the memory that a request of this size holds."""
         if size <= SMALL_BYTES:
-            return bool(self.small.waiting)
-        return bool(self.large.waiting or self.large.parked or self.unsized.waiting)
+            return self.small.is_wanted(for_s)
+        return self.large.is_wanted(for_s) or bool(self.large.parked) or self.unsized.is_wanted(for_s)
 
     def has_spare(self, size: int) -> bool:
         """Return whether the pool for requests of this size is less than half full."""

@@ -29,7 +29,7 @@ READING: Final = "consume_bytes_per_s"
 ASKING: Final = "requests_per_s"
 _UNITS: Final = {WRITING: "bytes", READING: "bytes", ASKING: "requests"}
 
-_WAIT_S: Final = 1.0  # the longest wait of a unary request
+CALL_WAIT_S: Final = 1.0  # the longest wait of a unary request
 _POLL_S: Final = 0.25  # between checks of the quotas and of `must_yield`, which do not announce a change
 _TIMER_S_MIN: Final = 0.001  # uvloop's clock counts milliseconds, so a shorter timer would spin
 _OWNERS_MAX: Final = 10_000  # the number of owners whose debts are tracked
@@ -98,7 +98,7 @@ class Throttle:
 
     async def allow(self, owner: str, kind: str, size: int) -> int:
         """Charge a client's quota, waiting up to 1 s for it. Return the ms waited, or raise Refusal."""
-        return await self._pass(owner, kind, size, lambda: False, _WAIT_S)
+        return await self._pass(owner, kind, size, lambda: False, CALL_WAIT_S)
 
     def owe(self, owner: str, kind: str, size: int) -> None:
         """Charge a client's quota for data already transferred, which delays its next request."""
@@ -199,7 +199,7 @@ class Throttle:
         limit, pattern = self._limit(owner, kind)
         self.refused[pattern, kind] += 1
         problem = f"{owner} exceeded its quota of {limit} {_UNITS[kind]} per second"
-        return Refusal(Reason.BUSY, problem, **{RETRY_AFTER_MS: round(1000 * min(left_s, _WAIT_S))})
+        return Refusal(Reason.BUSY, problem, **{RETRY_AFTER_MS: round(1000 * min(left_s, CALL_WAIT_S))})
 
     def _account(self, owner: str, kind: str) -> QuotaAccount | None:
         """Return the account that a request is charged to, or None if no quota applies."""
@@ -238,7 +238,9 @@ def lowest_limit(quotas: Iterable[Quota], owner: str, kind: str) -> tuple[int, s
     """Return a client's strictest quota of this kind (0 if none), and that quota's client pattern."""
     if owner == AUDITOR.name:  # a quota for "*" must not silence the audit topic
         return 0, ""
-    limits = [(getattr(each, kind), each.clients) for each in quotas if fnmatchcase(owner, each.clients)]
+    names = {owner, _client(owner)}  # an address, with and without its port
+    matching = (each for each in quotas if any(fnmatchcase(name, each.clients) for name in names))
+    limits = [(getattr(each, kind), each.clients) for each in matching]
     return min((each for each in limits if each[0]), default=(0, ""))
 
 

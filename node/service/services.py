@@ -111,7 +111,7 @@ class Services:
         self.produce = ProduceService(raft_group, router, config.limits, admission)
         self.group_manager = group_manager = GroupManager(raft_group)
         self.queues = QueueInspection(raft_group, group_manager.queues, router)
-        self.produce_streams = ProduceStreams(raft_group, self.produce, router, admission.memory)
+        self.produce_streams = ProduceStreams(raft_group, self.produce, router, admission)
         self.reads = Reads(raft_group, admission)
         self.fetch = FetchService(raft_group, self.reads)
         records = RecordProduceService(raft_group, router, config.limits, admission)

@@ -18,11 +18,12 @@ from quorumlog.node.requests.refusal_table import refused_for
 from quorumlog.node.service.records.produce import RecordProduceService
 from quorumlog.proto.batch import BatchError
 from quorumlog.proto.deadline import Deadline
+from quorumlog.proto.pipeline import KEEPS_PLACE
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.base.errors import RaftError
 from quorumlog.storage.errors import StorageError
 
-_BUSY_PAUSE_S: Final = 0.5  # each attempt sends the whole group again
+BUSY_PAUSE_S: Final = 0.5  # each attempt sends the whole group again
 _ELECTION_PAUSE_S: Final = 0.05  # the router does most of the waiting for a leader
 _LEADER_CHANGES: Final = frozenset(
     (
@@ -50,8 +51,15 @@ class Delivery:
     def is_done(self) -> bool:
         return self._stored == len(self._raws)
 
+    @property
+    def next_size(self) -> int:
+        return len(self._raws[self._stored])
+
     async def advance(self, deadline: Deadline, is_stopping: Callable[[], bool]) -> list[bytes]:
-        """Store some of the next requests, and return their responses. Raises what must end the stream."""
+        """Store some of the next requests, and return their responses. Raises what must end the stream.
+
+        It returns none while the stream waits in the leader's queue for its quota, which has no time limit.
+        """
         writes = self._call.writes
         while True:
             raws = self._raws[self._stored : self._stored + self._attempt_size]
@@ -60,6 +68,8 @@ class Delivery:
                 responses = await self._attempt(raws, deadline)
             except (Refusal, RaftError, StorageError, BatchError) as error:
                 refused = refused_for(error)
+                if KEEPS_PLACE in dict(refused.metadata):
+                    return []
                 is_unknown = writes.attempts > attempts_in_doubt or not denies(refused)
                 has_time = not (deadline.is_over or is_stopping())
                 if not await self._prepare_retry(refused, len(raws), is_unknown, has_time):
@@ -80,7 +90,7 @@ class Delivery:
         if refused.reason is Reason.BUSY or refused.reason in _LEADER_CHANGES:
             if not (has_time and await self._may_repeat(refused, is_unknown)):
                 return False
-            await asyncio.sleep(_BUSY_PAUSE_S if refused.reason is Reason.BUSY else _ELECTION_PAUSE_S)
+            await asyncio.sleep(BUSY_PAUSE_S if refused.reason is Reason.BUSY else _ELECTION_PAUSE_S)
             return True
         # One request is bad, they exceed a limit together, or the leader's release knows no groups.
         self._attempt_size = count // 2

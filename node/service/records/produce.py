@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
@@ -44,8 +45,9 @@ class RecordProduceService:
 
         async def apply(left_s: float) -> bytes:
             raws = await unpack_requests(raw)
-            count, first = await self.admit(raws, call, Route.CALL)
-            return first or pack(await self.appender.append(raws[:count], call, left_s))
+            route = Route.FORWARDED_GROUP if call.writes.stream_id else Route.CALL
+            count, first = await self.admit(raws, call, route)
+            return first or pack(await self.appender.append(raws[:count], call, call.time_left_s(left_s)))
 
         # A channel's retry policy applies to all calls, and cannot tell which are safe to repeat.
         try:
@@ -58,6 +60,10 @@ class RecordProduceService:
                 call.end_retries()  # so that the caller sees this error, and not the one above
             raise
 
+    def begin_stream(self, call: Call) -> None:
+        """Name a stream, so that the leader admits its forwarded groups as it does its own streams."""
+        call.writes.stream_id = self._router.new_stream_id()
+
     async def admit(self, raws: Sequence[bytes], call: Call, route: Route) -> tuple[int, bytes | None]:
         """Wait until the first request may be served, and return how many may be served with it, in all.
 
@@ -69,7 +75,9 @@ class RecordProduceService:
                 return next(iter(await self.appender.first_responses(raws[:1], call)), None)
             return None
 
-        first = (await self._admission.admit_write(call, len(raws[0]), route, find_first)).first
+        size = len(raws[0])
+        must_yield = partial(self._admission.must_end_stream, size)
+        first = (await self._admission.admit_write(call, size, route, find_first, must_yield)).first
         if first is not None or len(raws) == 1:
             return 1, first
         return 1 + self._admission.admit_following(call, raws[1:]), None

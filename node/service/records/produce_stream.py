@@ -21,10 +21,11 @@ from quorumlog.node.requests.call import StreamCall, deadline_of, handles, parse
 from quorumlog.node.requests.message_groups import split_at_large
 from quorumlog.node.requests.read_ahead import ReadAhead
 from quorumlog.node.service.records.appender import work_us
-from quorumlog.node.service.records.delivery import Delivery
+from quorumlog.node.service.records.delivery import BUSY_PAUSE_S, Delivery
 from quorumlog.node.service.records.grouping import groups_of
 from quorumlog.node.service.records.produce import RecordProduceService, without_redirects
 from quorumlog.proto.methods import Method
+from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ProduceRecordsRequest
 from quorumlog.proto.tasks import spawn
 
@@ -41,7 +42,7 @@ class RecordProduceStreams:
     ) -> None:
         self._raft_group = raft_group
         self._service = service
-        self._memory = admission.memory
+        self._admission = admission
         self._timeout_s = limits.produce_timeout_s
         self._conversions = raft_group.conversions.writes
         self._waits: set[asyncio.Timeout] = set()
@@ -56,6 +57,7 @@ class RecordProduceStreams:
     @handles(Method.RECORDS_PRODUCE_STREAM)
     async def run(self, _raw: bytes, call: StreamCall) -> None:
         """Serve a stream until the caller closes it, or a request fails."""
+        self._service.begin_stream(call)
         await call.accept()
         with without_redirects(call):
             if (raw := await self._next_request(call)) is None:
@@ -63,7 +65,7 @@ class RecordProduceStreams:
             async with self._conversions.permit(work_us([raw])):
                 is_pipelined = (await parse(ProduceRecordsRequest, raw)).pipelined
             if is_pipelined:
-                ahead = ReadAhead(call, self._memory)
+                ahead = self._admission.read_ahead(call)
                 ahead.add(raw)
                 del raw
                 await self._run_pipelined(call, ahead)
@@ -124,7 +126,19 @@ class RecordProduceStreams:
         delivery = Delivery(self._raft_group, self._service, call, group)
         while not delivery.is_done:
             deadline = deadline_of(call, self._timeout_s)
-            await respond(await delivery.advance(deadline, lambda: self._is_stopping))
+            if responses := await delivery.advance(deadline, lambda: self._is_stopping):
+                await respond(responses)
+            else:
+                await self._pause_for_quota(call, delivery.next_size)
+
+    async def _pause_for_quota(self, call: StreamCall, size: int) -> None:
+        """Wait before asking the leader again for the stream's turn. Raises Refusal if it must end."""
+        async with self._unless_stopping():
+            if not self._admission.must_end_stream(size):
+                await asyncio.sleep(BUSY_PAUSE_S)
+        if self._admission.must_end_stream(size):
+            problem = f"{call.owner} exceeded its quota, and other requests need the memory of its stream"
+            raise Refusal(Reason.BUSY, problem)
 
     @asynccontextmanager
     async def _unless_stopping(self) -> AsyncIterator[None]:

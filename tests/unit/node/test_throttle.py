@@ -17,8 +17,9 @@ from quorumlog.node.config.memory_sizes import MemorySizes
 from quorumlog.node.kafka.quota_mute import QuotaMute
 from quorumlog.node.machine.settings import Quota
 from quorumlog.node.requests.admission import Admission
+from quorumlog.node.requests.outcomes import Writes
 from quorumlog.node.requests.runner import CallRunner
-from quorumlog.node.requests.throttle import ASKING, READING, WRITING, Throttle
+from quorumlog.node.requests.throttle import ASKING, READING, WRITING, Throttle, lowest_limit
 from quorumlog.proto.methods import Method
 from quorumlog.proto.protocol import RETRY_AFTER_MS
 from quorumlog.proto.reason import Reason
@@ -73,6 +74,14 @@ def test_a_client_keeps_to_its_rate() -> None:
     run(work())
 
 
+@pytest.mark.parametrize(
+    ("pattern", "limit"),
+    [("ipv4:10.0.0.1", 7), ("ipv4:10.0.0.1:*", 7), ("ipv4:10.0.0.1:80", 7), ("ipv4:10.0.0.12", 0)],
+)
+def test_a_quota_matches_an_address_with_or_without_its_port(pattern: str, limit: int) -> None:
+    assert lowest_limit([Quota(pattern, 7, 0)], "ipv4:10.0.0.1:80", WRITING)[0] == limit
+
+
 def test_an_address_is_one_client() -> None:
     async def work() -> None:
         machine = Machine()
@@ -120,7 +129,7 @@ def test_requests_are_counted_and_waits_are_told() -> None:
         raft_group.sizes = MemorySizes.of(1 << 30)
         runner = CallRunner(raft_group, "", {Method.FETCH: ask}, Admission(raft_group))
         throttle = runner.admission.throttle
-        call = Mock(owner="billing-1", respond=AsyncMock())
+        call = Mock(owner="billing-1", respond=AsyncMock(), writes=Writes())
         began_s = asyncio.get_running_loop().time()
         for _ in range(7):
             assert await runner.run(Method.FETCH, b"x", call) == b"x"
