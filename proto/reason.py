@@ -55,6 +55,11 @@ class Reason(StrEnum):
         unknown.status = status
         return unknown
 
+    @property
+    def reveals_state(self) -> bool:
+        """Whether the refusal follows from the log's state, so that it needs a session token like a read."""
+        return self.status in _ABOUT_STATE and self not in _ABOUT_THE_NODE
+
     NOT_LEADER = "NOT_LEADER", Status.FAILED_PRECONDITION
     """Another node is the leader. Retry on that node. Metadata: leader_id, leader_address, term."""
 
@@ -201,6 +206,14 @@ class Reason(StrEnum):
     INTERNAL = "INTERNAL", Status.INTERNAL
     """This is a bug. The server's log has the traceback."""
 
+
+_ABOUT_STATE: Final = frozenset(
+    (Status.NOT_FOUND, Status.ALREADY_EXISTS, Status.FAILED_PRECONDITION, Status.ABORTED, Status.OUT_OF_RANGE)
+)
+# They have one of those statuses, but say nothing about the log.
+_ABOUT_THE_NODE: Final = frozenset(
+    (Reason.NOT_LEADER, Reason.TRANSFER_FAILED, Reason.LOG_FAILED, Reason.WRONG_CLUSTER)
+)
 
 # Metadata of DATA_DAMAGED for a lost object of tiered storage: the offset after its records; 0: unknown.
 LOST_UNTIL: Final = "lost_until"

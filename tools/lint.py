@@ -55,6 +55,7 @@ UNBUDGETED: Final = {
     "node/service/group/queue/dead_letters.py:_append": "one record",
 }
 ADMISSION: Final = "node/requests/admission.py"
+REFUSALS: Final = "node/requests/refusal_table.py"
 OUTCOMES: Final = "node/requests/outcomes.py"
 _PROPOSERS: Final = frozenset(("propose_one", "propose_all"))
 _PROPOSES: Final = re.compile(r"consensus\.(propose|begin|submit)\(")
@@ -150,6 +151,13 @@ def private_read_rules(name: str, source: str) -> Iterator[str]:
                 yield f"{name}:{node.lineno}: charges the read quota: use {READ_QUOTA}"
 
 
+def refusals_without_tokens(name: str, source: str) -> Iterator[str]:
+    """Yield a message for each failure in a response that is built without a session token."""
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Call) and ast.unparse(node).startswith("failure_for(refused_for("):
+            yield f"{name}:{node.lineno}: this failure lacks a session token: use refused_at() of {REFUSALS}"
+
+
 def unfinished_streams(name: str, source: str) -> Iterator[str]:
     """Yield a message for each function in a file of the node that can leave a gRPC stream without a status.
 
@@ -242,7 +250,13 @@ def main() -> int:
     for path in sorted({*paths, *(ROOT / "quorumlog").rglob("*.py")}):
         found += text_matches(path.relative_to(ROOT).as_posix(), path.read_text())
     for path in sorted((ROOT / "node").rglob("*.py")):
-        for rule in (unbudgeted_conversions, unadmitted_writes, private_read_rules, unfinished_streams):
+        for rule in (
+            unbudgeted_conversions,
+            unadmitted_writes,
+            private_read_rules,
+            refusals_without_tokens,
+            unfinished_streams,
+        ):
             found += rule(path.relative_to(ROOT).as_posix(), path.read_text())
     for path in sorted((ROOT / "tests").rglob("*.py")):
         found += imports_of_tests(path.relative_to(ROOT).as_posix(), path.read_text())

@@ -286,7 +286,6 @@ class Reader:
             latest=place.partition.next_offset,
             partition=place.number,
             lost_from=gap.start,
-            token=token_at(self._machine, self._machine.applied_index),
         )
 
     def _visible(
@@ -353,14 +352,12 @@ class Reader:
     def _out_of_range(self, place: TopicPartition, offset: int) -> Refusal:
         earliest, latest = place.partition.start_offset, place.partition.next_offset
         problem = f"{place.topic.name}/{place.number}: offset: expected {earliest} to {latest}, got {offset}"
-        token = token_at(self._machine, self._machine.applied_index)
         return Refusal(
             Reason.OFFSET_OUT_OF_RANGE,
             problem,
             earliest=earliest,
             latest=latest,
             partition=place.number,
-            token=token,
         )
 
 

@@ -11,8 +11,11 @@ from dataclasses import replace
 from typing import Final
 
 from quorumlog.node.base.refusal import Refusal
+from quorumlog.node.base.session_tokens import token_at
+from quorumlog.node.machine.machine import LogMachine
 from quorumlog.node.machine.result import Refused
 from quorumlog.proto import batch, service_pb2
+from quorumlog.proto.protocol import TOKEN
 from quorumlog.proto.reason import LOST_UNTIL, Reason
 from quorumlog.raft.base import errors as raft_errors
 from quorumlog.storage import errors as storage_errors
@@ -54,6 +57,19 @@ def refused_for(error: Exception) -> Refused:
     drop_frames(error)
     metadata = tuple((name, _clipped(value)) for name, value in refused.metadata)
     return replace(refused, message=_clipped(refused.message), metadata=metadata)
+
+
+def refused_at(machine: LogMachine, error: Exception) -> Refused:
+    """Like `refused_for`, but a refusal that reveals state has a session token. Clients must get this one.
+
+    Otherwise a session could learn that a record is deleted, and then read it from a lagging node. A token
+    that the refusal has already, as one from the leader does, stays.
+    """
+    refused = refused_for(error)
+    if not refused.reason.reveals_state or TOKEN in dict(refused.metadata):
+        return refused
+    token = str(token_at(machine, machine.applied_index))
+    return replace(refused, metadata=(*refused.metadata, (TOKEN, token)))
 
 
 def drop_frames(error: BaseException) -> None:

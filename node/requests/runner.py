@@ -18,7 +18,7 @@ from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.admission import Admission
 from quorumlog.node.requests.call import Call, Handler
 from quorumlog.node.requests.external import ExternalView
-from quorumlog.node.requests.refusal_table import refused_for
+from quorumlog.node.requests.refusal_table import refused_at
 from quorumlog.proto.methods import Method
 from quorumlog.proto.reason import Reason, Status
 from quorumlog.raft.base.errors import Busy
@@ -119,8 +119,8 @@ class CallRunner:
                 response = await view.handle(method, handler, request, call)
             await call.respond(response)
             code = "OK"
-        except Exception as error:  # noqa: BLE001 - the boundary: refused_for knows each, or logs it
-            refused, response = refused_for(error), None
+        except Exception as error:  # noqa: BLE001 - the boundary: refused_at knows each, or logs it
+            refused, response = refused_at(self._machine, error), None
             if isinstance(error, Busy):  # one of Raft's queues is full
                 refused = self.scheduler.shed(refused.message).refused
             refused = call.writes.verdict(refused)

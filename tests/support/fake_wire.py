@@ -33,7 +33,8 @@ def runner_of(handlers: dict[Method, Any], leader: tuple[str, str] | None = None
     leader_id, address = leader or (None, None)
     consensus = SimpleNamespace(leader_id=leader_id, leader_client_address=address, catch_up=lambda: None)
     consensus.on_applied = []
-    raft_group: Any = SimpleNamespace(consensus=consensus, machine=SimpleNamespace(quotas=()))
+    machine = SimpleNamespace(quotas=(), birth_id=b"", applied_index=0)
+    raft_group: Any = SimpleNamespace(consensus=consensus, machine=machine)
     raft_group.sizes = MemorySizes.of(1 << 30)
     runner: Any = CallRunner(raft_group, "", handlers, Admission(raft_group))
     runner.admit = lambda cluster, cluster_id, method: None

@@ -13,7 +13,7 @@ from quorumlog.node.machine.group.group import Group
 from quorumlog.node.machine.part import STAMP_BITS
 from quorumlog.node.raft_group.proposals import PROPOSAL_S, propose_one
 from quorumlog.node.raft_group.raft_group import RaftGroup
-from quorumlog.node.requests.refusal_table import failure_for, refused_for
+from quorumlog.node.requests.refusal_table import failure_for, refused_at
 from quorumlog.node.service.group.coordinator import GIVE_BACK_S
 from quorumlog.node.service.group.manager import GroupManager
 from quorumlog.node.service.group.requests import offsets_of
@@ -83,7 +83,7 @@ class MemberPartitions:
                 self._raft_group, entry_pb2.Operation(commit_offsets=offsets), PROPOSAL_S, owner=self._owner
             )
         except Exception as error:  # noqa: BLE001 - as for each batch of a produce stream, the member hears why
-            answer.failure.CopyFrom(failure_for(refused_for(error)))
+            answer.failure.CopyFrom(failure_for(refused_at(self._machine, error)))
         else:
             answer.token = token_at(self._machine, committed.index)
             for place in places:

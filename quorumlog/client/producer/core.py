@@ -16,7 +16,7 @@ back through on_response() and on_lost(). The clock and randomness are passed in
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
@@ -151,6 +151,7 @@ class ProducerCore:
     raft_group: int = 0
     backoff: Backoff = field(default_factory=Backoff)
     on_retry: Callable[[QuorumlogError], None] | None = None  # for metrics
+    on_refusal: Callable[[Mapping[str, str]], None] | None = None  # gets the metadata of a batch's refusal
     on_outdated: Callable[[errors.TopicReplaced], None] = lambda error: None
     in_flight: deque[Request] = field(default_factory=deque)
     buffered_bytes: int = 0
@@ -650,6 +651,8 @@ class ProducerCore:
         self, stream: PartitionStream, batch: Batch, error: QuorumlogError, now_s: float, address: str
     ) -> None:
         error.attempts = (Attempt(address, error.message),)
+        if self.on_refusal is not None:
+            self.on_refusal(error.metadata)
         if isinstance(error, errors.TopicReplaced):
             stream.outdated(batch, Layout.of_refusal(error))
             self._layout_changed(batch.topic, Layout.of_refusal(error))

@@ -289,6 +289,7 @@ class QueueJobs:
         elif kind == "lost_jobs":
             self._lose(message.lost_jobs.ranges)
         elif kind == "settled":
+            self.connection.observe_refusal(message.settled.failure.metadata)
             self.outcomes.answered(message.settled)
 
     async def heartbeat(self) -> None:

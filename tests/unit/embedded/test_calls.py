@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
@@ -102,7 +103,7 @@ async def test_a_response_comes_with_the_leader(world: World) -> None:
 async def test_a_refusal_becomes_the_client_s_error(world: World) -> None:
     with pytest.raises(UnknownTopic, match="no such topic") as refused:
         await world.link.call(TARGET, service_pb2.DeleteTopicRequest(), 60.0)
-    assert refused.value.metadata == {"topic": "nowhere"}
+    assert refused.value.metadata == {"topic": "nowhere", "token": ANY}
     assert refused.value.answered
 
 

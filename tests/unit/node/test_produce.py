@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 from collections.abc import AsyncIterator
+from unittest.mock import ANY
 
 import grpc
 import pytest
@@ -87,7 +88,7 @@ async def test_each_batch_of_a_request_has_its_own_outcome(node: LocalNode) -> N
     ]
     assert [result.base_offset for result in response.results] == [0, 0, 0, 1, 0]
     assert response.results[1].failure.code == grpc.StatusCode.NOT_FOUND.value[0]
-    assert response.results[1].failure.metadata == {"topic": "nowhere"}
+    assert dict(response.results[1].failure.metadata) == {"topic": "nowhere", "token": ANY}
 
 
 @pytest.mark.parametrize(

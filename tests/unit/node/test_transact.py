@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import ANY
 
 import grpc
 import pytest
@@ -89,7 +90,7 @@ async def test_a_batch_may_expect_the_end(node: LocalNode) -> None:
     reason, metadata = await refusal(node.produce(late))
     assert reason == "GUARD_FAILED"
     assert metadata == {
-        "guard": "end", "topic": "orders", "partition": "0", "expected": "0", "actual": "1",
+        "guard": "end", "topic": "orders", "partition": "0", "expected": "0", "actual": "1", "token": ANY,
     }  # fmt: skip
     both = await node.log.Produce(pb.ProduceRequest(batches=[late, batch_of("orders")]), timeout=TIMEOUT_S)
     assert [result.failure.reason for result in both.results] == ["GUARD_FAILED", ""]
@@ -106,7 +107,7 @@ async def test_a_name_fences_and_keeps_its_mark(node: LocalNode) -> None:
     assert (await refusal(opened(node, name="relay", opener=1, again=True)))[0] == "FENCED_PRODUCER"
     assert (await refusal(node.log.Transact(request(same), timeout=TIMEOUT_S)))[0] == "FENCED_PRODUCER"
     reason, metadata = await refusal(node.log.Transact(request(second, mark=7), timeout=TIMEOUT_S))
-    assert (reason, metadata) == ("ALREADY_DONE", {"mark": "7"})
+    assert (reason, metadata) == ("ALREADY_DONE", {"mark": "7", "token": ANY})
     for fields in ({"name": "x" * 250}, {"name": "a\n"}):
         assert (await refusal(opened(node, **fields)))[0] == "BAD_NAME"
 

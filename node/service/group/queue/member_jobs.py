@@ -13,7 +13,7 @@ from quorumlog.node.machine.group.settled import Run, runs_of
 from quorumlog.node.machine.topics import unknown_id, unknown_partition
 from quorumlog.node.raft_group.raft_group import RaftGroup
 from quorumlog.node.requests.call import Caller
-from quorumlog.node.requests.refusal_table import failure_for, refused_for
+from quorumlog.node.requests.refusal_table import failure_for, refused_at
 from quorumlog.node.service.authorization import hiding_names, require_topic
 from quorumlog.node.service.group.queue.ack_batcher import AckTarget
 from quorumlog.node.service.group.queue.dispatcher import Dispatcher, Job
@@ -156,7 +156,7 @@ class MemberJobs:
             elif isinstance(result, Exception) and (
                 isinstance(result, RaftError) or not answer.HasField("failure")
             ):  # a transient error takes precedence: the member then resends everything
-                answer.failure.CopyFrom(failure_for(refused_for(result)))
+                answer.failure.CopyFrom(failure_for(refused_at(self._machine, result)))
         self._send(pb.GroupMessage(settled=answer))
 
     async def _settle_in(self, jobs: service_pb2.SettledJobs) -> None:

@@ -166,6 +166,7 @@ class MemberStream:
         elif message.HasField("committed"):
             if message.committed.token:
                 self._connection.observe_token(message.committed.token)
+            self._connection.observe_refusal(message.committed.failure.metadata)
             waiting = self._commits.get(message.committed.number)
             if waiting is not None and not waiting.done():
                 waiting.set_result(message.committed)
