@@ -94,7 +94,8 @@ class TopicRead:
 
     - The caller is authorized after each wait for records, and by `release` after a response's other waits.
     - A read does not wait on a node that is stopping, or on a stale one if it requires a current one.
-    - Trimmed and lost offsets are refused; reading/reader.py has the rules for gaps.
+    - Trimmed and lost offsets are refused, but an `unbegun` partition skips trimmed ones. reading/reader.py
+      has the rules for gaps.
     - Only committed records are read.
     """
 
@@ -105,6 +106,7 @@ class TopicRead:
         self.topic = place.topic
         self.partition: int | None = place.number  # None: all, including those that are added later
         self.offsets = {place.number: offset}  # by ascending partition; the holder advances them
+        self.unbegun: set[int] = set()  # nothing was read from these, and they start at their oldest record
         self.turn = 0  # the partition at which `unread` starts
         self.quota = reads.quota(call)
         self.holds_jobs = queue_id_of(place.topic) is not None
@@ -126,6 +128,19 @@ class TopicRead:
     def fix_end(self) -> None:
         """Leave out all records that become readable from now on."""
         self._ends = {number: self.end_of(number) for number in self.offsets}
+
+    def skip_deleted_starts(self) -> bool:
+        """Move each unbegun partition up to its oldest record, and return whether any has moved.
+
+        One with nothing left to read counts as begun: its reader expects every record from now on.
+        """
+        has_moved = False
+        for number in list(self.unbegun):
+            if (start := self.topic.partitions[number].start_offset) > self.offsets[number]:
+                self.offsets[number], has_moved = start, True
+            if self.offsets[number] >= self.end_of(number):
+                self.unbegun.remove(number)
+        return has_moved
 
     def place(self, number: int) -> TopicPartition:
         return TopicPartition(self.topic, number)

@@ -111,13 +111,12 @@ class EventStreams:
                 "partition",
                 f"set it: an event stream follows at most {PARTITIONS_MAX} partitions, not {count}",
             )
-        cluster_id = self._raft_group.machine.birth_id
-        return Cursor(cluster_id, read.topic.topic_id, read.partition, list(read.offsets.values()))
+        return Cursor.of(self._raft_group.machine.birth_id, read)
 
     async def _page(self, read: TopicRead, max_records: int, call: EventCall) -> bytearray:
         """Return the events for the read's next records."""
         unsent = sum(read.end_of(number) - read.offsets[number] for number in read.unread())
-        sent = dict(read.offsets)
+        sent, unbegun = dict(read.offsets), frozenset(read.unbegun)
         id_bytes = len(_event(b"position", self._id(read)))
         count = min(max_records or _IDS_BYTES, _IDS_BYTES // id_bytes)
         call.framing_bytes = id_bytes * min(unsent, count)
@@ -128,7 +127,9 @@ class EventStreams:
         async with self._raft_group.conversions.reads.permit(work_us(raw)) as permit:
             response = ConsumeRecordsResponse.FromString(raw)
             for number, records in groupby(response.records, attrgetter("partition")):
-                head = b"id: %b\ndata: " % replace(last, offsets=list(sent.values())).template(number)
+                unbegun -= {number}
+                so_far = replace(last, offsets=list(sent.values()), unbegun=unbegun)
+                head = b"id: %b\ndata: " % so_far.template(number)
                 await permit.spend(len(sent) // _OFFSETS_PER_US)
                 for record in records:
                     sent[number] = record.offset + 1

@@ -115,9 +115,7 @@ class RecordConsumeService:
             response.end_offset = partition.stable_offset
         if wants_cursor(request):
             response.caught_up = read.is_caught_up
-            offsets = list(read.offsets.values())
-            cursor = Cursor(self._machine.birth_id, topic.topic_id, read.partition, offsets, read.turn)
-            response.cursor = str(cursor)
+            response.cursor = str(Cursor.of(self._machine.birth_id, read))
         response.token = token_at(self._machine, self._machine.applied_index)
         response.topic_id = topic.topic_id
         response.partition_count = len(topic.partitions)
@@ -132,7 +130,6 @@ class RecordConsumeService:
             f"{place.topic.name}/{place.number}: offset {offset} is not readable yet: {cause}",
             earliest=partition.start_offset,
             latest=partition.stable_offset,
-            token=token_at(self._machine, self._machine.applied_index),
         )
 
 

@@ -3,8 +3,10 @@
     CLUSTER.TOPIC.2.12                the ids of the cluster and the topic, a partition, and its next offset
     CLUSTER.TOPIC.all.7-0-12          the next offset of each partition
     CRC_CLUSTER.TOPIC.all.7-0-12.1    with a checksum, and the partition whose turn is next, unless that is 0
+    CLUSTER.TOPIC.all.7-00-012        a leading zero marks a partition that the read has not begun
 
 The first two are the released ids of event streams, which keep that form so that older nodes accept them.
+Those nodes ignore a leading zero, and refuse such an offset if it is trimmed.
 Other cursors start with a checksum, because one that is cut short would be a valid, earlier position.
 No form needs escaping in a URL, a header, JSON or a shell.
 """
@@ -20,6 +22,7 @@ from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.base.session_tokens import check_cluster_id
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
 from quorumlog.node.reading.freshness import why_no_reads
+from quorumlog.node.service.topic_read import TopicRead
 from quorumlog.proto.checksum import crc32c
 from quorumlog.proto.reason import Reason
 from quorumlog.raft.consensus import Consensus
@@ -42,6 +45,15 @@ class Cursor:
     partition: int | None  # None: all
     offsets: Sequence[int]
     turn: int = 0  # it travels with the reader, so that separate calls on any nodes starve no partition
+    unbegun: frozenset[int] = frozenset()  # the partitions that start at their oldest record, if it is later
+
+    @classmethod
+    def of(cls, cluster_id: bytes, read: TopicRead) -> Cursor:
+        """Return the position of a read."""
+        offsets = list(read.offsets.values())
+        return cls(
+            cluster_id, read.topic.topic_id, read.partition, offsets, read.turn, frozenset(read.unbegun)
+        )
 
     @classmethod
     def parse(cls, text: str, field: str = "cursor") -> Cursor:
@@ -54,8 +66,9 @@ class Cursor:
             raise _malformed(field)
         ids = bytes.fromhex(cluster_id), int(topic_id)
         if partition:
-            return cls(*ids, int(partition), [int(offset)])
-        cursor = cls(*ids, None, list(map(int, offsets.split("-"))), int(turn or 0))
+            return cls(*ids, int(partition), [int(offset)], 0, _marked([offset], int(partition)))
+        texts = offsets.split("-")
+        cursor = cls(*ids, None, list(map(int, texts)), int(turn or 0), _marked(texts, 0))
         if cursor.turn > cursor.last_partition:
             raise _malformed(field)
         return cursor
@@ -66,13 +79,20 @@ class Cursor:
 
     @property
     def event_id(self) -> str:
-        return self._head + "-".join(map(str, self.offsets))
+        return self._head + "-".join(self._offset_texts())
 
     def template(self, partition: int) -> bytes:
         """Return an event id with `%d` for one partition's offset, to format many of them cheaply."""
-        offsets = list(map(str, self.offsets))
+        offsets = self._offset_texts()
         offsets[partition if self.partition is None else 0] = "%d"
         return (self._head + "-".join(offsets)).encode()
+
+    def _offset_texts(self) -> list[str]:
+        texts = list(map(str, self.offsets))
+        for number in self.unbegun:
+            position = number if self.partition is None else 0
+            texts[position] = f"0{texts[position]}"
+        return texts
 
     @property
     def _head(self) -> str:
@@ -101,6 +121,11 @@ class Cursor:
 def covers_topic(text: str) -> bool:
     """Return whether a cursor that this node has made is for all partitions."""
     return f".{_ALL}." in text
+
+
+def _marked(offsets: Sequence[str], first_partition: int) -> frozenset[int]:
+    numbered = enumerate(offsets, first_partition)
+    return frozenset(number for number, text in numbered if text.startswith("0") and text != "0")
 
 
 def _checksum(text: str) -> str:

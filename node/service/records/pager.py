@@ -52,6 +52,15 @@ class Pager:
 
     async def next(self, read: TopicRead, request: ConsumeRecordsRequest) -> Draft:
         """Return the records at the read's position, and advance it. This never waits for appends."""
+        read.skip_deleted_starts()
+        while True:
+            try:
+                return await self._next(read, request)
+            except (Refusal, StorageError):
+                if not read.skip_deleted_starts():  # retention may have passed one while the page was loading
+                    raise
+
+    async def _next(self, read: TopicRead, request: ConsumeRecordsRequest) -> Draft:
         count = max_records(request)
         chosen = await _select(read, count)
         if request.exact and not any(each.begins_at_offset for each in chosen):
@@ -146,6 +155,8 @@ async def _select(read: TopicRead, records_left: int) -> list[Selection]:
 
 def _advance(read: TopicRead, reached: dict[int, int]) -> None:
     """Move the read past a page, and pass the turn on, so that no partition starves."""
+    if read.unbegun:
+        read.unbegun -= {number for number, offset in reached.items() if offset > read.offsets[number]}
     read.offsets.update(reached)
     if reached and read.partition is None:
         last = next(reversed(reached))

@@ -37,6 +37,7 @@ async def start_read(reads: Reads, request: ConsumeRecordsRequest, call: Call) -
         await raft_group.freshness.admit(LINEARIZABLE_READ if is_default or cursor else fetch, deadline)
     if is_default:
         fetch.require_current = not request.allow_stale  # for the waits at the end of the partition
+    read.skip_deleted_starts()
     read.check_offsets()
     if request.until_end:
         read.fix_end()
@@ -92,6 +93,7 @@ async def _resume(cursor: Cursor, read: TopicRead) -> None:
         read.turn = cursor.turn
     else:
         read.offsets[cursor.partition] = cursor.offsets[0]
+    read.unbegun = set(cursor.unbegun)
 
 
 async def _seek(raft_group: RaftGroup, request: ConsumeRecordsRequest, read: TopicRead) -> None:
@@ -114,6 +116,8 @@ async def _seek(raft_group: RaftGroup, request: ConsumeRecordsRequest, read: Top
         else:
             partition = read.topic.partitions[number]
             offsets[number] = partition.next_offset if request.from_end else partition.start_offset
+    if start != "offset" and not request.from_end:
+        read.unbegun = set(offsets)
 
 
 def _may_lag_behind(request: ConsumeRecordsRequest, read: TopicRead) -> bool:

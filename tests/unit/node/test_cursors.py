@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from collections import Counter
 from http.client import IncompleteRead
 
@@ -12,11 +13,12 @@ from quorumlog.client import AsyncClient
 from quorumlog.node.base.refusal import Refusal
 from quorumlog.node.machine.topics import MAX_PARTITIONS_PER_TOPIC
 from quorumlog.node.service.records.cursor import Cursor
+from quorumlog.node.service.records.pager import Pager
 from quorumlog.proto.reason import Reason
 from quorumlog.proto.records_pb2 import ConsumeRecordsRequest
 from quorumlog.proto.records_pb2_grpc import RecordsStub
 from tests.support.local_node import TIMEOUT_S, error_info
-from tests.support.node.http_api import ENABLED, Stream, read, refusal
+from tests.support.node.http_api import ENABLED, EVENTS, Stream, read, refusal
 from tests.support.records import values, write
 from tests.support.waiting import until
 
@@ -174,20 +176,78 @@ async def test_a_finite_stream_leaves_later_records_to_its_cursor(node, admin):
 
 
 async def test_a_trim_cuts_a_dump_short_and_refuses_its_cursor(node, admin, caplog):
-    await append(node, 0, b"a" * 1000)
-    await append(node, 2, b"b")
+    await append(node, 2, b"a" * 1000, b"b")
     await admin.set_quota("*", consume_bytes_per_s=1)
     dump = asyncio.ensure_future(read(node, until_end="true", max_records=1))
     await until(lambda: node.admission.throttle._waiters)
-    await admin.trim_topic("orders", before=1, partition=2)
+    await admin.trim_topic("orders", before=2, partition=2)
     await admin.set_quota("*")
     with pytest.raises(IncompleteRead) as cut:
         await dump
     page, error = map(json.loads, cut.value.partial.splitlines())
     assert (page["caught_up"], error["reason"]) == (False, "OFFSET_OUT_OF_RANGE")
-    assert (error["metadata"]["partition"], error["metadata"]["earliest"]) == ("2", "1")
+    assert (error["metadata"]["partition"], error["metadata"]["earliest"]) == ("2", "2")
     assert refusal(await read(node, until_end="true", cursor=page["cursor"])) == (416, "OFFSET_OUT_OF_RANGE")
     assert not [each for each in caplog.records if each.levelname == "ERROR"]
+
+
+async def fill(node):
+    for partition in range(3):
+        await append(node, partition, *(b"%d%d" % (partition, offset) for offset in range(3)))
+
+
+@pytest.mark.parametrize("start", [{}, {"from_start": True}, {"from_time_ms": 1}], ids=str)
+@pytest.mark.parametrize("before", [2, 3], ids=["some", "all"])
+async def test_a_partition_that_is_not_begun_starts_at_its_oldest_record(
+    node, follower, admin, start, before
+):
+    await fill(node)
+    first = await consume(node, all_partitions=True, max_records=1, **start)
+    await admin.trim_topic("orders", before=before, partition=1)
+    rest = await consume(follower, cursor=first.cursor)
+    assert values(first.records) == [b"00"]
+    assert sorted(values(rest.records)) == [b"01", b"02", *[b"12"][before - 2 :], b"20", b"21", b"22"]
+    assert (rest.caught_up, Cursor.parse(rest.cursor).unbegun) == (True, frozenset())
+
+
+async def test_a_trim_while_the_first_page_loads_fails_no_read(node, admin, monkeypatch):
+    await fill(node)
+    original = Pager.unpack
+
+    async def trim_first(pager, read, *arguments):
+        monkeypatch.setattr(Pager, "unpack", original)
+        await admin.trim_topic("orders", before=2)
+        await read.select(0, 1)  # as when a file has been deleted
+
+    monkeypatch.setattr(Pager, "unpack", trim_first)
+    assert values((await consume(node, all_partitions=True)).records) == [b"02", b"12", b"22"]
+
+
+async def test_event_ids_mark_the_partitions_without_an_event_so_far(node, admin):
+    await fill(node)
+    body = (await read(node, headers=EVENTS, until_end="true")).body.decode()
+    ids = re.findall(r"(?m)^id: (.*)", body)
+    positions = [each.rpartition(".")[2] for each in ids]
+    assert positions[:6] == ["00-00-00", "1-00-00", "2-00-00", "3-00-00", "3-1-00", "3-2-00"]
+    await admin.trim_topic("orders", before=2, partition=1)
+    assert values((await consume(node, cursor=ids[3])).records)[0] == b"12"
+    assert (await error_of(consume(node, cursor=ids[4]))).reason == "OFFSET_OUT_OF_RANGE"
+
+
+@pytest.mark.parametrize("why", ["was empty", "from_end", "offset", "released cursor", "added later"])
+async def test_a_trim_remains_an_error_where_the_reader_expects_every_record(node, admin, why):
+    partition = 3 if why == "added later" else 1
+    if why in ("from_end", "offset", "released cursor"):
+        await fill(node)
+    start = {"from_end": {"from_end": True}, "offset": {"offset": 0}}.get(why, {})
+    cursor = (await consume(node, all_partitions=True, max_records=1, **start)).cursor
+    if why == "released cursor":
+        cursor = await released_id(node, "all.0-0-0")
+    await admin.add_partitions("orders", 4)
+    await append(node, partition, b"unread")
+    await admin.trim_topic("orders", before="latest", partition=partition)
+    info = await error_of(consume(node, cursor=cursor))
+    assert (info.reason, info.metadata["partition"]) == ("OFFSET_OUT_OF_RANGE", str(partition))
 
 
 @pytest.mark.slow
