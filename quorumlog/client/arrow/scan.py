@@ -229,6 +229,8 @@ class Split(_BlockingRows):
     async def _chunks(self) -> Chunks:
         # Any replica that has the records will do, even during an election.
         options = replace(self._options, bootstrap_servers=self._addresses, require_leader=False)
+        if options.connect_timeout_ms < options.request_timeout_ms:  # connecting is part of the first read
+            options = replace(options, connect_timeout_ms=options.request_timeout_ms)
         link = NetworkLink(options.client_id, options.tls, fast_wire=options.fast_wire)
         connection = Connection(options, link)
         connection.belong_to(self.cluster_id)

@@ -19,8 +19,6 @@ from quorumlog.proto.protocol import CLUSTER_ID, CLUSTER_NAME, MESSAGE_BYTES_MAX
 _OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
     ("grpc.max_send_message_length", MESSAGE_BYTES_MAX),
-    # Despite its name, this is the timeout of one attempt. With TLS that takes three or four round trips.
-    ("grpc.min_reconnect_backoff_ms", 2000),
     # Each client of a process has its own connections, and with them its own flow-control windows.
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.http2.max_pings_without_data", 0),
@@ -37,6 +35,11 @@ _SHUFFLE: Final = (
     "grpc.service_config",
     '{"loadBalancingConfig": [{"pick_first": {"shuffleAddressList": true}}]}',
 )
+
+# Despite its name, this option is the timeout of one attempt. With TLS that takes three or four round trips.
+_ATTEMPT_TIMEOUT: Final = "grpc.min_reconnect_backoff_ms"
+_ATTEMPT_MS: Final = 2000
+_PATIENT_ATTEMPT_MS: Final = 5000  # as long as a node waits for a handshake
 
 # The minimum interval between two checks of the TLS files.
 _RECHECK_S = 1.0
@@ -71,12 +74,14 @@ class Channels:
         expected = ((CLUSTER_NAME, name), (CLUSTER_ID, cluster_id))
         self.metadata = (*login_metadata(self._tls), *((key, value) for key, value in expected if value))
 
-    def open(self, address: str, *, shuffles: bool) -> grpc.aio.Channel:
+    def open(self, address: str, *, shuffles: bool, is_patient: bool = False) -> grpc.aio.Channel:
         """Return a new channel. Raises ForkedClient or WrongEventLoop if grpcio cannot run."""
         use_grpc()
         self._has_opened = True
         self._reload()
-        options = [*self._options, _SHUFFLE] if shuffles else self._options
+        options = [*self._options, (_ATTEMPT_TIMEOUT, _PATIENT_ATTEMPT_MS if is_patient else _ATTEMPT_MS)]
+        if shuffles:
+            options.append(_SHUFFLE)
         if self._credentials is None:
             return grpc.aio.insecure_channel(address, options=options)
         return grpc.aio.secure_channel(address, self._credentials, options=options)

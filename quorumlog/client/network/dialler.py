@@ -73,9 +73,9 @@ class Dialler:
         """See LinkUser."""
         return "" if self.user is None else await self.user.ask_witness(silent, node_id, waits)
 
-    def open_channel(self, owner: Owner, *, shuffles: bool) -> GrpcTransport:
+    def open_channel(self, owner: Owner, *, shuffles: bool, is_patient: bool = False) -> GrpcTransport:
         """Return a gRPC connection, which its first call opens. Raises ForkedClient, WrongEventLoop."""
-        channel = self._channels.open(self._port_of(owner.target), shuffles=shuffles)
+        channel = self._channels.open(self._port_of(owner.target), shuffles=shuffles, is_patient=is_patient)
         return self._keep(ProxyAwareTransport(owner, self._channels, channel))
 
     async def open_wire(self, owner: Owner, node_id: str) -> ClientConnection:

@@ -189,7 +189,9 @@ class Pool:
         if self._dialler.fast_wire and not can_use_grpc():
             await self._dial_without_grpc(dial)
             return
-        candidate = dial.candidate = self._dialler.open_channel(self, shuffles=self._shuffles)
+        # After a failure it waits longer, or a node with a slow handshake could never be reached.
+        candidate = self._dialler.open_channel(self, shuffles=self._shuffles, is_patient=self._failures > 0)
+        dial.candidate = candidate
         # A proxy may lack a route for the status, or the client a grant. Each request gets its own verdict.
         with suppress(errors.Unsupported, errors.PermissionDenied):
             dial.status = await candidate.call_unwatched(OWN_STATUS, _HANDSHAKE_S)

@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import os
-from contextlib import asynccontextmanager
+import pickle
+import threading
+from contextlib import asynccontextmanager, closing
 
+import pyarrow
 import pytest
 
-from quorumlog.client import AsyncClient
+from quorumlog.client import AsyncClient, Client
 from quorumlog.client.base import causes, errors
 from quorumlog.client.connection.endpoints import Target
+from quorumlog.client.grpc import channels
 from quorumlog.client.network.network_link import NetworkLink
 from quorumlog.local.addresses import free_ports
 from quorumlog.proto import service_pb2
+from quorumlog.proto.methods import Method
 from quorumlog.testing.relay import Relay
 from tests.support.local_node import batch_of
 
@@ -36,7 +41,7 @@ async def read_to_the_end(stream):
         pass
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 @pytest.mark.parametrize("wire", ["grpc", "fast"])
 async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, wire):
     port, wire_port, far_wire_port = free_ports(3)
@@ -63,7 +68,7 @@ async def test_large_records_cross_a_slow_link_at_the_first_attempt(start_node, 
     assert values == [value]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_a_stream_ends_when_its_node_falls_silent(start_node):
     node, (port,) = await start_node(), free_ports(1)
     await node.create("quiet")
@@ -76,6 +81,44 @@ async def test_a_stream_ends_when_its_node_falls_silent(start_node):
         with pytest.raises(errors.Unavailable, match=causes.NO_PONG):
             await read_to_the_end(stream)
         await link.close()
+
+
+@pytest.mark.slow
+async def test_a_first_call_reaches_a_node_whose_handshake_outlasts_the_first_attempt(
+    start_node, monkeypatch
+):
+    monkeypatch.setattr(channels, "_ATTEMPT_MS", 100)
+    node, (port,) = await start_node(), free_ports(1)
+    await node.create("orders")
+    client = AsyncClient(f"127.0.0.1:{port}", connect_timeout_ms=1, request_timeout_ms=15_000)
+    async with slow_link(port, node.address) as relay:
+        await relay.obey({"links": LINKS, "shape": {"delay_s": 1.3}})
+        try:
+            assert (await client.describe_topic("orders")).name == "orders"
+        finally:
+            await client.close()
+
+
+@pytest.mark.slow
+async def test_a_split_has_the_timeout_of_a_read_to_connect(start_node):
+    node = await start_node()
+    await node.create("orders")
+    await node.produce(batch_of("orders"))
+
+    def read():
+        with closing(Client(node.address, connect_timeout_ms=1)) as client:
+            (split,) = client.scan("orders").splits(1)
+        has_split.set()
+        return pyarrow.table(pickle.loads(pickle.dumps(split))).num_rows
+
+    has_split, status = threading.Event(), node.node.services.runner.handlers[Method.STATUS]
+
+    async def slow_status(*arguments):
+        await asyncio.sleep(0.3 * has_split.is_set())
+        return await status(*arguments)
+
+    node.node.services.runner.handlers[Method.STATUS] = slow_status
+    assert await asyncio.to_thread(read) == 1
 
 
 @pytest.mark.parametrize("text", ["Handshake timed out", "handshaker shutdown"])
