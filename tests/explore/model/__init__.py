@@ -20,7 +20,8 @@ the disk, and roll back to snapshots. Every restart is a start from disk.
     after each step    Each missing record needs a documented reason, and reappears only when a compaction is
                        undone. Readers get only committed records before the last stable offset. An aborted
                        range is forgotten only if no file holds its records. read() of each offset gives the
-                       consumer's record, or the error that says why there is none.
+                       consumer's record, or the error that says why there is none. The pages of read_many(),
+                       and the cursors of a read of all partitions, skip gaps and nothing else.
     in some steps      A reverse consumer, a group, a queue, tables and each backup agree with a consumer.
     after 21 idle s    Records beyond a limit are unreadable. No file or object version, even when decrypted,
                        holds a redacted record, a reclaimed topic or a record under a retired key.

@@ -62,7 +62,14 @@ from tests.explore.model.oracle import (
     Record,
     check_stable,
 )
-from tests.explore.model.readers import READERS, WAITING, check_each_offset, read_each_offset
+from tests.explore.model.readers import (
+    READERS,
+    WAITING,
+    check_cursors,
+    check_each_offset,
+    read_each_offset,
+    read_with_cursors,
+)
 from tests.explore.model.restores import Restores, check_current, redacted_in
 from tests.explore.model.store import EVERYTHING, EXPIRED, OUTAGES, URL, Store
 from tests.explore.model.world import BATCH_S, World
@@ -934,12 +941,15 @@ class LogModel(RuleBasedStateMachine):
         for shown in described:
             topic = oracle.topics[shown.name]
             for each in shown.partitions:
-                (stored, end), (committed, stable_end), native, by_offset = read[shown.name][each.partition]
+                (stored, end), (committed, stable_end), native, by_offset, responses = read[shown.name][
+                    each.partition
+                ]
                 extent = each.partition, each.start_offset, each.high_watermark
                 oracle.observe(topic, *extent, stored, node, now_ms, is_undone=topic is undone)
                 partition, place = topic.partitions[each.partition], f"{topic.name}/{each.partition}"
                 check_stable(partition, native, f"{place}: a native consumer")
                 check_each_offset(partition, *by_offset, native, place)
+                check_cursors(each.partition, partition, responses, native, place)
                 check_stable(partition, committed, f"{place}: a read_committed consumer")
                 assert (stable_end, end) == (partition.stable_end, each.high_watermark), f"{place}: ends"
             if not (shown.archived and shown.archived.may_be_undone):
@@ -1031,8 +1041,9 @@ class LogModel(RuleBasedStateMachine):
 
 
 async def _read_all(log, topic, shown):
-    """Return, by partition, what read_uncommitted, read_committed and native consumers get, and read()."""
+    """Return, by partition, what Kafka's two isolation levels, a native consumer, read() and cursors get."""
     native, found = [] if topic.has_open_records else await _consume(log, topic.name), []
+    responses = await read_with_cursors(log, topic.name)
     for each in shown.partitions:
         number = each.partition
         own = [record for record in native if record.partition == number]
@@ -1043,7 +1054,7 @@ async def _read_all(log, topic, shown):
         if topic.has_open_records:
             own = await _consume(log, topic.name, end=committed[1], partitions=[number])
         by_offset = await read_each_offset(log, topic.name, number, each.high_watermark)
-        found.append((stored, committed, own, by_offset))
+        found.append((stored, committed, own, by_offset, responses))
     return found
 
 

@@ -9,9 +9,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from quorumlog.client import NoRecord, RecordNotYetReadable, RecordTrimmed
+from quorumlog.node.service.records.cursor import Cursor
+from quorumlog.proto.records_private_pb2 import ConsumeRecordsRequest
 from tests.explore.model.oracle import COMMITTED, check_content
 
 IDLE_MS = 300
+PAGE = 2  # half of the largest batch, so that a page can end inside one
 
 
 @dataclass
@@ -89,21 +92,45 @@ async def read_stored_table(log, topic, directory):
 
 
 async def read_each_offset(log, name, partition, end):
-    """Return what read() gives for each offset up to `end`, a record or an error's class; and all pages."""
-    found, paged = [], []
+    """Return what read() gives for each offset up to `end`, a record or an error's class; and the pages."""
+    found, pages = [], []
     for offset in range(end + 1):
         try:
             found.append(await log.read(name, offset, partition=partition))
         except (NoRecord, RecordNotYetReadable, RecordTrimmed) as error:
             found.append(type(error))
     offset = found.count(RecordTrimmed)
-    while page := await log.read_many(name, offset, 2, partition=partition):
-        paged += page
-        offset = page.next_offset
-    return found, paged
+    while not pages or pages[-1]:
+        # A linearizable read goes through Records/Consume, and any other selects in the calling thread.
+        consistency = "linearizable" if (end + len(pages)) % 2 else "session"
+        pages.append(await log.read_many(name, offset, PAGE, partition=partition, consistency=consistency))
+        offset = pages[-1].next_offset
+    return found, pages
 
 
-def check_each_offset(partition, found, paged, consumed, place):
+async def read_with_cursors(log, name):
+    """Return the responses of a read of all partitions, each requested with the previous one's cursor."""
+    responses = []
+    while not (responses and responses[-1].caught_up):
+        cursor, count = responses[-1].cursor if responses else "", 1 + len(responses) % PAGE
+        request = ConsumeRecordsRequest(topic=name, all_partitions=True, cursor=cursor, max_records=count)
+        responses.append(await log._connection.call(request))
+    return responses
+
+
+def check_cursors(number, partition, responses, consumed, place):
+    """Each cursor is after the records that were returned, and before all others, whatever gaps there are."""
+    left = [(each.offset, each.value or b"") for each in consumed]
+    for response in responses:
+        got = [(each.offset, each.value) for each in response.records if each.partition == number]
+        assert got == left[: len(got)], f"{place}: a cursor led to {[offset for offset, _ in got]}"
+        del left[: len(got)]
+        position = Cursor.parse(response.cursor).offsets[number]
+        assert not left or position <= left[0][0], f"{place}: a cursor at {position} skips {left[0][0]}"
+    assert (left, position) == ([], max(partition.stable_end, partition.start)), f"{place}: the last cursor"
+
+
+def check_each_offset(partition, found, pages, consumed, place):
     """Reads by offset give the consumer's records, and for every other offset the right reason."""
     records = {each.offset: each for each in consumed}
     for offset, outcome in enumerate(found):
@@ -113,7 +140,11 @@ def check_each_offset(partition, found, paged, consumed, place):
         elif offset >= partition.stable_end:
             expected = RecordNotYetReadable
         assert outcome == expected, f"{place}: read({offset}) gave {outcome!r:.99}, not {expected!r:.99}"
-    assert paged == consumed, f"{place}: read_many() gave {[each.offset for each in paged]}"
+    expected = [consumed[first : first + PAGE] for first in range(0, len(consumed), PAGE)]
+    offsets = [[each.offset for each in page] for page in pages]
+    assert [page.records for page in pages] == [*expected, []], f"{place}: read_many() gave {offsets}"
+    assert {page.end_offset for page in pages} == {partition.stable_end}, f"{place}: the pages' ends"
+    assert pages[-1].next_offset == max(partition.stable_end, partition.start), f"{place}: the last page"
 
 
 READERS = (read_backwards, read_in_group, read_as_queue, read_new_table, read_stored_table)

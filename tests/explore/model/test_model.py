@@ -6,7 +6,7 @@ import pytest
 
 from quorumlog.node.tiering import sweeper
 from quorumlog.node.tiering.sweeper import DELAY_S
-from tests.explore.model.machine import CAUSES, COMPACTED, MOMENTS, TIERED, LogModel
+from tests.explore.model.machine import CAUSES, COMPACTED, KIB, MOMENTS, TIERED, LogModel
 from tests.explore.model.oracle import DAY_MS
 from tests.explore.model.readers import READERS
 from tests.explore.model.runs import Runs
@@ -14,7 +14,7 @@ from tests.explore.model.store import OUTAGES
 from tests.support.seeds import seed_for
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long(reason="it checks the model itself")
 def test_the_drawn_runs_include_uploads():
     runs = Runs()
     runs.run(8, from_seed=8, shrinks=False)
@@ -22,7 +22,7 @@ def test_the_drawn_runs_include_uploads():
     assert runs.uploaded >= 1
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(2, reason="its cases are more seeds of one search")
 @pytest.mark.parametrize("half", [0, 1])
 def test_only_what_may_go_is_missing_and_what_must_go_is_gone(half):
     runs = Runs()
@@ -90,6 +90,13 @@ def test_a_compaction_covers_a_partition_with_only_markers(model):
     model.seal(which=1, batches=[write("w", "abort")], is_narrow=True, then=None)  # deletes the segments
     for _ in range(12):  # the next move would close a gap
         model.jump(jump_ms=0, pause_s=0.3)
+
+
+@pytest.mark.parametrize("gap", ["marker", "aborted", "open"])
+def test_pages_and_cursors_that_end_inside_a_large_batch_do_not_jump_to_the_gap_after_it(model, gap):
+    large = [(b"ada", 8 * KIB)] * 4
+    after = {"marker": [], "aborted": [write("w", "abort")], "open": [write("w")]}[gap]
+    model.create(topic=(1, [], [(large, ("v", True, 1, "commit")), *after]))
 
 
 # Runs with tiered storage.

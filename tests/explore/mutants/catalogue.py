@@ -934,6 +934,25 @@ OURS: Final[Sequence[Mutant]] = (
         tests=("tests/unit/node/test_planner.py",),
         runs=Runs("compact", 60),
     ),
+    # Reads by offset.
+    Mutant(
+        name="an-excerpt-continues-after-its-batch",
+        path="node/reading/excerpts.py",
+        function="_with_excerpt",
+        before="gap_end=0",
+        after="gap_end=selected.gap_end",
+        tests=("tests/explore/model/test_model.py", "-k", "pages_and_cursors"),
+        unseen={"runs": "the simulation's batches are too small for excerpts"},
+    ),
+    Mutant(
+        name="a-replaced-segment-stays-open",
+        path="storage/lifecycle/sealed_segments.py",
+        function="SealedSegments.drop",
+        before="self._logs.pop(base, None)",
+        after="pass",
+        tests=("tests/unit/storage/test_scrub.py",),
+        unseen={"runs": "a reader that meets the old file reports corruption, and another node serves it"},
+    ),
     # Kafka's consumer protocol.
     Mutant(
         name="a-partition-is-revoked-before-it-is-acknowledged",

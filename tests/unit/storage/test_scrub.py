@@ -82,7 +82,7 @@ def compared_positions(disk: SimulatedDisk, file: Path) -> list[int]:
     return [position for position in range(size) if file.suffix != ".log" or position not in OWN]
 
 
-@pytest.mark.sample(8)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "file",
     [
@@ -337,6 +337,16 @@ def spoiled(file: Path) -> tuple[SimulatedDisk, bytes, list[Frame]]:
     good = bytes(disk.names[file].cached[: disk.names[file].size])
     disk.flip(file, disk.names[file].size - 3, 2)
     return disk, good, frames
+
+
+def test_a_body_is_read_from_the_repaired_segment_and_not_from_the_file_that_it_replaced() -> None:
+    disk, good, _ = spoiled(path(3, "log"))
+    log, position = open_log(disk), len(good) - 8
+    assert log.read_body(3, position, 8) != good[position:]  # the log keeps this file open
+    assert scrub(log) == [path(3, "log").name]
+    mend(log, SealedFile(3, "log"), good)
+    assert log.read_cached(3, position, 8) in (None, good[position:])
+    assert log.read_body(3, position, 8) == good[position:]
 
 
 @pytest.mark.parametrize("suffix", ["log", "view", "state", "index"])
