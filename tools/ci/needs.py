@@ -63,6 +63,7 @@ _CONDA: Final = {
     "actionlint": ("actionlint=1.7", "shellcheck"),
     "compose": ("docker-compose=5.5", "docker-buildx=0.34"),
     "grpcurl": ("grpcurl",),
+    "helm": ("kubernetes-helm=4.2",),
     "kubernetes": (
         "kubernetes-client=1.34",
         "kubernetes-server=1.34",
@@ -232,12 +233,18 @@ def _install_python(version: str, venv: Path, extras: str, *packages: str) -> Pr
 
 
 def _install_lowest_versions() -> Provided:
-    """Install the lowest version that pyproject.toml allows of each package that users get directly."""
+    """Install the lowest version that pyproject.toml allows of each package that users get directly.
+
+    grpcio gets the lowest version of the client and the embedded log. That of the extra `server` is in .venv.
+    """
     venv = TOP / ".venv-lowest"
     (programs,) = _install_conda(f"python{_OLDEST_PYTHON}", f"python={_OLDEST_PYTHON}").path
     _run(_uv(), "venv", "--clear", "--python", programs / "python", venv)
-    extras = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]["optional-dependencies"]
-    options = [f"--extra={name}" for name in extras if name not in DEVELOPER_EXTRAS]
+    project = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]
+    options = [f"--extra={name}" for name in project["optional-dependencies"] if name not in DEVELOPER_EXTRAS]
+    overrides = venv / "overrides.txt"
+    overrides.write_text(next(each for each in project["dependencies"] if each.startswith("grpcio>")))
+    options.append(f"--overrides={overrides}")
     lowest = venv / "lowest.txt"
     options += ["--resolution=lowest-direct", f"--output-file={lowest}"]
     _run(_uv(), "pip", "compile", "--python", venv, *options, "pyproject.toml")

@@ -61,7 +61,7 @@ def test_the_dataframe_guide_works(run):
     assert ended.returncode == 0, ended.stderr
 
 
-@pytest.mark.sample(len(GUIDES) - 1)
+@pytest.mark.long
 @pytest.mark.parametrize("page", [each for each in GUIDES if each != DATAFRAMES], ids=name_of)
 def test_another_guide_works(run, page):
     ended = run(page)

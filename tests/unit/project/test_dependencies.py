@@ -48,7 +48,7 @@ def test_errors_know_the_modules_of_each_extra() -> None:
         if extra == "otel":  # whose packages share one module
             assert named > direct
         else:
-            assert named == direct - {"quorumlog"}
+            assert named == direct - {"quorumlog", "grpcio"}  # `server` only narrows the range of grpcio
 
 
 def test_a_failed_import_is_explained_if_an_extra_brings_the_module() -> None:
