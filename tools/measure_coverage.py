@@ -1,6 +1,6 @@
 """`make coverage`: runs the tests that CI always runs, and prints the branch coverage of each package.
 
-Its arguments go to pytest; `--tier=rest` adds the tests outside the sample.
+Its arguments go to pytest; `--tier=rest` adds the tests outside the gate.
 The lines that no test reached are in var/coverage/missing.txt.
 """
 

@@ -1,14 +1,13 @@
 """The one seed of a test run. As a pytest plugin, it seeds Hypothesis and prints how to repeat each failure.
 
-The seed follows from the git tree hashes of the product's code at HEAD. Each commit that changes the product
-therefore explores new cases, while a developer and CI run the same ones. QUORUMLOG_TEST_SEED overrides it.
+The seed is fixed, so every commit runs the same cases. A search sets another in QUORUMLOG_TEST_SEED.
 """
 
 import hashlib
-import os
 import shlex
 
 import pytest
+from hypothesis.internal.conjecture import providers
 
 from tools.ci.seed import VARIABLE, current_seed
 
@@ -22,7 +21,8 @@ def seed_for(name):
 
 @pytest.hookimpl(tryfirst=True)  # before Hypothesis reads its option
 def pytest_configure(config):
-    os.environ[VARIABLE] = str(SEED)  # workers must agree, even if HEAD moves meanwhile
+    # Hypothesis also draws the literals of all imported modules, so an edit would change its examples.
+    providers._get_local_constants = providers.Constants
     if config.getoption("hypothesis_seed", "") is None:
         config.option.hypothesis_seed = str(SEED)
 

@@ -1,17 +1,20 @@
 """The option `--tier`, as a pytest plugin. Without it, pytest runs every test that it is pointed at.
 
-quick    `make test`: the tests without a marker of cost; in tests/cluster, only those marked `quick`
-slow     what CI adds: all others, but only one case in N of a `sample(N)`, and nothing `long`
+quick    the tests without a marker of cost; in tests/cluster and tests/system, only those marked `quick`
+slow     all others, but only one case in N of a `sample(N)`, and nothing `long`
 rest     what `.ci/run all` adds to both
+
+A test's tier follows from its markers and its name alone, never from a seed or from the product's code.
 """
 
 import gc
-from collections import Counter
+import zlib
+from collections import defaultdict
 
 import pytest
 from xdist.scheduler import LoadFileScheduling
 
-from tests.support.seeds import seed_for
+from tests.support.data_guards import guards_data
 
 TIERS = ("quick", "slow", "rest")
 
@@ -65,22 +68,31 @@ class _ByFile(LoadFileScheduling):
 
 
 def _tiers_of(items):
-    cases = Counter()
+    sampled = defaultdict(list)
     for item in items:
         marker = item.get_closest_marker
+        if cost := marker("long") or marker("sample"):
+            _check_may_skip(item, cost)
         if marker("long"):
             yield item, "rest"
         elif sample := marker("sample"):
-            test = item.nodeid.partition("[")[0]
-            cases[test] += 1
-            yield item, "slow" if is_sampled(test, cases[test] - 1, *sample.args) else "rest"
+            sampled[item.nodeid.partition("[")[0], *sample.args].append(item)
         elif item.nodeid.startswith(("tests/cluster/", "tests/system/")):
             yield item, "quick" if marker("quick") else "slow"
         else:
             yield item, "slow" if marker("slow") else "quick"
+    for (test, every), cases in sampled.items():
+        chosen = sample_of(test, cases, every)
+        yield from ((item, "slow" if item in chosen else "rest") for item in cases)
 
 
-def is_sampled(test, case, every):
+def _check_may_skip(item, marker):
+    if guards_data(item.nodeid.partition("::")[0]) and not marker.kwargs.get("reason"):
+        problem = f"its file guards data, so `{marker.name}` needs a reason: see data_guards.py"
+        raise pytest.UsageError(f"{item.nodeid}: {problem}")
+
+
+def sample_of(test, cases, every):
     """Choose one of each `every` consecutive cases. A fixed stride would keep an inner parameter constant."""
-    block, position = divmod(case, every)
-    return seed_for(f"{test} {block}") % every == position
+    blocks = {first: cases[first : first + every] for first in range(0, len(cases), every)}
+    return [block[zlib.crc32(f"{test} {first}".encode()) % len(block)] for first, block in blocks.items()]

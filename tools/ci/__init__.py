@@ -3,7 +3,7 @@
     steps.py      what runs, in which order, and what each step needs
     needs.py      installs programs and Python environments in the background
     record.py     the results so far, for `--failed` and for resuming `all`
-    seed.py       the seed of the tests and of the rotation
+    seed.py       the gate's fixed seed, and fresh ones for `all`
     leftovers.py  the last step: no node or container is left running
 
 It needs a Debian-like machine with python3 >= 3.11, git, micromamba and a running Docker engine. It uses only

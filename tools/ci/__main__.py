@@ -17,8 +17,8 @@ from typing import Final
 
 from tools.ci.needs import Installer, InstallFailed
 from tools.ci.record import Record, fingerprint_of
-from tools.ci.seed import TOP, VARIABLE, current_seed
-from tools.ci.steps import LEFTOVERS, Step, all_steps, usual_steps
+from tools.ci.seed import TOP, VARIABLE, current_seed, fresh_seed
+from tools.ci.steps import LEFTOVERS, Step, all_steps, gate_steps
 
 _NO_TESTS: Final = 5  # pytest's exit code
 
@@ -36,6 +36,7 @@ class Run:
         """Return the exit code."""
         began_s = time.monotonic()
         self._record.save(self._directory / "record.json")
+        print(f"{VARIABLE}={self._record.seed}", flush=True)
         needs = [need for step in self._steps for need in step.needs]
         with suppress(KeyboardInterrupt), closing(Installer(needs)) as installer:
             for step in self._steps:
@@ -99,6 +100,13 @@ def resumed(new: Record, last: Record | None) -> Record:
     return new
 
 
+def search_seed(new: Record, last: Record | None) -> int:
+    """Return a fresh seed for `all`, unless it has failed or was interrupted with the same files."""
+    if last is not None and (last.fingerprint, last.planned) == (new.fingerprint, new.planned) and last.left:
+        return last.seed
+    return fresh_seed()
+
+
 def main() -> int:
     """Return the exit code."""
     steps = all_steps()
@@ -107,7 +115,7 @@ def main() -> int:
         prog=".ci/run", description=__doc__, epilog=f"steps: {', '.join(names)}. {VARIABLE} sets the seed."
     )
     choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("all", nargs="?", choices=["all"], help="run every test; resumes an interrupted run")
+    choice.add_argument("all", nargs="?", choices=["all"], help="run every test, with a fresh seed")
     choice.add_argument("--failed", action="store_true", help="repeat what the last run has not passed")
     choice.add_argument("--only", nargs="+", choices=names, metavar="STEP", help="run only these steps")
     options = parser.parse_args()
@@ -124,10 +132,11 @@ def main() -> int:
         record = last
     elif options.all:
         record.planned = names
+        record.seed = current_seed(search_seed(record, last))
         record = resumed(record, last)
     else:
-        usual = [step.name for step in usual_steps(record.seed)]
-        record.planned = [name for name in names if name in (options.only or usual)]
+        gate = [step.name for step in gate_steps()]
+        record.planned = [name for name in names if name in (options.only or gate)]
     return Run(record, steps, directory, repeats=options.failed).execute()
 
 

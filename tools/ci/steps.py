@@ -51,15 +51,11 @@ SUITES: Final = {
     "tables": (),
     "typing": (),
 }
-# The seed chooses one of these turns, each of one to three minutes. A suite in none runs only in `all`.
-ROTATION: Final = (
-    ("abuse", "install", "shells", "systemd"),
-    ("aged", "tables"),
-    ("browser", "monitoring", "openapi", "postgres", "typing"),
-    ("docs",),
-    ("kubernetes",),
-    ("sick_nodes",),
-)
+# These have no quick case, and run only in `all`.
+_ONLY_IN_ALL: Final = ("kafka_suites", "languages")
+_IN_GATE: Final = tuple(suite for suite in SUITES if suite not in _ONLY_IN_ALL)
+# What the quick cases of the other suites need.
+_QUICK_CASES: Final = (*_GUIDES, "helm", "chromium", "postgresql", "python3-venv", "systemd")
 # What depends on the version of Python most, and what else does.
 _CORE: Final = "unit/proto unit/machine unit/embedded unit/project/test_packages.py"
 _PLATFORM: Final = (
@@ -78,6 +74,7 @@ _DEPENDENCIES: Final = (
     "unit/proto/test_batch.py unit/proto/test_kafka_batch.py unit/node/test_server.py unit/node/test_tls.py "
     "unit/node/test_call_limit.py unit/node/test_encryption.py unit/node/test_http_metrics.py "
     "unit/node/test_http_api.py unit/node/test_tracing.py unit/command/test_output.py "
+    "unit/client/test_client.py unit/embedded/test_log.py "
     "unit/command/test_top.py unit/client/test_forking.py cluster/tiering/test_s3_backups.py "
     "cluster/kafka/test_transactions.py::test_admin_clients_see_open_and_ended_transactions"
 )
@@ -131,7 +128,7 @@ def _python(name: str, version: str, folders: str, tiers: str, *needs: str) -> S
 
 def _cluster(name: str, tier: str) -> Step:
     needs = *_COMPILER, *_DOCKER, *_GO, "protobuf-compiler", "grpcurl", "history", "kcat", "seaweedfs", "uv"
-    return _pytest(name, "cluster", tier, *needs, "curl", "haproxy", "nginx", workers="3")
+    return _pytest(name, "cluster", tier, *needs, "curl", "haproxy", "nginx", workers="4")
 
 
 def _suite(suite: str, tiers: str, suffix: str = "") -> Step:
@@ -155,20 +152,21 @@ def _always() -> Iterator[Step]:
     # The longest tests are in explore. At the end, they would leave a core idle.
     yield _pytest("unit", "explore unit", "slow", *_COMPILER, workers="3", by="worksteal")
     yield _cluster("cluster", "slow")
+    suites = " ".join(f"system/{suite}" for suite in _IN_GATE)
+    yield _pytest("system", suites, "quick", *_QUICK_CASES, workers="3")
 
 
-def usual_steps(seed: int) -> list[Step]:
+def gate_steps() -> list[Step]:
     """Return the steps of `.ci/run`."""
-    return [*_always(), *(_suite(each, "quick slow") for each in ROTATION[seed % len(ROTATION)]), LEFTOVERS]
+    return [*_always(), LEFTOVERS]
 
 
 def all_steps() -> list[Step]:
-    """Return the steps of `.ci/run all`. They include the usual ones, under the same names."""
-    in_rotation = [suite for turn in ROTATION for suite in turn]
+    """Return the steps of `.ci/run all`. They include those of the gate, under the same names."""
     plain = (("PYTHONPATH", "tests/support/plain_posix"),)
     return [
         *_always(),
-        *(_suite(suite, "quick slow") for suite in in_rotation),
+        *(_suite(suite, "quick slow") for suite in _IN_GATE),
         _pytest("newest-versions-rest", "system/newest_versions", "rest", *_GUIDES, by="worksteal"),
         _pytest("compat-rest", "compat", "rest", "history", *_COMPILER, by="worksteal"),
         _pytest("unit-rest", "unit", "rest", *_COMPILER, by="worksteal"),
@@ -176,7 +174,7 @@ def all_steps() -> list[Step]:
         _cluster("cluster-rest", "rest"),
         _pytest("plain-posix", _PLATFORM, "quick slow", "seaweedfs", by="worksteal", variables=plain),
         *(_python(f"python{version}", version, _RUNTIME, "quick slow", "seaweedfs") for version in PYTHONS),
-        *(_suite(suite, "rest", "-rest") for suite in in_rotation),
-        *(_suite(suite, "quick slow rest") for suite in SUITES if suite not in in_rotation),
+        *(_suite(suite, "rest", "-rest") for suite in _IN_GATE),
+        *(_suite(suite, "quick slow rest") for suite in _ONLY_IN_ALL),
         LEFTOVERS,
     ]

@@ -1,21 +1,22 @@
-"""`.ci/run` reports every failure, repeats and resumes, and leaves no test out; its seed follows the code."""
+"""`.ci/run` reports every failure, repeats and resumes, and leaves no test out; its gate is fixed."""
 
+import re
 import subprocess
 import sys
 import tomllib
-from collections import Counter
+from dataclasses import replace
 
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.support import seeds
-from tests.support.tiers import TIERS, is_sampled
-from tools.ci.__main__ import Run, resumed
+from tests.support.data_guards import DATA_GUARDS
+from tests.support.tiers import TIERS, sample_of
+from tools.ci.__main__ import Run, resumed, search_seed
 from tools.ci.needs import CONSTRAINTS
 from tools.ci.record import Record, fingerprint_of
-from tools.ci.seed import TOP, seed_of
-from tools.ci.steps import ROTATION, Step, all_steps, usual_steps
+from tools.ci.seed import GATE_SEED, TOP, VARIABLE, current_seed
+from tools.ci.steps import SUITES, Step, all_steps, gate_steps
 
 
 def step(name, directory, code=""):
@@ -85,44 +86,79 @@ def test_all_runs_each_tier_of_each_test_file():
         assert {tier for tier, folder in covered if file.is_relative_to(TOP / folder)} == set(TIERS), file
 
 
-@pytest.mark.parametrize("seed", range(len(ROTATION)))
-def test_the_usual_steps_are_among_all_steps(seed):
+def test_the_gates_steps_are_among_all_steps():
     every = all_steps()
     assert len({each.name for each in every}) == len(every)
-    assert [each for each in every if each in usual_steps(seed)] == usual_steps(seed)
+    assert [each for each in every if each in gate_steps()] == gate_steps()
 
 
-def test_a_sample_has_one_case_of_each_block_and_every_case_gets_its_turn(monkeypatch):
-    turns = Counter()
-    for seed in range(100):
-        monkeypatch.setattr(seeds, "SEED", seed)
-        chosen = [case for case in range(12) if is_sampled("test", case, 4)]
-        assert [case // 4 for case in chosen] == [0, 1, 2]
-        turns.update(chosen)
-    assert min(turns[case] for case in range(12)) > 10
+def test_the_gate_has_a_quick_case_of_each_suite_that_needs_no_other_toolchain():
+    (system,) = (each for each in gate_steps() if each.name == "system")
+    for suite in SUITES.keys() - {"languages", "kafka_suites"}:
+        assert f"tests/system/{suite}" in system.program
+        assert any(
+            "mark.quick" in file.read_text() for file in (TOP / "tests/system" / suite).glob("test_*.py")
+        )
 
 
-def test_the_seed_follows_the_product_and_the_fingerprint_every_file(tmp_path):
+def test_the_gate_has_a_fixed_seed_and_all_a_fresh_one_unless_it_resumes(monkeypatch):
+    monkeypatch.delenv(VARIABLE, raising=False)
+    assert current_seed() == GATE_SEED
+    new, last = Record("files", GATE_SEED, ["a", "b"]), Record("files", 7, ["a", "b"], {"a": 1.0})
+    assert search_seed(new, last) == 7
+    others = [None, replace(last, fingerprint="other"), replace(last, planned=["b"])]
+    others.append(replace(last, passed={"a": 1.0, "b": 1.0}))
+    assert len({GATE_SEED, 7, *(search_seed(new, each) for each in others)}) == 2 + len(others)
+
+
+def test_a_sample_has_one_case_of_each_block():
+    assert [case // 4 for case in sample_of("test", range(10), 4)] == [0, 1, 2]
+    assert sample_of("test", ["only"], 8) == ["only"]
+
+
+def collected(directory, file, marker, seed="1"):
+    """Return the exit code and the cases that the gate selects from a file with this marker."""
+    (directory / "pytest.ini").write_text("[pytest]\nmarkers =\n  sample\n  long")
+    (directory / file).parent.mkdir(parents=True, exist_ok=True)
+    cases = "@pytest.mark.parametrize('case', range(12))"
+    (directory / file).write_text(f"import pytest\n@pytest.mark.{marker}\n{cases}\ndef test_it(case): pass")
+    command = [sys.executable, "-m", "pytest", "-p", "tests.support.tiers", "--tier=slow", "--co", "-q", file]
+    variables = {"PYTHONPATH": str(TOP), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", VARIABLE: seed}
+    ended = subprocess.run(command, cwd=directory, env=variables, capture_output=True, text=True, check=False)
+    return ended.returncode, re.findall(r"test_it\[(\d+)", ended.stdout)
+
+
+@pytest.mark.slow
+def test_the_gate_selects_the_same_cases_with_every_seed(tmp_path):
+    first, second = (collected(tmp_path, "tests/unit/test_new.py", "sample(4)", seed) for seed in "12")
+    assert first == second
+    assert len(first[1]) == 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("marker", ["long", "sample(4)", "sample(4, reason='more seeds')"])
+def test_a_guard_of_data_leaves_the_gate_only_with_a_reason(tmp_path, marker):
+    expected = pytest.ExitCode.OK if "reason" in marker else pytest.ExitCode.USAGE_ERROR
+    assert collected(tmp_path, "tests/unit/storage/test_new.py", marker)[0] == expected
+
+
+def test_each_pattern_of_the_data_guards_has_a_file():
+    for folder, patterns in DATA_GUARDS.items():
+        for pattern in patterns.split():
+            assert any((TOP / "tests" / folder).glob(f"test_{pattern}.py")), (folder, pattern)
+
+
+def test_the_fingerprint_follows_every_file(tmp_path):
     def git(*arguments):
         identity = "-c", "user.name=a", "-c", "user.email=a@example.com"
         subprocess.run(["git", *identity, *arguments], cwd=tmp_path, check=True, capture_output=True)
 
-    def commit(*folders):
-        for folder in folders:
-            (tmp_path / folder).mkdir(exist_ok=True)
-            with (tmp_path / folder / "file").open("a") as file:
-                file.write("more")
-        git("add", ".")
-        git("commit", "--message=more")
-        return seed_of(tmp_path)
-
-    product = "proto", "storage", "raft", "node", "quorumlog"
+    (tmp_path / "tracked").write_text("first")
     git("init")
-    first = commit(*product)
-    assert commit("docs", "tests") == first
-    assert len({first, *map(commit, product)}) == 1 + len(product)
+    git("add", ".")
+    git("commit", "--message=first")
     fingerprints = {fingerprint_of(tmp_path)}
-    for name in ("docs/file", "untracked"):
+    for name in ("tracked", "untracked"):
         (tmp_path / name).write_text("changed")
         fingerprints.add(fingerprint_of(tmp_path))
     assert len(fingerprints) == 3

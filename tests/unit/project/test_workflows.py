@@ -34,3 +34,13 @@ def test_only_the_tag_of_the_version_is_built(monkeypatch, suffix, exit_code):
     script = next(step["run"] for step in jobs("release")["build"]["steps"] if "run" in step)
     monkeypatch.setenv("GITHUB_REF_NAME", f"v{PROJECT['version']}{suffix}")
     assert subprocess.run(["bash", "-ec", script], cwd=ROOT, check=False).returncode == exit_code
+
+
+def test_the_search_is_scheduled_and_draws_a_new_seed():
+    workflow = yaml.safe_load((ROOT / ".github" / "workflows" / "explore.yml").read_text())
+    assert workflow[True]["schedule"]  # YAML reads the key `on` as true
+    script = next(step["run"] for step in workflow["jobs"]["search"]["steps"] if "run" in step)
+    draw = ["env", "GITHUB_ENV=/dev/null", "bash", "-ec", script]
+    lines = {subprocess.check_output(draw, text=True) for _ in range(3)}
+    assert len(lines) > 1
+    assert all(re.fullmatch(r"QUORUMLOG_TEST_SEED=\d+\n", line) for line in lines)

@@ -1,0 +1,45 @@
+"""The test files that guard against losing or deleting data. CI runs all of their tests, with every case.
+
+tiers.py refuses a `long` or `sample` marker in these files, unless its `reason` says why the gate can do
+without those cases.
+"""
+
+from fnmatch import fnmatch
+from pathlib import PurePosixPath
+
+# By folder in tests/: patterns for the names of its files, without `test_` and `.py`.
+DATA_GUARDS = {
+    "unit/storage": "*",
+    "unit/raft": "*",
+    "unit/machine": "*",
+    "unit/backup": "*",
+    "unit/embedded": "cleaning* failure redactions rewind",
+    "unit/node": (
+        "cleaner compaction copies cursors directory encryption m*_batches outcomes planner retention verify*"
+    ),
+    "unit/client": "core evidence exit_flush histories interruptions leaving outcomes producer",
+    "unit/command": "destructive",
+    "explore": "kept_seeds",
+    "explore/model": "*",
+    "explore/simulation": "*",
+    "explore/promises": "*",
+    "explore/workers": "*",
+    "compat/golden": "*",
+    "compat/release": "data rollback upgrade",
+    "cluster/chaos": "*",
+    "cluster/compose": "compose_guide",
+    "cluster/kafka": "exactly_once restore*",
+    "cluster/nodes": (
+        "*director* backup clocks cop* crashes damage disk_faults encryption identity majority membership "
+        "restarts retention transfer wipes"
+    ),
+    "cluster/tiering": "copies lifecycle recovery s3_backups",
+    "system/docs": "existing_data mishaps",
+}
+
+
+def guards_data(file):
+    """Return whether a file, given by its path in the repository, is one of them."""
+    path = PurePosixPath(file)
+    patterns = DATA_GUARDS.get(str(path.parent).removeprefix("tests/"), "")
+    return any(fnmatch(path.name, f"test_{each}.py") for each in patterns.split())
