@@ -55,7 +55,7 @@ class Tiered:
             is_current = tiered and tiered.local_bytes + tiered.remote_bytes >= self.count * 4000 - self.slack
             return is_current and tiered.local_bytes < 210_000 and not tiered.backlog_bytes
 
-        await until(is_done, units=180)  # each round starts a process at nice 10, which other tests starve
+        await until(is_done, units=180, pause_s=0.1)  # each round starts a process
 
     slack = 0  # bytes that were deleted
 

@@ -56,7 +56,10 @@ ON_CONTAINERS = (
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "kinds",
-    [pytest.param(ON_PROCESSES, id="mixed"), pytest.param(CRASHES, id="crashes", marks=pytest.mark.long)],
+    [
+        pytest.param(ON_PROCESSES, id="mixed"),
+        pytest.param(CRASHES, id="crashes", marks=pytest.mark.long(reason="test_crashes.py kills nodes")),
+    ],
 )
 def test_a_short_round_on_processes_breaks_no_promise(
     kinds: tuple[str, ...], tmp_path: Path, request: pytest.FixtureRequest
@@ -69,7 +72,7 @@ def test_a_short_round_on_processes_breaks_no_promise(
 
 
 @pytest.mark.timeout(1200)  # it includes building the image
-@pytest.mark.long
+@pytest.mark.long(reason="the gate has such a round on processes")
 def test_a_short_round_on_containers_breaks_no_promise(
     tmp_path: Path, request: pytest.FixtureRequest, docker_engine: docker.DockerClient, image: str
 ) -> None:

@@ -15,7 +15,7 @@ from tests.support.nodes import four_ports_in_a_row
 QUORUMLOG = str(Path(sys.executable).with_name("quorumlog"))
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_every_command_with_a_child_works_beside_a_projects_modules(project):  # noqa: F811
     def run(*arguments):
         return output_of(QUORUMLOG, *arguments, cwd=project)

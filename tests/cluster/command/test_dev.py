@@ -66,7 +66,7 @@ def dev(tmp_path: Path) -> Iterator[Dev]:
     dev("dev", "stop")
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 def test_a_background_cluster_serves_until_stopped_and_keeps_its_data(dev: Dev) -> None:
     dev.start()
     assert "[profile.dev]" in dev.profiles.read_text()
@@ -87,7 +87,7 @@ def test_a_background_cluster_serves_until_stopped_and_keeps_its_data(dev: Dev) 
     assert dev("consume", "orders", "-e").stdout == "one\n"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_second_cluster_in_the_same_directory_is_refused(dev: Dev) -> None:
     dev.start()
     second = dev("dev", "start")
@@ -96,7 +96,7 @@ def test_a_second_cluster_in_the_same_directory_is_refused(dev: Dev) -> None:
     assert dev.status()["running"]
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_a_node_that_ends_is_restarted_unless_told_otherwise(dev: Dev) -> None:
     dev.start()
     (node,) = dev.status()["nodes"]
@@ -109,7 +109,7 @@ def test_a_node_that_ends_is_restarted_unless_told_otherwise(dev: Dev) -> None:
     eventually(lambda: dev.status()["nodes"][0]["state"] == "ended", "its end is noticed")
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 def test_the_nodes_of_a_supervisor_that_is_killed_end_with_it(dev: Dev) -> None:
     dev.start()
     (node,) = dev.status()["nodes"]
@@ -128,7 +128,6 @@ def _exists(pid: int) -> bool:
         return False
 
 
-@pytest.mark.sample(3)
 def test_purge_asks_and_deletes_only_its_own_files(dev: Dev) -> None:
     dev.start()
     (dev.directory / "mine.txt").write_text("not a node's")
@@ -140,7 +139,7 @@ def test_purge_asks_and_deletes_only_its_own_files(dev: Dev) -> None:
     assert not dev.status()["nodes"]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_every_command_reports_a_missing_cluster(tmp_path: Path) -> None:
     dev = Dev(tmp_path)
     assert "quorumlog dev start" in dev("dev", "status").stdout
@@ -174,7 +173,7 @@ def test_data_of_another_number_of_nodes_is_left_alone(tmp_path: Path) -> None:
     assert "not a state file of quorumlog dev" in dev("dev", "status").stderr
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_port_that_is_in_use_is_named(dev: Dev) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
@@ -192,7 +191,7 @@ def produce_by_kafka(address: str, value: bytes) -> None:
     assert producer.flush(30 * UNIT_S) == 0
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 def test_the_kafka_listener_stays_until_it_is_turned_off(dev: Dev) -> None:
     dev.start("--kafka-port", str(free_ports(1)[0]))
     address = dev.status()["nodes"][0]["kafka"]
@@ -209,7 +208,7 @@ def test_the_kafka_listener_stays_until_it_is_turned_off(dev: Dev) -> None:
 
 
 @pytest.mark.parametrize("command", [("dev", "start"), ("local",)])
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_kafka_port_that_is_in_use_is_named(dev: Dev, command: tuple[str, ...]) -> None:
     (port,) = free_ports(1)
     with socket.create_server(("127.0.0.1", port)):

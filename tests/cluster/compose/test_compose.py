@@ -78,7 +78,7 @@ def test_up_ends_with_healthy_nodes_and_down_leaves_nothing(
     assert left_of(docker_engine, project.project) == []
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_a_client_that_knows_one_published_port_writes_and_reads(nodes: Project) -> None:
     leader = nodes.observer.wait_for_leader(NODES)
     follower = next(name for name in NODES if name != leader)
@@ -99,7 +99,7 @@ def cli(address: str, *words: str) -> str:
     return done.stdout
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_doctor_is_clean_on_the_host(nodes: Project) -> None:
     checks = [line.split() for line in cli(nodes.addresses["n1"], "doctor").splitlines()]
     assert [each[2] for each in checks if each[:2] == ["ok", "address"]] == list(NODES)
@@ -109,7 +109,7 @@ def test_doctor_is_clean_on_the_host(nodes: Project) -> None:
     assert problems <= {"disk", "fsync", "clock", "round", "OVERLOADED"}, checks
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_doctor_in_a_container_reaches_every_http_port(nodes: Project) -> None:
     code, output = nodes.container("n2").exec_run(["quorumlog", "doctor"])
     checks = [line.split() for line in output.decode().splitlines()]
@@ -117,7 +117,7 @@ def test_doctor_in_a_container_reaches_every_http_port(nodes: Project) -> None:
     assert [each[3] for each in checks if each[:2] == ["ok", "http"]] == [f"{node}:9652" for node in NODES]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 @pytest.mark.parametrize("host", ["localhost", "127.0.0.1"])
 def test_a_client_on_the_host_survives_the_loss_of_its_only_address(nodes: Project, host: str) -> None:
     address, topic = nodes.addresses["n1"].replace("127.0.0.1", host), f"from-{host}"
@@ -135,7 +135,7 @@ def test_a_client_on_the_host_survives_the_loss_of_its_only_address(nodes: Proje
             nodes.start("n1")
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_kafka_clients_work_from_the_host_and_from_a_container(nodes: Project) -> None:
     producer = Producer({"bootstrap.servers": nodes.kafka_addresses["n2"]})
     producer.produce("from-kafka", b"one")
@@ -155,7 +155,7 @@ with socket.create_connection(("n2", 9092), 30) as connection, connection.makefi
     assert [name for name in NODES if name.encode() + (9092).to_bytes(4) not in response] == []
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_container_fails_over_by_the_shared_name(nodes: Project, image: str) -> None:
     """Each node dies in turn, so the channel must also find those that have returned."""
     topic = nodes.topic()
@@ -210,6 +210,7 @@ def names_published(address: str, nodes: Project) -> bool:
     return named == {name: at.replace("127.0.0.1", "localhost") for name, at in nodes.http_addresses.items()}
 
 
+@pytest.mark.long
 def test_the_status_page_is_published_on_loopback(nodes: Project) -> None:
     nodes.observer.wait_for_leader(NODES)
     for address in nodes.http_addresses.values():
@@ -249,7 +250,7 @@ def test_a_node_that_loses_its_network_catches_up_when_it_is_back(nodes: Project
         check_replica(nodes.observer.replica(name), "cut-off", promised)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_nodes_that_come_back_with_other_addresses_are_found_again(nodes: Project) -> None:
     """Two nodes swap addresses but keep their names; the others soon resolve the names again."""
     nodes.observer.replica("n1").create_topic("moved")
@@ -271,7 +272,7 @@ def test_nodes_that_come_back_with_other_addresses_are_found_again(nodes: Projec
         check_replica(nodes.observer.replica(name), "moved", promised)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_commands_reach_every_node_through_a_follower(nodes: Project, tmp_path: Path) -> None:
     leader = nodes.observer.wait_for_leader(NODES)
     address = next(nodes.addresses[name] for name in NODES if name != leader)
@@ -305,6 +306,7 @@ with Client(sys.argv[1]) as client, client.producer() as producer:
 """
 
 
+@pytest.mark.long
 def test_clients_on_the_host_get_only_published_addresses(nodes: Project) -> None:
     leader = nodes.wait_leader()
     follower = nodes.address(next(name for name in NODES if name != leader))
@@ -322,7 +324,7 @@ def test_clients_on_the_host_get_only_published_addresses(nodes: Project) -> Non
     assert all(f"{name}:9650" in inside for name in NODES)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_the_how_to_passes_on_an_existing_project_and_leaves_it_healed(
     nodes: Project, tmp_path: Path
 ) -> None:
@@ -340,7 +342,7 @@ def test_the_how_to_passes_on_an_existing_project_and_leaves_it_healed(
     assert nodes.client().list_topics(consistency="linearizable") == topics
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 @pytest.mark.parametrize("cut", ["isolate", "partition"])
 def test_a_leader_that_is_cut_off_is_never_returned(nodes: Project, cut: str) -> None:
     old = nodes.wait_leader()
@@ -351,7 +353,7 @@ def test_a_leader_that_is_cut_off_is_never_returned(nodes: Project, cut: str) ->
     assert nodes.wait_leader() != old
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_partition_outlasts_a_restart_and_a_pause(nodes: Project) -> None:
     topic, old = nodes.topic(), nodes.wait_leader()
     nodes.pause(old)
@@ -370,7 +372,7 @@ def test_a_partition_outlasts_a_restart_and_a_pause(nodes: Project) -> None:
 
 
 @pytest.mark.parametrize("missing", ["engine", "image", "project"])
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_what_is_missing_is_named(compose: list[str], missing: str, tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text("def test_it(quorumlog_cluster): pass")
     option = "--quorumlog-compose" if missing == "engine" else f"--quorumlog-{missing}=no-such-{missing}"

@@ -122,7 +122,7 @@ def test_the_readme_fails_over(compose_v2: list[str], image: str, clone: Path) -
     check_readme(image, compose_v2, clone)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_the_readme_test_needs_only_the_docker_extra(image: str, tmp_path: Path) -> None:
     wheel = build_wheel(tmp_path / "dist")
     alone = Environment(tmp_path, f"{wheel}[docker]", "pytest")
@@ -145,6 +145,7 @@ def test_the_image_has_the_versions_that_ci_tests(image):
     check_pinned(image)
 
 
+@pytest.mark.long
 def test_one_line_starts_a_single_node(image: str, tmp_path: Path) -> None:
     page = DOCS / "operate" / "compose.md"
     (lines,) = (each.text for each in blocks(page) if each.text.startswith("docker run"))
@@ -192,7 +193,7 @@ def test_commands_keep_their_volumes(compose_v2: list[str], clone: Path, options
         assert config["volumes"][mount["source"]]["name"] == f"{project}_{name}"
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_both_files_define_the_same_cluster_with_one_build(compose: list[str], clone: Path) -> None:
     for command in (
         (compose, ["docker-compose"]) if shutil.which("docker-compose") else (compose,)

@@ -144,7 +144,7 @@ def orders_on(client, node):
         return [record.value for record in consumer]
 
 
-@pytest.mark.long
+@pytest.mark.long(reason="it takes minutes, and has no mishap")
 def test_a_cluster_is_upgraded_repaired_and_restored(shop):
     shop.run("docker compose up --wait")
     shop.run("docker compose exec app quorumlog topic create orders")
@@ -171,7 +171,6 @@ def test_a_cluster_is_upgraded_repaired_and_restored(shop):
     assert shop.orders() == [b"old", b"new"]
 
 
-@pytest.mark.sample(3)
 def test_the_old_data_survives_an_unusable_backup_and_an_unwritable_volume(backed_up):
     backups = backed_up.directory / "backups"
     moved = backups.rename(backed_up.directory / "moved")
@@ -198,7 +197,7 @@ def test_the_old_data_survives_an_unusable_backup_and_an_unwritable_volume(backe
     assert backed_up.orders() == WRITTEN
 
 
-@pytest.mark.long
+@pytest.mark.long(reason="it takes minutes; the gate has three cheaper mishaps")
 def test_the_old_data_survives_further_pastes_after_a_failure(backed_up):
     backed_up.in_volume("n2", "chmod u-w .")
     assert backed_up.paste(RESTORE) != 0
@@ -212,8 +211,8 @@ def test_the_old_data_survives_further_pastes_after_a_failure(backed_up):
     assert backed_up.orders() == WRITTEN
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("node", ["n2", "n3"])
+@pytest.mark.long(reason="it takes minutes; the gate has three cheaper mishaps")
 def test_a_restore_that_has_reached_only_some_nodes_is_undone(backed_up, node):
     backed_up.run("docker compose kill")
     backed_up.in_volume(node, "chmod u-w group-0")  # a read-only directory cannot move to another parent
@@ -225,14 +224,14 @@ def test_a_restore_that_has_reached_only_some_nodes_is_undone(backed_up, node):
     assert backed_up.orders() == WRITTEN
 
 
-@pytest.mark.long
+@pytest.mark.long(reason="it takes minutes; the gate has three cheaper mishaps")
 def test_lost_volumes_are_restored(backed_up):
     backed_up.run("docker compose down --volumes")
     assert backed_up.paste(RESTORE) == 0
     assert backed_up.orders() == BACKED_UP
 
 
-@pytest.mark.long
+@pytest.mark.long(reason="it takes minutes; the gate has three cheaper mishaps")
 def test_deleting_the_old_data_keeps_the_restored_data_and_allows_the_next_restore(backed_up):
     assert backed_up.paste(RESTORE) == 0
     backed_up.write(b"after the restore")
@@ -243,7 +242,6 @@ def test_deleting_the_old_data_keeps_the_restored_data_and_allows_the_next_resto
     assert backed_up.orders() == [*BACKED_UP, b"after the restore"]
 
 
-@pytest.mark.long
 def test_a_node_that_cannot_be_removed_keeps_its_volume(backed_up):
     backed_up.run("docker compose kill n1 n2")
     assert backed_up.paste("cluster remove") != 0
@@ -251,7 +249,7 @@ def test_a_node_that_cannot_be_removed_keeps_its_volume(backed_up):
     assert backed_up.orders() == WRITTEN
 
 
-@pytest.mark.long
+@pytest.mark.long(reason="an upgrade deletes nothing")
 def test_an_upgrade_changes_nothing_with_an_invalid_setting_or_a_node_down(backed_up):
     env = backed_up.directory / ".env"
     valid, containers = env.read_text(), backed_up.run("docker compose ps --all --quiet")
@@ -265,14 +263,13 @@ def test_an_upgrade_changes_nothing_with_an_invalid_setting_or_a_node_down(backe
     assert backed_up.run("docker compose ps --all --quiet") == containers
 
 
-@pytest.mark.long
 def test_an_undo_without_a_restore_stops_no_node(backed_up):
     containers = backed_up.run("docker compose ps --quiet")
     assert backed_up.paste(UNDO) != 0
     assert backed_up.run("docker compose ps --quiet") == containers
 
 
-@pytest.mark.long
+@pytest.mark.long(reason="it takes minutes; the gate has three cheaper mishaps")
 def test_the_old_data_is_not_deleted_without_a_backup_or_with_a_node_down(backed_up):
     assert backed_up.paste(RESTORE) == 0
     backups = backed_up.directory / "backups"
@@ -286,7 +283,7 @@ def test_the_old_data_is_not_deleted_without_a_backup_or_with_a_node_down(backed
     assert backed_up.orders() == WRITTEN
 
 
-@pytest.mark.long
+@pytest.mark.long(reason="it deletes nothing")
 def test_a_new_cluster_takes_its_settings_and_fails_over(compose, image, tmp_path):
     with repository(compose, image, image, tmp_path) as shop:
         for line in ("LOG__RETENTION_AGE=7d", "LOG__RETENTION=1d", "DATA=/tmp/elsewhere"):

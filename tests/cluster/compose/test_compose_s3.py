@@ -31,7 +31,7 @@ SHELL = {
     ],
     ids=["set", "unset", "without the file"],
 )
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_aws_variables_of_the_nodes(files: str, shell: dict[str, str], expected: dict[str, str]) -> None:
     environment = {"PATH": os.environ["PATH"], "COMPOSE_FILE": files, **shell}
     command = [found("docker-compose"), "config"]

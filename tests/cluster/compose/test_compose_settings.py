@@ -15,7 +15,7 @@ OF_ONE_NODE = {"node_id", "data", "client.external", "wire.external"}
 OF_ONE_NODE |= {f"{port}.advertised" for port in ("client", "http", "kafka")}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 @pytest.mark.parametrize("file", ["compose.yaml", "quorumlog/testing/compose.yaml"])
 @pytest.mark.parametrize("standalone", [False, True], ids=["plugin", "docker-compose"])
 def test_every_setting_reaches_the_nodes_or_their_warning(compose, standalone, file, tmp_path):

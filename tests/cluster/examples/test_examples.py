@@ -50,7 +50,7 @@ def values(client: Client, topic: str) -> list[bytes | None]:
     return [record.value for record in client.consumer(topic, end="latest", consistency="linearizable")]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_an_account_is_its_events(tmp_path: Path) -> None:
     log = ("--log", tmp_path / "account")
     assert run("account", *log, "deposit", "50") == "balance: 50.00\n"
@@ -64,7 +64,6 @@ def test_an_account_is_its_events(tmp_path: Path) -> None:
     assert balance == "balance: 29.50"
 
 
-@pytest.mark.sample(8)
 def test_a_file_is_shipped_line_by_line_and_once(cluster: LocalCluster, tmp_path: Path) -> None:
     topic, file = cluster.topic("logs"), tmp_path / "app.log"
     file.write_bytes(b"one\ntwo\nhalf a li")
@@ -117,7 +116,7 @@ def test_a_change_feed_is_applied_exactly_once_though_it_is_killed(
     assert run("to_sqlite", topic, database, "--once", cluster=cluster) == "0 changes applied\n"
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_a_shop_counts_each_order_once_though_its_services_are_killed(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
@@ -178,7 +177,7 @@ def test_the_dashboard_shows_who_leads_and_what_comes(cluster: LocalCluster) -> 
     assert row.split()[1:3] == ["1", "1,234"]
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 def test_mails_are_delivered_or_given_up(cluster: LocalCluster, tmp_path: Path) -> None:
     mails = tmp_path / "mails"
     run("mailer", "send", "ada@example.org", "later", "--delay", "1s", cluster=cluster)

@@ -318,7 +318,7 @@ def test_incremental_alter_configs(wire):
 # The cluster.
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_follower_forwards_admin_requests_and_shows_their_effect(quorumlog_kafka_cluster):
     cluster = quorumlog_kafka_cluster
     with Wire(cluster.kafka_address(roles(cluster)[1])) as wire:
@@ -334,6 +334,7 @@ def test_a_follower_forwards_admin_requests_and_shows_their_effect(quorumlog_kaf
         )
 
 
+@pytest.mark.long
 def test_every_node_describes_the_same_cluster(quorumlog_kafka_cluster):
     cluster, described = quorumlog_kafka_cluster, set()
     roles(cluster)
@@ -348,7 +349,7 @@ def test_every_node_describes_the_same_cluster(quorumlog_kafka_cluster):
     assert (len(cluster_id), voters) == (22, 3)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_topic_keeps_the_id_that_it_got_in_the_first_moment_of_its_cluster(tmp_path):
     with KafkaCluster(tmp_path) as cluster, Wire(cluster.kafka_address(cluster.wait_leader())) as wire:
         wire.create("early")

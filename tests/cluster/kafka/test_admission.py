@@ -53,7 +53,7 @@ def one_slot(tmp_path):
         yield cluster.bootstrap_servers
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_request_beyond_the_limit_on_calls_waits_for_a_free_slot(one_slot):
     with Wire(one_slot) as reader, Wire(one_slot) as writer:
         writer.create("t")

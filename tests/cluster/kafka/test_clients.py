@@ -76,7 +76,7 @@ def group_changes(cluster):
     return re.search(rf'group_changes\w*{{.*"{GROUP}".*}} (\d+)', metrics)[1]
 
 
-@pytest.mark.sample(5)
+@pytest.mark.sample(10)
 def test_a_client_produces_and_consumes_through_a_kill_of_the_leader(quorumlog_kafka_cluster, library):
     cluster = quorumlog_kafka_cluster
     servers, topic, client = cluster.bootstrap_servers, cluster.topic(partitions=3), cluster.client()

@@ -186,7 +186,7 @@ def unstarted(tmp_path):
         yield cluster
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 def test_assignment_epochs_begin_with_the_upgrade_and_survive_a_snapshot(unstarted):
     cluster = unstarted
     node = cluster["n1"]
@@ -235,6 +235,7 @@ def test_a_static_member_keeps_its_partitions_through_a_restart(wire):
     other.until(4)
 
 
+@pytest.mark.long
 def test_a_member_that_does_not_revoke_in_time_is_removed(quorumlog_kafka, wire):
     slow = settled(wire, rebalance_timeout=100)
     joined(wire).until(4)
@@ -351,7 +352,7 @@ def test_operators_see_the_group(quorumlog_kafka, wire):
     assert any("group_members" in each and f'"{GROUP}"' in each for each in lines)
 
 
-@pytest.mark.sample(5)
+@pytest.mark.long
 def test_a_failover_changes_no_epoch_and_only_a_session_timeout_removes_a_member(tmp_path):
     with KafkaCluster(tmp_path, 3, settings={"kafka.group_session_timeout": "3s"}) as cluster:
         leader, follower = roles(cluster)

@@ -17,7 +17,7 @@ def kafka_checks(cluster, capfd):
     return {each["subject"]: each for each in printed["checks"] if each["name"] == "kafka"}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_node_without_a_listener_or_with_a_wrong_address(tmp_path, capfd):
     first, second, closed = (f"127.0.0.1:{port}" for port in free_ports(3))
     with NodeCluster(tmp_path, 3) as cluster:
@@ -29,7 +29,7 @@ def test_a_node_without_a_listener_or_with_a_wrong_address(tmp_path, capfd):
     assert outcomes == {"n1": "ok", "n2": "warning", "n3": "failed"}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_the_log_of_a_release_serves_kafka_clients_only_after_the_upgrade(tmp_path, capfd):
     address = f"127.0.0.1:{free_ports(1)[0]}"
     with NodeCluster(tmp_path, 1) as cluster:

@@ -103,8 +103,8 @@ def work_through_faults(cluster, library):
     return abandoned
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("library", ["confluent", "aiokafka"])
+@pytest.mark.sample(2, reason="its cases differ only in the client library")
 def test_each_result_is_read_exactly_once_through_kills(quorumlog_kafka_cluster, library):
     cluster, stop = quorumlog_kafka_cluster, threading.Event()
     inputs = {each: [b"record %d of %d" % (number, each) for number in range(EACH)] for each in PARTITIONS}

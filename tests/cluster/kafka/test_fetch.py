@@ -358,7 +358,7 @@ class RackedCluster(KafkaCluster):
         return nodes
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_the_leader_names_a_replica_in_the_clients_rack(tmp_path):
     with RackedCluster(tmp_path, 2) as cluster:
         name = cluster.topic()
@@ -375,7 +375,7 @@ def test_the_leader_names_a_replica_in_the_clients_rack(tmp_path):
             assert near.call("Produce", 10, **production(name, batch(b"v"))).node_endpoints[0].rack == leader
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_stale_follower_returns_its_consumers_to_the_leader(tmp_path):
     with RackedCluster(tmp_path, 3) as cluster:
         name = cluster.topic()
@@ -392,7 +392,7 @@ def test_a_stale_follower_returns_its_consumers_to_the_leader(tmp_path):
             eventually(lambda: wire.fetch(name, rack_id=follower).preferred_read_replica >= 0)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_stale_follower_sends_a_client_away_that_asks_for_a_missing_topic(tmp_path):
     with RackedCluster(tmp_path, 3) as cluster:
         name = cluster.topic()

@@ -69,6 +69,7 @@ def consume(wire, rule, version, offset, max_bytes):
 @pytest.mark.parametrize(
     "gap", [one_aborted_batch, pytest.param(many_aborted_batches, marks=pytest.mark.slow), markers, redacted]
 )
+@pytest.mark.long
 def test_every_client_passes_a_gap_and_sees_only_records(quorumlog_kafka, gap):
     with Wire(quorumlog_kafka.bootstrap_servers) as wire:
         wire.create("t")

@@ -194,7 +194,7 @@ def test_a_second_process_with_the_instance_id_fences_the_first(scene):
     assert scene.offsets() == {0: 2}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_fenced_static_member_stays_fenced_after_a_failover(three):
     with three.wire() as wire:
         old, new = (join_alone(wire, instance_id="a") for _ in range(2))
@@ -298,6 +298,7 @@ def test_offsets_are_deleted_only_in_topics_without_subscribers_and_take_their_l
     assert ({each.topic for each in group.partitions}, group.lag) == ({scene.topic}, 3)
 
 
+@pytest.mark.long
 def test_a_topic_without_commits_fails_the_lag_check_until_its_offsets_are_deleted(scene):
     def check():
         words = ["group", "lag", GROUP, "--most", "100", "-s", scene.cluster.servers]
@@ -337,7 +338,7 @@ def test_commit_metadata_is_returned_and_bounded(scene):
     assert (found.offset, found.metadata) == (1, "é" * 2_000)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["pause", "partition"])
 def test_a_group_continues_without_a_rebalance_when_its_leader_is_cut_off(three, fault):
     cluster = three.cluster
@@ -411,6 +412,7 @@ def test_a_native_seek_is_refused_while_the_group_has_members(scene):
     assert scene.member(subscribes=False).committed() == 1
 
 
+@pytest.mark.long
 def test_the_cli_the_web_page_and_the_metrics_show_a_kafka_group(scene):
     def table(*arguments):
         command = [*COMMAND, "group", *arguments, "-s", scene.cluster.servers]
@@ -436,6 +438,7 @@ def test_the_cli_the_web_page_and_the_metrics_show_a_kafka_group(scene):
     assert re.search(rf'group_lag_records{{.*topic="{scene.topic}".*}} 3\b', metrics)
 
 
+@pytest.mark.long
 def test_lag_is_unknown_only_in_partitions_with_records_and_no_commit(scene):
     def known():
         group = scene.client.describe_group(GROUP, consistency="linearizable")

@@ -32,7 +32,7 @@ def owners_in(journal):
     return owners
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_no_partition_has_two_owners_and_each_result_is_written_once(tmp_path):
     journal, workers, numbers = tmp_path / "journal", {}, itertools.count()
     journal.touch()

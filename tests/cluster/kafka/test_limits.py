@@ -116,6 +116,7 @@ def test_a_frame_of_the_largest_size_is_answered(bystander):
 
 
 @pytest.mark.parametrize("api", ["Fetch", "Produce"])
+@pytest.mark.long
 def test_more_partitions_than_a_cluster_has_are_refused(quorumlog_kafka, bystander, api):
     topics = [dict.fromkeys(("partitions", "partition_data"), [{}] * (MAX_PARTITIONS + 1))]
     with Wire(quorumlog_kafka.bootstrap_servers) as wire:

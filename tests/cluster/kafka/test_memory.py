@@ -97,7 +97,7 @@ def repeating(kind, fields):
                 yield fields | {field.name: [inner]}
 
 
-@pytest.mark.sample(8)
+@pytest.mark.sample(16)
 @pytest.mark.parametrize("api", NAMED)
 def test_repeated_items(cluster, api):
     with Wire(cluster.bootstrap_servers) as wire:
@@ -128,6 +128,7 @@ def test_items_beyond_the_limit_of_a_response_get_errors(cluster):
     assert [each.error_code for each in response.groups] == [ErrorCode.none, ErrorCode.invalid_request]
 
 
+@pytest.mark.long
 def test_large_responses_on_many_connections(cluster):
     """When its buffer is full, the node disconnects a client that takes a second to read: it asks again."""
     version = NAMED["DescribeGroups"].highest
@@ -146,7 +147,7 @@ def test_large_responses_on_many_connections(cluster):
     assert max(sizes) <= RESPONSE_BYTES_MAX + 8
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 def test_requests_with_the_most_elements_on_many_connections(cluster):
     raw = struct.pack(">iih1si", -1, 1, 1, b"t", 99_999) + struct.pack(">iq", 0, -1) * 99_999
 
@@ -158,6 +159,7 @@ def test_requests_with_the_most_elements_on_many_connections(cluster):
     assert any(capped(cluster, is_served, 12))
 
 
+@pytest.mark.long
 def test_batches_that_decompress_beyond_the_limit(cluster):
     records = batch(Record(bytes(65 * MIB), b"k"), codec=4)
     topics = [{"name": "t", "partition_data": [{"index": each, "records": records} for each in range(20)]}]
@@ -165,7 +167,7 @@ def test_batches_that_decompress_beyond_the_limit(cluster):
     assert errors_of(response) == {"invalid_record"}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_produce_request_that_is_larger_than_the_cap(cluster):
     large, small = bytes(20 * MIB), batch(Record(b"v", b"k"))
     topics = [

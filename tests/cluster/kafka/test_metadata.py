@@ -70,7 +70,7 @@ def test_authorized_operations_are_given_if_asked_for(wire, is_asked):
         assert operations > 0 if is_asked else operations == NOT_REQUESTED
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_no_response_omits_a_member_that_is_down(quorumlog_kafka_cluster):
     """librdkafka discards an omitted broker, and hangs if that was its coordinator."""
     cluster = quorumlog_kafka_cluster
@@ -90,7 +90,7 @@ def test_no_response_omits_a_member_that_is_down(quorumlog_kafka_cluster):
     assert listed(leader) == listed(follower) == everyone
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_member_that_is_down_is_omitted_only_for_clients_that_cannot_hang(tmp_path):
     with KafkaCluster(tmp_path, 3) as cluster:
         leader, follower = roles(cluster)

@@ -38,7 +38,7 @@ def fill(cluster, topic):
     return written
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 @pytest.mark.parametrize("commit", ["e65d860", "35a39b7", None])
 def test_every_release_reads_kafka_batches(quorumlog_kafka, commit):
     build, topic = CHECKOUT if commit is None else released_build(commit), quorumlog_kafka.topic()

@@ -186,7 +186,6 @@ def test_every_producer_gets_another_id(wire):
     assert 0 < first.producer_id < again.producer_id
 
 
-@pytest.mark.sample(4)
 def test_a_retry_is_recognized_by_the_next_leader(quorumlog_kafka_cluster):
     cluster = quorumlog_kafka_cluster
     name = cluster.topic()
@@ -351,7 +350,7 @@ def test_linked_lz4_blocks_are_refused(wire):
     assert wire.produce("t", batch(b"", codec=3, packed=packed)).error_code == ErrorCode.invalid_record
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 @pytest.mark.parametrize("version", [3, 9])
 @pytest.mark.parametrize(("partitions", "size"), [(6, 900_000), (1_000, 1), (1_000, 500)])
 def test_a_wide_request_is_served_between_pipelined_ones(wire, version, partitions, size):

@@ -336,9 +336,9 @@ READERS = {
 }
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("kind", MISSING)
 @pytest.mark.parametrize("name", READERS)
+@pytest.mark.sample(2)
 def test_a_reader_gets_what_exists_and_is_told_what_it_misses(node, tmp_path, name, kind):
     reader, has_position = READERS[name]
     with Client(node.servers) as client:

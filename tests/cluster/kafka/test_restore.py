@@ -12,7 +12,7 @@ from tests.support.kafka.restores import cli, send
 from tests.support.waiting import eventually
 
 
-@pytest.mark.sample(8)
+@pytest.mark.sample(3, reason="its cases differ only in the client library")
 @pytest.mark.parametrize(
     "library", [Confluent(), ConfluentIncremental(), Aiokafka()], ids=["confluent", "incremental", "aiokafka"]
 )

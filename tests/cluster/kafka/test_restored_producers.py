@@ -114,7 +114,7 @@ def original(tmp_path):
         return site.back_up(target), target, [known, Producers(site, "unknown")]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(4, reason="each case restores twice, and checks the same fence")
 @pytest.mark.parametrize(
     ("second", "count"), [("same backup", 1), ("same backup", 3), ("its backup", 1), ("disk image", 1)]
 )
@@ -145,7 +145,6 @@ def test_two_restores_fence_all_earlier_producers(tmp_path, original, second, co
         check(site)
 
 
-@pytest.mark.sample(8)
 def test_a_cluster_that_the_last_release_has_restored_fences_kafka_producers(tmp_path, original):
     words = "restore", str(tmp_path / "backups"), "--to", str(tmp_path / "new" / "n1"), "--node-id", "n1"
     released_build("9b4750ee").python(*CLI, *words)
@@ -155,7 +154,6 @@ def test_a_cluster_that_the_last_release_has_restored_fences_kafka_producers(tmp
         Producers(site, "known")
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("successor", ["rolled back", "empty"])
 def test_a_cluster_that_lost_its_history_without_a_restore_reuses_no_id(tmp_path, successor):
     if successor == "rolled back":

@@ -28,7 +28,7 @@ def elect_primary(wire):
     assert not errors_of(wire.call("Heartbeat", 1, **member))
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_registry_elects_a_primary_and_reads_up_to_an_old_last_tombstone(quorumlog_kafka):
     servers = quorumlog_kafka.bootstrap_servers
     admin = AdminClient({"bootstrap.servers": servers})

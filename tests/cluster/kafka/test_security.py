@@ -130,7 +130,7 @@ def test_a_wrong_password_and_an_unknown_user_get_the_same_refusal(secured, mech
         assert "wrong user, password or token" in error.str()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 @pytest.mark.parametrize("mechanism", MECHANISMS[:2])
 async def test_clients_that_start_together_all_sign_in(secured, mechanism, monkeypatch):
     # The clients share this process. On a busy machine, deriving 150 keys outlasts the time to sign in.
@@ -142,7 +142,7 @@ async def test_clients_that_start_together_all_sign_in(secured, mechanism, monke
     assert set(outcomes) == {None}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_client_has_more_time_for_its_handshake_than_a_peer(secured):
     host, port = secured.address.split(":")
     with socket.create_connection((host, int(port)), HANDSHAKE_TIMEOUT_S + 0.5) as plain:

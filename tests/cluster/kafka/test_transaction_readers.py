@@ -54,7 +54,7 @@ def commit_an_offset(wire, topic, producer):
     assert producer.add_group("kafka") == producer.send_offset("kafka", topic, 1) == 0
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 @pytest.mark.parametrize("commit", ["e65d860", "35a39b7", "f248bb03", None])
 def test_every_release_waits_for_an_open_transaction_and_skips_aborted_ones(quorumlog_kafka, wire, commit):
     build, topic = build_of(commit), quorumlog_kafka.topic()
@@ -96,7 +96,7 @@ def records_out(cluster, topic):
     return metric(cluster, "records_out_total", f'"{topic}"')
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 @pytest.mark.parametrize("fast_wire", [True, False])
 @pytest.mark.parametrize("partitions", [1, 100])
 def test_a_consumer_outwaits_its_request_timeout_behind_an_open_transaction(
@@ -125,7 +125,7 @@ def test_a_reverse_reader_waits_for_an_open_transaction(quorumlog_kafka, wire):
         assert texts(consumer) == [["k", "plain"], *written[::-1]]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_queue_and_a_group_reach_the_end_past_markers(quorumlog_kafka, wire):
     client, topic, producer = quorumlog_kafka.client(), quorumlog_kafka.topic(), Transactional(wire)
     with (
@@ -172,8 +172,8 @@ def test_copy_skips_aborted_records_and_resumes(quorumlog_kafka, wire):
         assert read(quorumlog_kafka.client(), "copy") == written
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize("commit", ["35a39b7", "f248bb03", None])
+@pytest.mark.sample(3)
 def test_no_release_restores_an_open_or_aborted_record(quorumlog_kafka, wire, tmp_path, commit):
     build, topic, servers = build_of(commit), quorumlog_kafka.topic(), quorumlog_kafka.servers
     written, producer, client = fill(wire, topic), Transactional(wire), quorumlog_kafka.client()
@@ -196,7 +196,6 @@ def test_no_release_restores_an_open_or_aborted_record(quorumlog_kafka, wire, tm
         log.delete_group("kafka")  # it has no pending offset
 
 
-@pytest.mark.sample(4)
 def test_an_offline_backup_has_aborted_records_that_no_release_restores(quorumlog_kafka_cluster, tmp_path):
     cluster, backup = quorumlog_kafka_cluster, str(tmp_path / "backup")
     leader, topic = cluster.wait_leader(), cluster.topic()
@@ -236,7 +235,7 @@ def test_a_record_limit_counts_only_committed_records(quorumlog_kafka, wire):
     assert read(client, topic) == written[-3:]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_operators_see_an_open_transaction_and_can_abort_it(quorumlog_kafka, wire, capfd, caplog):
     topic, producer = quorumlog_kafka.topic(), Transactional(wire, "payments")
     for value, commits in ((b"kept", True), (b"dropped", False)):

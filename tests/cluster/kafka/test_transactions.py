@@ -323,7 +323,7 @@ def test_a_transaction_ends_although_its_topic_was_deleted_or_trimmed(quorumlog_
     assert read(wire, "t", offset=1) == ([], 3)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 @pytest.mark.parametrize("ending", ["abort", "timeout", "forget"])
 def test_a_transaction_can_be_aborted_on_a_full_disk(start_cluster, ending):
     address = f"127.0.0.1:{free_ports(1)[0]}"

@@ -67,7 +67,7 @@ def test_an_acl_change_gets_an_error(quorumlog_kafka):
     assert raised.value.args[0].code() == KafkaError.SECURITY_DISABLED
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_each_missing_feature_is_logged_once_with_a_client_id(tmp_path):
     with KafkaCluster(tmp_path, 1) as cluster:
         for _ in range(3):

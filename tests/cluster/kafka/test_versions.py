@@ -34,6 +34,7 @@ from tests.support.kafka.wire import (
 
 
 @pytest.mark.parametrize("api", NAMED)
+@pytest.mark.sample(3)
 def test_a_request_with_an_item_in_every_array(quorumlog_kafka, api):
     for version in versions(api):
         with Wire(quorumlog_kafka.bootstrap_servers) as wire:
@@ -93,7 +94,7 @@ def test_the_values_of_a_produce_response(quorumlog_kafka, version):
         assert response.node_endpoints == ()
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_followers_produce_response_in_every_version(quorumlog_kafka_cluster):
     cluster = quorumlog_kafka_cluster
     name = cluster.topic()

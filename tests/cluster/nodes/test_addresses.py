@@ -29,7 +29,7 @@ def move(cluster: NodeCluster, *names: str) -> None:
     cluster.wait_for_leader()
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_a_moved_node_is_reported_until_its_address_is_set(cluster: NodeCluster) -> None:
     old = cluster["n1"].peer_address
     move(cluster, "n1")
@@ -50,7 +50,7 @@ def test_a_moved_node_is_reported_until_its_address_is_set(cluster: NodeCluster)
         eventually(lambda: client.check_stop("n2").safe, "n2 can be stopped")
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_nodes_that_have_all_moved_elect_a_leader_and_take_the_new_addresses(cluster: NodeCluster) -> None:
     with Client(cluster.bootstrap_servers) as client:
         client.create_topic("t")
@@ -61,7 +61,7 @@ def test_nodes_that_have_all_moved_elect_a_leader_and_take_the_new_addresses(clu
     assert [each.peer_address for each in members] == [node.peer_address for node in cluster]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_doctor_probes_every_internal_address_if_one_responds(start_cluster):
     """In a container, the published address of its own node can respond, while those of the others do not."""
     cluster = start_cluster(serving=False)
@@ -88,7 +88,7 @@ def test_adding_a_voters_address_under_another_name_does_not_disturb_it(cluster:
     assert "refuses this node" not in voter.log_text()
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_status_through_a_removed_node_does_not_say_that_writes_fail(cluster: NodeCluster) -> None:
     removed = cluster.wait_for_leader()
     left = cluster.followers()

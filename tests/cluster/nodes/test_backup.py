@@ -44,7 +44,6 @@ def judged(cluster: NodeCluster, loads: Sequence[Load], raft_index: int) -> Verd
     return check(history)
 
 
-@pytest.mark.sample(8)
 def test_a_new_cluster_has_the_log_as_of_one_entry(start_cluster: StartCluster, tmp_path: Path) -> None:
     cluster = start_cluster(settings=SETTINGS)
     servers, backups = cluster.bootstrap_servers, str(tmp_path / "backups")
@@ -91,7 +90,6 @@ def test_a_new_cluster_has_the_log_as_of_one_entry(start_cluster: StartCluster, 
         assert load.finish()[0].offset == sum(each.raft_index <= made["raft_index"] for each in promised)
 
 
-@pytest.mark.sample(6)
 def test_one_node_begins_again_when_the_others_are_lost(start_cluster: StartCluster) -> None:
     cluster = start_cluster(settings=SETTINGS)
     survivor, second = cluster["n1"], cluster["n2"]
@@ -131,7 +129,6 @@ def test_one_node_begins_again_when_the_others_are_lost(start_cluster: StartClus
     print(f"\nreset to one node and added another: both have all {len(promised)} records, and take new ones")
 
 
-@pytest.mark.sample(4)
 def test_a_directory_from_before_a_reset_is_refused_and_keeps_its_records(cluster: NodeCluster) -> None:
     """It has no snapshot, so after a start only its log says which cluster it is of."""
     survivor, old = cluster["n1"], cluster["n2"]
@@ -153,7 +150,6 @@ def test_a_directory_from_before_a_reset_is_refused_and_keeps_its_records(cluste
     assert any(b"not at the survivor" in path.read_bytes() for path in old.data.rglob("*.log"))
 
 
-@pytest.mark.sample(6)
 def test_nodes_that_are_restored_from_different_backups_refuse_each_other(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
@@ -208,7 +204,6 @@ def test_a_node_that_does_not_know_its_cluster_yet_matches_no_client(start_clust
             assert from_rpc(refused.value, "").code == "NOT_CAUGHT_UP"
 
 
-@pytest.mark.sample(2)
 async def test_a_backup_survives_a_failover(cluster: NodeCluster, tmp_path: Path) -> None:
     class Interrupted(ClusterReader):
         reads = 0

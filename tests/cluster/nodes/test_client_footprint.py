@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
+import pytest
+
 from bench.footprint import connections, unary_calls
 from quorumlog import Client
 from tests.support.waiting import eventually, stays
@@ -13,6 +15,7 @@ from tests.support.web import fetch
 CLIENTS = 30
 
 
+@pytest.mark.long
 def test_a_writer_needs_few_calls_and_connections(start_cluster):
     cluster = start_cluster(settings={"http.listen": "127.0.0.1:0"})
     http = {node.node_id: node.wait_until_serving()["http_address"] for node in cluster}

@@ -29,9 +29,9 @@ def clocks(start_cluster: StartCluster) -> tuple[NodeCluster, dict[str, Shim]]:
     return cluster, shims
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("jump_ns", [HOUR_NS, -HOUR_NS], ids=["forwards", "backwards"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.sample(2, reason="one of the jumps for each role")
 def test_a_clock_that_jumps_an_hour_changes_no_leader_and_loses_nothing(
     clocks: tuple[NodeCluster, dict[str, Shim]], role: str, jump_ns: int
 ) -> None:
@@ -58,7 +58,6 @@ def test_a_clock_that_jumps_an_hour_changes_no_leader_and_loses_nothing(
     check_logs_are_equal(cluster)
 
 
-@pytest.mark.sample(2)
 def test_a_new_leader_whose_clock_is_an_hour_behind_does_not_turn_back_time(
     clocks: tuple[NodeCluster, dict[str, Shim]],
 ) -> None:
@@ -79,7 +78,6 @@ def test_a_new_leader_whose_clock_is_an_hour_behind_does_not_turn_back_time(
         check_replica(cluster.replica(node.node_id), TOPIC, promised)
 
 
-@pytest.mark.sample(2)
 def test_a_clock_that_strobes_is_not_noticed(clocks: tuple[NodeCluster, dict[str, Shim]]) -> None:
     """200 ms to and fro, on the leader, under load."""
     cluster, shims = clocks

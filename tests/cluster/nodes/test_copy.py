@@ -9,8 +9,6 @@ import sys
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from quorumlog.client import Client
 from tests.support.nodes import NodeCluster
 from tests.support.waiting import eventually
@@ -23,7 +21,6 @@ def records(client: Client) -> list[Any]:
         return sorted((each.partition, each.offset, each.timestamp_ms, each.value) for each in consumer)
 
 
-@pytest.mark.sample(2)
 def test_kills_lose_nothing_and_repeat_nothing(tmp_path: Path) -> None:
     with NodeCluster(tmp_path / "old", 1) as old, NodeCluster(tmp_path / "new", 1) as new:
         for cluster in (old, new):

@@ -70,7 +70,6 @@ def test_what_was_acknowledged_survives_the_death_of_all_nodes_at_once(start_clu
     check_logs_are_equal(cluster)
 
 
-@pytest.mark.sample(2)
 def test_a_follower_that_was_away_catches_up(start_cluster: StartCluster) -> None:
     cluster = start_cluster(settings=SMALL_SEGMENTS)
     cluster.replica("n1").create_topic(TOPIC)
@@ -87,7 +86,6 @@ def test_a_follower_that_was_away_catches_up(start_cluster: StartCluster) -> Non
     check_logs_are_equal(cluster)
 
 
-@pytest.mark.sample(3)
 def test_a_clean_restart_of_all_nodes_keeps_everything_and_goes_on(cluster: NodeCluster) -> None:
     created = cluster.replica("n1").create_topic(TOPIC)
     cluster.wait_until_applied(created)
@@ -103,7 +101,6 @@ def test_a_clean_restart_of_all_nodes_keeps_everything_and_goes_on(cluster: Node
         assert values == [*before, b"after-0"]
 
 
-@pytest.mark.sample(2)
 def test_a_node_that_is_stopped_under_load_ends_cleanly(cluster: NodeCluster) -> None:
     cluster.replica("n1").create_topic(TOPIC)
     with Load("load", cluster.bootstrap_servers, TOPIC) as load:

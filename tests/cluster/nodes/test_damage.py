@@ -14,7 +14,7 @@ SETTINGS = {"log.segment_bytes": "64KiB", "log.scrub_mb_per_s": 0}
 
 
 @pytest.mark.parametrize("suffix", ["log", "view", "state"])
-@pytest.mark.sample(8)
+@pytest.mark.sample(3, reason="tests/unit/storage/test_scrub.py has each kind of file")
 def test_a_flipped_byte_is_found_by_verify_and_repaired_under_load(
     start_cluster: StartCluster, suffix: str
 ) -> None:
@@ -48,7 +48,6 @@ def test_a_flipped_byte_is_found_by_verify_and_repaired_under_load(
         assert len({content(other) for other in others}) == 1, path.name
 
 
-@pytest.mark.sample(4)
 def test_the_scrub_finds_it_by_itself_and_readers_are_told_meanwhile(start_cluster: StartCluster) -> None:
     """With its peers away the node keeps the fence: DATA_LOSS with the segment, and the rest is served."""
     settings = {**SETTINGS, "log.scrub_mb_per_s": 100, "log.scrub_period": "200ms"}

@@ -35,7 +35,6 @@ def until_it_ends(cluster: NodeCluster, node_id: str) -> int:
     return node.wait_for_exit()
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("deed", [delete, move])
 def test_a_cluster_of_one_stops(start_cluster: StartCluster, deed: Callable[[Path], None]) -> None:
     cluster = start_cluster(1)
@@ -60,7 +59,6 @@ def test_a_node_that_has_nothing_to_do_stops_as_well(start_cluster: StartCluster
     assert node.wait_for_exit() == EXIT_DIRECTORY_GONE
 
 
-@pytest.mark.sample(3)
 def test_the_others_go_on_and_it_comes_back_as_a_new_member(start_cluster: StartCluster) -> None:
     cluster = start_cluster()
     cluster.replica("n1").create_topic(TOPIC)

@@ -35,7 +35,6 @@ def shims(start_cluster: StartCluster) -> tuple[NodeCluster, dict[str, Shim]]:
     return cluster, shims
 
 
-@pytest.mark.sample(2)
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_a_node_whose_fsync_fails_ends_and_the_cluster_goes_on(
     shims: tuple[NodeCluster, dict[str, Shim]], role: str
@@ -72,9 +71,9 @@ def test_a_node_whose_last_fsync_fails_while_it_stops_says_so(
     check_replica(cluster.replica(victim), TOPIC, [])
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize("number", [errno.EIO, errno.EROFS], ids=["EIO", "EROFS"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.sample(2, reason="one of the errors for each role")
 def test_a_node_whose_disk_takes_no_writes_does_not_stop_the_cluster(
     shims: tuple[NodeCluster, dict[str, Shim]], role: str, number: int
 ) -> None:
@@ -98,7 +97,6 @@ def test_a_node_whose_disk_takes_no_writes_does_not_stop_the_cluster(
     check_logs_are_equal(cluster)
 
 
-@pytest.mark.sample(2)
 def test_a_leader_whose_data_directory_vanishes_is_replaced(start_cluster: StartCluster) -> None:
     """Open files can still be written; the node notices that the directory is gone, and ends."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)
@@ -167,7 +165,6 @@ def test_a_log_that_has_reached_its_limit_goes_on_when_the_limit_is_raised(
         assert cluster["n1"].pid == pid
 
 
-@pytest.mark.sample(2)
 def test_a_follower_with_a_full_disk_does_not_stop_the_others_and_catches_up(
     start_cluster: StartCluster,
 ) -> None:
@@ -212,7 +209,7 @@ def test_a_leader_with_a_full_disk_hands_over_and_a_producer_sees_no_error(
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
-@pytest.mark.long
+@pytest.mark.long(reason="it guards availability")
 def test_a_slow_disk_causes_an_election_only_on_the_leader(
     shims: tuple[NodeCluster, dict[str, Shim]], role: str
 ) -> None:
@@ -234,7 +231,7 @@ def test_a_slow_disk_causes_an_election_only_on_the_leader(
         check_replica(cluster.replica(node.node_id), TOPIC, promised)
 
 
-@pytest.mark.long
+@pytest.mark.long(reason="it guards availability")
 def test_a_leader_whose_sync_hangs_hands_over(shims: tuple[NodeCluster, dict[str, Shim]]) -> None:
     """The sync returns only long after the limit of ten election timeouts."""
     cluster, shim = shims
@@ -253,7 +250,7 @@ def test_a_leader_whose_sync_hangs_hands_over(shims: tuple[NodeCluster, dict[str
     check_logs_are_equal(cluster)
 
 
-@pytest.mark.long
+@pytest.mark.long(reason="it guards availability")
 def test_a_node_whose_sync_hangs_says_so_and_can_be_stopped(
     shims: tuple[NodeCluster, dict[str, Shim]],
 ) -> None:

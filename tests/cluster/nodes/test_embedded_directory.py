@@ -18,7 +18,6 @@ from tests.support.embedded.logs import (
 from tests.support.waiting import UNIT_S
 
 
-@pytest.mark.sample(2)
 async def test_a_node_serves_the_same_directory_later(open_log: Open, path: Path) -> None:  # noqa: F811
     async with open_log(path) as log:
         await log.ensure_topic("orders")

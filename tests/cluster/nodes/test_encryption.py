@@ -21,7 +21,6 @@ SETTINGS = {"log.segment_bytes": "64KiB", "log.segment_entries": 50, "log.scrub_
 SECRET = "top-secret"
 
 
-@pytest.mark.sample(8)
 def test_a_key_is_retired_under_load_and_backups_follow(start_cluster: StartCluster, tmp_path: Path) -> None:
     keys, backups = tmp_path / "keys", tmp_path / "backups"
     cluster = start_cluster(settings={**SETTINGS, "encryption.key_file": write_keys(keys, OLD)})
@@ -61,7 +60,6 @@ def test_a_key_is_retired_under_load_and_backups_follow(start_cluster: StartClus
     assert not files_with(tmp_path, SECRET.encode())
 
 
-@pytest.mark.sample(4)
 def test_a_node_without_the_key_hands_over_and_still_repairs(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
@@ -96,7 +94,6 @@ def test_a_node_without_the_key_hands_over_and_still_repairs(
     assert quorumlog("verify", str(cluster[lacking].data))["findings"] == []
 
 
-@pytest.mark.sample(6)
 def test_encryption_begins_when_every_member_has_the_first_key(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
@@ -128,7 +125,6 @@ def test_encryption_begins_when_every_member_has_the_first_key(
     assert not files_with(tmp_path, SECRET.encode())
 
 
-@pytest.mark.sample(2)
 def test_a_new_cluster_refuses_records_until_every_member_has_the_key(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:

@@ -86,7 +86,7 @@ async def test_a_busy_reader_that_moves_gets_each_record_once(cluster, fast_wire
             assert (await consumer.getone()).offset == offset
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_the_leader_serves_only_until_there_is_a_follower(cluster):
     topic = cluster.topic()
     leader = cluster.wait_leader()
@@ -106,7 +106,7 @@ def test_the_leader_serves_only_until_there_is_a_follower(cluster):
         assert consumer.getone().offset == 2
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_node_named_follower_has_no_substitute(start_cluster):
     cluster = start_cluster(1)
     topic = cluster.topic()

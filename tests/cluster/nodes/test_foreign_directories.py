@@ -24,7 +24,6 @@ def holds_the_record(node: NodeProcess) -> bool:
     return any(RECORD in path.read_bytes() for path in node.data.rglob("*.log"))
 
 
-@pytest.mark.sample(2)
 def test_a_directory_without_a_list_of_members_is_not_added(
     start_cluster: StartCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -44,7 +43,6 @@ def test_a_directory_without_a_list_of_members_is_not_added(
     assert holds_the_record(other)
 
 
-@pytest.mark.sample(6)
 def test_a_restored_cluster_refuses_a_member_that_was_not_restored(
     cluster: NodeCluster, tmp_path: Path
 ) -> None:
@@ -64,7 +62,7 @@ def test_a_restored_cluster_refuses_a_member_that_was_not_restored(
     assert holds_the_record(forgotten)
 
 
-@pytest.mark.sample(16)
+@pytest.mark.sample(7, reason="its cases differ only in the release")
 @pytest.mark.parametrize("release", COMMITS, ids=lambda commit: commit[:7])
 def test_a_node_of_an_older_release_is_added_only_with_an_empty_directory(
     start_cluster: StartCluster, release: str

@@ -7,8 +7,6 @@ import sys
 from collections import Counter
 from pathlib import Path
 
-import pytest
-
 from quorumlog.client import Client
 from tests.support.nodes import NodeCluster
 from tests.support.waiting import eventually
@@ -45,7 +43,6 @@ def shares(client: Client) -> bool:
     return len(owners) == 2 and owners == {member.member_id for member in group.members}
 
 
-@pytest.mark.sample(4)
 def test_workers_and_leaders_die_and_every_record_is_processed(cluster: NodeCluster, tmp_path: Path) -> None:
     files = [tmp_path / f"worker{number}" for number in range(3)]
     workers = []

@@ -28,7 +28,7 @@ def addresses(cluster: NodeCluster) -> dict[str, str]:
     return {node.node_id: node.wait_until_serving()["http_address"] for node in cluster}
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_three_nodes_and_a_failover_over_http(start_cluster: StartCluster) -> None:
     cluster = start_cluster(settings={"http.listen": "127.0.0.1:0"})
     at = addresses(cluster)
@@ -78,7 +78,7 @@ def test_three_nodes_and_a_failover_over_http(start_cluster: StartCluster) -> No
     cluster[left].stop()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_dead_leader_is_described_plainly_and_before_the_election(start_cluster):
     cluster = start_cluster(settings={"http.listen": "127.0.0.1:0"})
     at = addresses(cluster)

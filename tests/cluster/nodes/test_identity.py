@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import shutil
 
-import pytest
-
 from tests.support.nodes import NodeCluster, NodeProcess, StartCluster
 
 
-@pytest.mark.sample(2)
 def test_a_directory_of_another_node_is_refused(start_cluster: StartCluster) -> None:
     cluster = start_cluster()
     cluster.stop()
@@ -18,7 +15,6 @@ def test_a_directory_of_another_node_is_refused(start_cluster: StartCluster) -> 
     assert_refuses(cluster["n2"], "n1")
 
 
-@pytest.mark.sample(2)
 def test_a_directory_of_another_cluster_is_refused(start_cluster: StartCluster) -> None:
     ours = start_cluster(1)
     ours.stop()

@@ -25,7 +25,7 @@ def cluster(shared: NodeCluster) -> NodeCluster:
     return shared
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_any_node_shows_all_records_that_were_just_acknowledged(cluster: NodeCluster) -> None:
     """Without a token: the reader knows nothing of the writer."""
     cluster.replica("n1").create_topic(TOPIC)
@@ -56,7 +56,7 @@ def test_a_leader_that_slept_through_an_election_does_not_answer_from_the_past(c
         cluster.wait_for_leader()
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_a_node_without_a_majority_says_that_it_cannot_know(cluster: NodeCluster) -> None:
     """Committed reads go on, linearizable ones are refused with a reason, by leader and follower."""
     created = cluster.replica("n1").create_topic(TOPIC)

@@ -19,7 +19,6 @@ def cluster(shared: NodeCluster) -> NodeCluster:
     return shared
 
 
-@pytest.mark.sample(2)
 def test_a_minority_cannot_acknowledge(cluster: NodeCluster) -> None:
     cluster.wait_until_applied(cluster.replica("n1").create_topic(TOPIC))
     leader = cluster.wait_for_leader()
@@ -82,7 +81,6 @@ def test_a_producer_goes_on_through_a_node_that_no_longer_leads(cluster: NodeClu
         check_replica(cluster.replica(node.node_id), TOPIC, promised)
 
 
-@pytest.mark.sample(2)
 def test_sleeping_followers_stop_the_leader_from_acknowledging(cluster: NodeCluster) -> None:
     cluster.wait_until_applied(cluster.replica("n1").create_topic(TOPIC))
     leader = cluster.wait_for_leader()

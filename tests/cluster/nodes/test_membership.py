@@ -19,7 +19,6 @@ TOPIC = "events"
 LONG_MS = int(60_000 * UNIT_S)
 
 
-@pytest.mark.sample(3)
 def test_a_node_that_joins_under_load_counts_also_after_a_restart(start_cluster: StartCluster) -> None:
     """The log names the members; configuration files name the old ones."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)
@@ -51,7 +50,6 @@ def test_a_node_that_joins_under_load_counts_also_after_a_restart(start_cluster:
     assert not status_of(cluster, gone).leader_id
 
 
-@pytest.mark.sample(2)
 def test_the_leader_is_removed_under_load_and_does_no_harm(cluster: NodeCluster) -> None:
     cluster.replica("n1").create_topic(TOPIC)
     gone = cluster.wait_for_leader()
@@ -74,7 +72,6 @@ def test_the_leader_is_removed_under_load_and_does_no_harm(cluster: NodeCluster)
         check_replica(cluster.replica(name), TOPIC, promised)
 
 
-@pytest.mark.sample(2)
 def test_a_dead_node_is_replaced_by_another(cluster: NodeCluster) -> None:
     """A node that does not answer is removed; one whose removal would leave no majority is not."""
     cluster.replica("n1").create_topic(TOPIC)
@@ -96,7 +93,6 @@ def test_a_dead_node_is_replaced_by_another(cluster: NodeCluster) -> None:
     check_replica(cluster.replica("n4"), TOPIC, promised)
 
 
-@pytest.mark.sample(4)
 def test_a_wiped_node_is_refused_until_it_is_removed_and_added(cluster: NodeCluster) -> None:
     """It has forgotten what it voted for and acknowledged, and must not count under its old name."""
     cluster.replica("n1").create_topic(TOPIC)

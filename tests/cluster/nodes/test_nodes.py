@@ -22,7 +22,7 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_node_ends_when_its_test_process_is_killed(tmp_path: Path) -> None:
     root = Path(__file__).resolve().parents[3]
     with subprocess.Popen(

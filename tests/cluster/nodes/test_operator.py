@@ -42,7 +42,7 @@ def cluster(start_cluster: StartCluster) -> NodeCluster:
     return start_cluster(settings={"http.listen": "127.0.0.1:0"})
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_failover_is_watched_and_diagnosed(cluster: NodeCluster) -> None:
     leader = cluster.wait_for_leader()
     cluster.replica(leader).create_topic("orders")
@@ -91,7 +91,7 @@ def test_a_failover_is_watched_and_diagnosed(cluster: NodeCluster) -> None:
     assert "1 of 3 voters up; quorum is lost" in diagnosis.stdout
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_benchmark_of_real_nodes(cluster: NodeCluster) -> None:
     done = run(cluster, "bench", "both", "--records", "2000", "--batch", "20", "-o", "json")
     assert done.returncode == 0, done.stderr

@@ -60,6 +60,7 @@ def retries():
         yield count
 
 
+@pytest.mark.long
 def test_many_partitions_retry_about_as_often_as_one_and_all_resume(node, client_named, retries):
     """The retries of a consumer of one partition serve as the clock."""
     topic = node.topic(partitions=PARTITIONS)
@@ -85,7 +86,7 @@ def test_many_partitions_retry_about_as_often_as_one_and_all_resume(node, client
     read_one_of_each(consumers["group"], range(PARTITIONS))
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_waiting_ends_with_the_request_timeout_and_later_reads_resume(node):
     topic = node.topic(partitions=PARTITIONS)
     write_one_to_each(node.client(), topic)

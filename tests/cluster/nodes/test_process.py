@@ -59,7 +59,7 @@ def test_a_process_says_where_it_serves_and_ends_with_zero(tmp_path: Path, numbe
         assert node.stdout.read() == "", "one line, and nothing else"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_peer_port_in_use_ends_the_process_with_one(tmp_path: Path) -> None:
     with process(tmp_path / "first") as first:
         assert first.stdout is not None

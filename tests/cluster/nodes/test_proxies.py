@@ -129,7 +129,7 @@ def random_values(count, size):
 
 @pytest.mark.parametrize("fast_wire", [True, False])
 @pytest.mark.parametrize("name", ["haproxy", "nginx", "defaults"])
-@pytest.mark.sample(2)
+@pytest.mark.sample(6)
 def test_everyday_calls_carry_more_than_a_stream_may(proxies, name, fast_wire):
     values = random_values(4, 400_000)
     with proxies[name].client(fast_wire=fast_wire) as client:
@@ -154,7 +154,7 @@ def test_everyday_calls_carry_more_than_a_stream_may(proxies, name, fast_wire):
 @pytest.mark.parametrize("is_idempotent", [True, False])
 @pytest.mark.parametrize("fast_wire", [True, False])
 @pytest.mark.parametrize("name", ["haproxy", "nginx", "defaults"])
-@pytest.mark.sample(2)
+@pytest.mark.sample(6)
 def test_bulk_writes_are_stored_once_and_in_order(proxies, name, fast_wire, is_idempotent):
     small = random_values(12_000, 100)
     large = random_values(2400, 1000)
@@ -215,6 +215,7 @@ def test_the_printed_configurations_take_large_writes(proxies, name):
         assert stored(client, topic) == [bytes(MIB)] * 2
 
 
+@pytest.mark.long
 def test_members_outlive_streams_that_reach_the_limit(proxies):
     values = random_values(150, 10)
     with proxies["defaults"].client() as client, client.producer() as producer:
@@ -283,6 +284,7 @@ def test_a_page_writes_and_follows_a_topic_over_http(proxies, name):
         assert response.status == 421
 
 
+@pytest.mark.long
 def test_the_documented_channels_read_the_largest_record(proxies):
     with proxies["haproxy"].client() as client, Records(proxies["haproxy"].address) as records:
         topic = new_topic(client)
@@ -325,7 +327,7 @@ def test_the_cli_needs_only_the_ca(proxies, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("name", ["haproxy", "nginx"])
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_readers_leave_a_frozen_node(proxies, cluster, name, monkeypatch):
     async def answered_by_another_node(self):
         pass
@@ -359,7 +361,7 @@ def test_new_producers_pass_a_frozen_node_without_a_timeout(proxies, cluster):
                 assert producer.send(topic, b"value").offset == offset
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_http_requests_pass_a_dead_node(proxies, cluster):
     with proxies["haproxy"].client() as client:
         topic = new_topic(client)

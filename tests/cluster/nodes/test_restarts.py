@@ -16,7 +16,7 @@ TOPIC = "events"
 ROUNDS = int(os.environ.get("QUORUMLOG_TEST_ROUNDS", "20"))
 
 
-@pytest.mark.long
+@pytest.mark.long(reason="test_crashes.py kills all nodes once")
 def test_all_nodes_restart_at_once_twenty_times(start_cluster: StartCluster) -> None:
     """SIGTERM and SIGKILL by turns; a leader each time, equal logs, every offset intact."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)
@@ -46,7 +46,6 @@ def is_safe_to_stop(cluster: NodeCluster, node_id: str) -> bool:
     return leader.cluster.CheckStop(request, timeout=10 * UNIT_S).safe
 
 
-@pytest.mark.sample(8)
 def test_a_rolling_restart_under_load_fails_no_write(start_cluster: StartCluster) -> None:
     """Every write is acknowledged, by retries of the client; each stop is asked for first."""
     cluster = start_cluster(settings=SMALL_SEGMENTS)

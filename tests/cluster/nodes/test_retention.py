@@ -19,7 +19,6 @@ SETTINGS = {"log.segment_bytes": "64KiB", "log.segment_entries": 100, "log.reten
 SLOTS = slice(1024, 4096)  # of a log file's header page: the only part in which replicas may differ
 
 
-@pytest.mark.sample(4)
 def test_a_node_that_was_stopped_while_retention_dropped_what_it_lacks(start_cluster: StartCluster) -> None:
     cluster = start_cluster(settings=SETTINGS)
     cluster.replica("n1").create_topic(TOPIC)
@@ -46,7 +45,6 @@ def test_a_node_that_was_stopped_while_retention_dropped_what_it_lacks(start_clu
     check_files_are_equal(cluster)
 
 
-@pytest.mark.long
 def test_retention_goes_on_while_nodes_die(start_cluster: StartCluster) -> None:
     """SIGKILL at any moment of rolls, seals, drops and installs."""
     cluster = start_cluster(settings=SETTINGS)
@@ -66,7 +64,6 @@ def test_retention_goes_on_while_nodes_die(start_cluster: StartCluster) -> None:
     check_files_are_equal(cluster)
 
 
-@pytest.mark.sample(4)
 def test_a_node_that_lost_its_states_gets_one_from_a_peer(start_cluster: StartCluster) -> None:
     """Until then no read there says that a topic is unknown."""
     cluster = start_cluster(settings=SETTINGS)
@@ -92,7 +89,6 @@ def test_a_node_that_lost_its_states_gets_one_from_a_peer(start_cluster: StartCl
     check_files_are_equal(cluster)
 
 
-@pytest.mark.sample(3)
 def test_a_cluster_of_one_that_lost_its_states_says_which_file_to_put_back(
     start_cluster: StartCluster,
 ) -> None:

@@ -15,6 +15,7 @@ from tests.support.waiting import UNIT_S
 
 
 @pytest.mark.parametrize("watchdog_s", [0.2, 3600])
+@pytest.mark.long
 def test_systemd_hears_of_a_node_s_life(tmp_path: Path, watchdog_s: float) -> None:
     """Notifications are frequent even with a long timeout, so a stall of almost that length is tolerated."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:

@@ -22,6 +22,7 @@ def slow(tmp_path_factory):
         yield cluster
 
 
+@pytest.mark.long
 async def test_a_producer_starts_although_only_followers_reach_the_leader(slow, monkeypatch):
     leader = slow.address(slow.wait_leader())
     servers = [slow.address(each) for each in slow.node_ids if slow.address(each) != leader]

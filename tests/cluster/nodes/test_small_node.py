@@ -1,6 +1,7 @@
 """A node with less than the minimum of memory, or with more calls than it runs at once."""
 
 import grpc
+import pytest
 
 from quorumlog.client import Client
 from quorumlog.proto import records_pb2, records_pb2_grpc
@@ -20,6 +21,7 @@ def test_it_warns_and_accepts_a_request_above_its_budget(start_cluster):
         assert len(list(client.consumer("t", end="latest"))) == 10
 
 
+@pytest.mark.long
 def test_calls_beyond_the_streams_of_a_connection_only_wait(start_cluster):
     cluster = start_cluster(1)
     with Client(cluster.servers) as client:

@@ -85,7 +85,6 @@ def test_the_address_of_a_stale_node_is_enough(cluster, topic, follower, caplog)
     assert WARNING not in caplog.text
 
 
-@pytest.mark.sample(2)
 def test_a_session_never_reads_backwards(cluster, topic, follower, caplog):
     with Client(cluster.servers, request_timeout_ms=3000) as client:
         with client.consumer(topic, from_node="leader") as consumer:
@@ -102,7 +101,7 @@ def test_a_session_never_reads_backwards(cluster, topic, follower, caplog):
     assert WARNING in caplog.text
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_without_a_majority_reads_continue_with_a_warning(cluster, topic, follower, caplog, fault):
     client = cluster.client()
@@ -113,7 +112,7 @@ def test_without_a_majority_reads_continue_with_a_warning(cluster, topic, follow
     assert caplog.text.count(WARNING) == 1
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_consumer_leaves_its_stale_node_when_a_majority_is_back(cluster, topic, follower):
     client, others = cluster.client(), sorted(set(cluster.node_ids) - {follower})
     cluster.isolate(follower)
@@ -127,7 +126,7 @@ def test_a_consumer_leaves_its_stale_node_when_a_majority_is_back(cluster, topic
         assert [record.value for record in consumer.getmany(20_000)] == [b"new"]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_a_follower_that_hears_the_leader_but_lags_is_reported(cluster, topic, follower):
     cluster.fill_disk(follower)
     write(cluster, topic, b"new")

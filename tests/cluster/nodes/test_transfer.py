@@ -23,7 +23,6 @@ TRANSFERS = 20
 _LEADS = re.compile(r"became leader in term (\d+)")
 
 
-@pytest.mark.sample(2)
 def test_leadership_goes_round_under_load_and_nothing_is_lost(cluster: NodeCluster) -> None:
     """One leader per term at most, whatever was acknowledged is there."""
     cluster.replica("n1").create_topic(TOPIC)
@@ -70,7 +69,6 @@ def test_a_target_that_cannot_lead_is_refused_in_time_and_writes_go_on(cluster: 
     check_replica(cluster.replica(leader), TOPIC, promised)
 
 
-@pytest.mark.sample(4)
 def test_a_leader_that_is_stopped_hands_over_first(cluster: NodeCluster) -> None:
     """Each in turn, when the check says that it is safe; no election by silence."""
     cluster.replica("n1").create_topic(TOPIC)

@@ -42,7 +42,7 @@ def like_windows(directory: Path, *arguments: str) -> subprocess.CompletedProces
     return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=90 * UNIT_S)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_the_client_works(tmp_path: Path) -> None:
     with NodeCluster(tmp_path, 1) as cluster:
         cluster.start()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import grpc
-import pytest
 
 from quorumlog.proto import service_pb2
 from tests.support.cluster.disks import SMALL_SEGMENTS, TOPIC, check_logs_are_equal, replace_disk
@@ -12,7 +11,6 @@ from tests.support.nodes import NodeCluster, StartCluster
 from tests.support.waiting import UNIT_S, eventually
 
 
-@pytest.mark.sample(2)
 def test_nodes_that_are_wiped_one_after_the_other_come_back_under_any_leader(
     start_cluster: StartCluster,
 ) -> None:

@@ -64,7 +64,7 @@ def test_the_file_alone_generates_python_and_java(tmp_path):
     assert (tmp_path / "quorumlog/v1/Record.java").exists()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_the_other_files_compile_for_go_and_keep_their_released_java_classes(go_program, tmp_path):
     source = go_program.parents[1]
     files = [f"quorumlog/proto/{name}.proto" for name in ("service", "batch", "entry", "error_details")]
@@ -77,7 +77,7 @@ def test_the_other_files_compile_for_go_and_keep_their_released_java_classes(go_
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause", "isolate"])
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_programs_continue_and_store_each_record_once(nodes, go_program, fault):
     """Neither has a retry loop of its own, and the fault lasts until both have continued."""
     topic, stop = nodes.topic(partitions=2), threading.Event()

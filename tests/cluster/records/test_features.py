@@ -29,6 +29,7 @@ def _nodes(directory):
         yield cluster
 
 
+@pytest.mark.long
 def test_records_are_encrypted_on_disk(nodes, follower, directory):
     topic, secret = nodes.topic(partitions=2), b"a secret value"
     keyed = [{"key": b"%d" % number, "value": secret} for number in range(9)]

@@ -95,7 +95,7 @@ def lines(tmp_path):
     return lines
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 @pytest.mark.usefixtures("lines")
 def test_the_guides_shipper_gives_up_if_its_only_node_stays_down(nodes, follower_id, tmp_path):
     topic, address = nodes.topic(), nodes.address(follower_id)

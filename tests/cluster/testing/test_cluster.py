@@ -48,7 +48,7 @@ def test_a_killed_leader_is_replaced_and_comes_back(cluster: LocalCluster) -> No
     assert read(cluster, topic, leader) == [b"before", b"after"]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_who_is_cut_off_lags_until_it_is_healed(cluster: LocalCluster) -> None:
     topic = cluster.topic()
     with cluster.client() as client, client.producer() as producer:
@@ -109,6 +109,7 @@ def test_a_leader_needs_intact_links_to_a_majority(cluster: LocalCluster) -> Non
         cluster.wait_leader(timeout_s=0.1)
 
 
+@pytest.mark.long
 def test_a_follower_that_is_cut_off_right_after_the_start_serves_reads(tmp_path: Path) -> None:
     with LocalCluster(tmp_path) as cluster:
         topic = cluster.topic()
@@ -185,7 +186,7 @@ async def test_healing_delivers_the_data_that_a_slow_link_still_holds(fault) -> 
                 assert [await received.get(), await received.get()] == [b"1", b"2"]
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_a_node_reports_its_disk_faults(cluster: LocalCluster) -> None:
     client, follower = cluster.client(), a_follower(cluster)
     cluster.slow_disk(follower, math.inf)

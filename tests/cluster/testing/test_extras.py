@@ -54,14 +54,14 @@ def test_server(wheel: Path, tmp_path: Path) -> None:
         alone.output("quorumlog", "local", "--once", f"--input={__file__}")
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_kafka(wheel: Path, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[kafka]")
     with usual_ports():
         alone.output("quorumlog", "local", "--kafka", "--once", f"--input={__file__}")
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_compression(wheel: Path, servers: str, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[compression]")
     value = "espresso" * 100
@@ -71,14 +71,14 @@ def test_compression(wheel: Path, servers: str, tmp_path: Path) -> None:
     assert alone.output("quorumlog", "consume", "packed", "--exit", "-s", servers).split() == [value, value]
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_cli(wheel: Path, servers: str, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[cli]")
     assert "n1" in alone.output("quorumlog", "cluster", "top", "--iterations=1", "-s", servers)
     assert isinstance(yaml.safe_load(alone.output("quorumlog", "version", "-o", "yaml")), dict)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_arrow(wheel: Path, servers: str, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[arrow]")  # without numpy and pandas
     write = """if True:
@@ -94,7 +94,7 @@ def test_arrow(wheel: Path, servers: str, tmp_path: Path) -> None:
     assert alone.python(read) == "[2.5]"
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_s3(wheel: Path, servers: str, seaweed: Seaweed, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[s3]")
     bucket = seaweed.new_bucket()
@@ -103,7 +103,7 @@ def test_s3(wheel: Path, servers: str, seaweed: Seaweed, tmp_path: Path) -> None
     assert seaweed.versions(bucket)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_otel(wheel: Path, servers: str, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[otel]")
     (shop,) = (each for each in blocks(DOCS / "operate" / "monitor.md") if each.argument == "shop.py")

@@ -128,20 +128,20 @@ def run_through_failover(cluster, directory, kind, **variables):
                 os.killpg(process.pid, signal.SIGKILL)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [kind for kind in SERVERS if kind != "uwsgi"])
 def test_workers_write_through_a_failover(quorumlog_cluster, tmp_path, kind, capfd):
     run_through_failover(quorumlog_cluster, tmp_path, kind)
     assert "Traceback" not in capfd.readouterr().err
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_workers_that_were_forked_in_c_write_through_a_failover(quorumlog_cluster, tmp_path, capfd):
     run_through_failover(quorumlog_cluster, tmp_path, "uwsgi")
     assert "Traceback" not in capfd.readouterr().err
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["sync", "gevent"])
 def test_workers_use_tls(tmp_path, kind):
     with LocalCluster(tmp_path / "cluster", tls=True) as cluster:

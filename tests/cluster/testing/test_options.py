@@ -54,7 +54,7 @@ def test_an_option_of_the_wrong_type_is_refused(tmp_path, name, value):
         LocalCluster(tmp_path, **{name: value})
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_every_node_has_the_settings_and_a_certificate(cluster):
     async with cluster.async_client() as client:
         for node_id in cluster.node_ids:
@@ -99,7 +99,7 @@ def test_a_fault_holds_back_one_follower_under_tls(cluster, fault):
     assert [record.value for record in read] == [b"meanwhile"]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_nodes_fail_and_return_under_tls(cluster):
     client = cluster.client()
     first = cluster.wait_leader()

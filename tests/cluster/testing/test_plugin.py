@@ -37,18 +37,19 @@ def test_the_next_one_finds_it_well(quorumlog_cluster):
 """
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_an_embedded_log_of_its_own_for_each_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(_EMBEDDED)
     pytester.runpytest_subprocess(*PLAIN).assert_outcomes(passed=2)
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 def test_one_cluster_for_all_and_topics_for_each(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(_CLUSTER)
     pytester.runpytest_subprocess(*PLAIN).assert_outcomes(passed=3)
 
 
+@pytest.mark.long
 def test_they_are_listed_with_what_they_are_for(pytester: pytest.Pytester) -> None:
     listed = pytester.runpytest_subprocess(*PLAIN, "--fixtures")
     listed.stdout.fnmatch_lines(["quorumlog_embedded -- *", "quorumlog_cluster -- *"])

@@ -12,7 +12,7 @@ from quorumlog.local.addresses import free_ports
 from quorumlog.testing.cluster import LocalCluster
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 @pytest.mark.parametrize("number", range(4), ids=["clients", "peers", "HTTP", "relay"])
 def test_a_port_that_was_taken_meanwhile_is_drawn_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int

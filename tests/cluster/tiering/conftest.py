@@ -1,23 +1,27 @@
 """One node in this process, with small files and short pauses, and a real store behind a relay."""
 
+import os
+
 import pytest
 
-from quorumlog.node.cleaner import cleaner
+from quorumlog.node.cleaner import cleaner, rewrite_process
 from quorumlog.node.reading import object_store, remote_cache
 from quorumlog.node.tiering import keeper, monitor, sweeper
 from quorumlog.raft.maintenance import archive_keeper, retention
 from tests.support.object_store import FaultyRelay
 from tests.support.tiered import Tiered
 from tests.support.waiting import UNIT_S
+from tests.support.wheel import TOP
 
 
 @pytest.fixture
 def eager(monkeypatch):
     for module, name, value in (
-        (cleaner, "PAUSE_S", 0.02),
-        (retention, "CHECK_S", 0.02),
-        (archive_keeper, "POLL_S", 0.02),
-        (monitor, "PAUSE_S", 0.02),
+        (rewrite_process, "MODULE", "eager_archive"),
+        (cleaner, "PAUSE_S", 0.05),
+        (retention, "CHECK_S", 0.05),
+        (archive_keeper, "POLL_S", 0.05),
+        (monitor, "PAUSE_S", 0.05),
         (monitor, "RECHECK_S", 0.2),
         (sweeper, "DELAY_S", 0.2),
         (keeper, "CHECK_S", 0.1),
@@ -26,6 +30,8 @@ def eager(monkeypatch):
         (object_store, "STALL_S", 2 * UNIT_S),
     ):
         monkeypatch.setattr(module, name, value)
+    monkeypatch.syspath_prepend(path := str(TOP / "tests" / "support" / "eager_rewrites"))
+    monkeypatch.setenv("PYTHONPATH", path, prepend=os.pathsep)
 
 
 @pytest.fixture

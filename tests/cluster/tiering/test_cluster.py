@@ -85,7 +85,7 @@ def read(client, **options):
         return [each.value for each in consumer]
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_the_how_to_works_as_printed(tmp_path, seaweed, request):
     seaweed.new_bucket("history")
     with seaweed.in_environment(), NodeCluster(tmp_path / "nodes") as cluster:
@@ -95,7 +95,7 @@ def test_the_how_to_works_as_printed(tmp_path, seaweed, request):
         run_page(TIERED_STORAGE, ",".join(cluster.bootstrap_servers), tmp_path)
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_every_replica_and_every_release_reads_remote_records(nodes, client, seaweed, relay):
     fill(client, seaweed)
     expected = [value_of(number) for number in range(COUNT)]
@@ -107,7 +107,7 @@ def test_every_replica_and_every_release_reads_remote_records(nodes, client, sea
     assert client.compare_replicas().equal
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_an_outage_fails_remote_reads_and_delays_no_kafka_partition_beside_them(
     nodes, client, seaweed, relay
 ):
@@ -141,8 +141,8 @@ def test_an_outage_fails_remote_reads_and_delays_no_kafka_partition_beside_them(
         assert wire.list_offset("events", 0).offset == 0
 
 
-@pytest.mark.sample(8)
 @pytest.mark.skipif(not SmallDisk.works(), reason="cannot mount a tmpfs")
+@pytest.mark.long
 def test_disks_that_fill_up_during_an_outage_recover_under_load(tmp_path, seaweed, relay, request):
     values = []
 
@@ -176,7 +176,7 @@ def test_disks_that_fill_up_during_an_outage_recover_under_load(tmp_path, seawee
         assert set(values) <= set(read(client))
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_kafka_configs_take_effect_only_when_set_with_a_bucket(nodes, client, seaweed):
     tiered = {"remote.storage.enable": "true", "local.retention.ms": "5000"}
     with Wire(nodes[nodes.wait_for_leader()].addresses.kafka) as wire:
@@ -202,7 +202,6 @@ def test_kafka_configs_take_effect_only_when_set_with_a_bucket(nodes, client, se
         assert client.describe_topic("events", consistency="linearizable").local_retention_bytes == 0
 
 
-@pytest.mark.sample(8)
 def test_only_a_restart_of_all_nodes_loses_the_ownership(nodes, client, seaweed):
     fill(client, seaweed)
     for node in list(nodes):
@@ -217,7 +216,7 @@ def test_only_a_restart_of_all_nodes_loses_the_ownership(nodes, client, seaweed)
     assert (status.is_owner, status.is_disputed, status.unlisted_objects) == (False, False, 0)
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_a_kafka_reader_gets_an_error_for_a_lost_object_and_skips_its_gap(nodes, client, seaweed):
     bucket = fill(client, seaweed)
     for key, _ in seaweed.versions(bucket):
@@ -235,7 +234,7 @@ def test_a_kafka_reader_gets_an_error_for_a_lost_object_and_skips_its_gap(nodes,
         assert value_of(gap.end) in wire.fetch("events", max_wait=60_000, min_bytes=1).records
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_a_records_caller_reads_the_bucket_and_is_told_of_a_gap(nodes, client, seaweed):
     bucket, leader = fill(client, seaweed), nodes.wait_for_leader()
     with Records(nodes.address(nodes.followers()[0])) as follower:
@@ -254,7 +253,6 @@ def test_a_records_caller_reads_the_bucket_and_is_told_of_a_gap(nodes, client, s
         assert [each.offset for each in records.read("events", offset=gap.end)] == list(range(gap.end, COUNT))
 
 
-@pytest.mark.sample(8)
 def test_leaders_of_this_and_the_last_release_share_a_bucket(start_cluster, seaweed, relay):
     nodes = start_cluster(3, SETTINGS, serving=False)
     for node in nodes:
@@ -276,7 +274,6 @@ def test_leaders_of_this_and_the_last_release_share_a_bucket(start_cluster, seaw
         assert not client.describe_tiering().lost
 
 
-@pytest.mark.sample(8)
 def test_the_cli_restores_a_deleted_topic_and_names_a_former_bucket(nodes, client, seaweed):
     url = f"s3://{fill(client, seaweed)}"
     servers = "--servers", ",".join(nodes.bootstrap_servers)

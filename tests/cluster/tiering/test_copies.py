@@ -17,7 +17,6 @@ WAITING = "a redaction waits until this cluster has adopted its objects"
 RECLAIMS = {"log.reclaim_within": "1ms"}
 
 
-@pytest.mark.sample(6)
 async def test_a_copy_erases_nothing_while_the_original_is_down(tiered, tmp_path, caplog):
     await tiered.begin()
     copy, objects = await tiered.copy(tmp_path / "copy"), tiered.keys()
@@ -34,8 +33,8 @@ async def test_a_copy_erases_nothing_while_the_original_is_down(tiered, tmp_path
     assert await tiered.read() == tiered.expected()
 
 
-@pytest.mark.sample(8)
 @pytest.mark.parametrize("tiered", ["plain", "versioned"], indirect=True)
+@pytest.mark.sample(2, reason="its cases differ only in the bucket's versioning")
 async def test_two_running_clusters_delete_nothing_even_after_an_adoption(tiered, tmp_path, monkeypatch):
     await tiered.begin()
     copy, objects = await tiered.copy(tmp_path / "copy"), tiered.keys()
@@ -55,7 +54,6 @@ async def test_two_running_clusters_delete_nothing_even_after_an_adoption(tiered
     await until(lambda: not (tiered.keys() or tiered.alarms))
 
 
-@pytest.mark.sample(6)
 async def test_a_manifest_that_is_replaced_before_it_is_read_is_a_sign(tiered, monkeypatch):
     await tiered.begin()
     read, other = manifest.read_manifest, manifest.new_name(tiered.group.machine.object_folder, 1)
@@ -70,7 +68,6 @@ async def test_a_manifest_that_is_replaced_before_it_is_read_is_a_sign(tiered, m
     await until(lambda: DISPUTE in tiered.alarms)
 
 
-@pytest.mark.sample(6)
 async def test_a_manifest_that_the_cluster_erases_during_a_listing_is_no_sign(tiered, monkeypatch):
     await tiered.begin()
     await tiered.restart()
@@ -92,7 +89,6 @@ async def test_a_manifest_that_the_cluster_erases_during_a_listing_is_no_sign(ti
     assert (await tiered.log.describe_tiering()).is_owner
 
 
-@pytest.mark.sample(3)
 @pytest.mark.parametrize("cause", ["failed cleaner", "changed bucket"])
 async def test_a_late_manifest_of_the_same_leader_is_no_sign(tiered, monkeypatch, cause):
     await tiered.log.set_setting("tiering.bucket", tiered.url)
@@ -126,7 +122,6 @@ async def test_a_late_manifest_of_the_same_leader_is_no_sign(tiered, monkeypatch
     assert not tiered.keys(held[0])
 
 
-@pytest.mark.sample(6)
 async def test_a_restarted_cluster_remembers_its_releases_and_adopts_by_itself(tiered, monkeypatch):
     await tiered.begin()
     objects = tiered.keys()
@@ -147,7 +142,6 @@ async def test_a_restarted_cluster_remembers_its_releases_and_adopts_by_itself(t
     await until(lambda: not tiered.keys() and len(tiered.keys("manifest-")) == 1)
 
 
-@pytest.mark.sample(6)
 async def test_a_rolled_back_cluster_finds_successors_and_keeps_newer_objects(tiered, tmp_path):
     await tiered.begin()
     snapshot, objects = await tiered.copy(tmp_path / "snapshot"), tiered.keys()
@@ -179,7 +173,6 @@ async def test_a_rolled_back_cluster_finds_successors_and_keeps_newer_objects(ti
         assert await snapshot.read() == snapshot.expected(without={7})
 
 
-@pytest.mark.sample(6)
 async def test_a_redaction_spares_released_objects_without_its_record(tiered):
     await tiered.begin(partitions=1)
     await tiered.send(60)
@@ -189,11 +182,10 @@ async def test_a_redaction_spares_released_objects_without_its_record(tiered):
     await until(lambda: tiered.custody.keeper.ledger.released)
     for offset, is_kept in ((122, True), (0, False)):
         await tiered.log.redact("events", 0, offset)
-        await until(lambda: not tiered.group.machine.redactions.topics, units=180)  # its rewrite has nice 10
+        await until(lambda: not tiered.group.machine.redactions.topics, units=180)
         assert (first in tiered.keys(".data"), tiered.is_stored(b"<record %d>" % offset)) == (is_kept, False)
 
 
-@pytest.mark.sample(8)
 async def test_a_node_uploads_nothing_to_an_outdated_or_emptied_bucket(tiered):
     await tiered.begin()
     old = tiered.keys("")

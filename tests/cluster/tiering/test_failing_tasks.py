@@ -23,7 +23,7 @@ class FailingCluster(KafkaCluster):
         await super()._start(*node_ids)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 def test_every_task_is_reported_and_restarted(tmp_path, seaweed):
     settings = {"log.segment_bytes": "256KiB", "log.replay_bytes": "1B", "logging.audit_topic_bytes": "1MB"}
     settings["encryption.key_file"] = write_keys(tmp_path / "keys", OLD)

@@ -26,7 +26,7 @@ async def is_readable(tiered):
         return False
 
 
-@pytest.mark.sample(16)
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["down", "silent", "throttled", "denied"])
 async def test_only_remote_reads_fail_during_an_outage(tiered, fault):
     await tiered.begin()
@@ -49,7 +49,7 @@ async def test_only_remote_reads_fail_during_an_outage(tiered, fault):
     await until(lambda: not tiered.alarms)
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 async def test_one_hanging_request_does_not_stop_other_downloads(tiered):
     await tiered.begin()
     await tiered.send(120)  # a second file
@@ -69,7 +69,6 @@ async def test_one_hanging_request_does_not_stop_other_downloads(tiered):
     await until(lambda: store.pending == 1)  # a download ends a little after its file can be read
 
 
-@pytest.mark.sample(8)
 async def test_a_file_stays_local_if_its_upload_is_not_confirmed(tiered):
     await tiered.begin()
     remote, first = tiered.archived.remote, tiered.count
@@ -91,8 +90,8 @@ async def test_a_file_stays_local_if_its_upload_is_not_confirmed(tiered):
     assert await tiered.read() == tiered.expected()
 
 
-@pytest.mark.sample(6)
 @pytest.mark.parametrize("damage", ["missing", "flipped", "truncated"])
+@pytest.mark.sample(3)
 async def test_a_damaged_object_raises_an_alarm_until_it_is_restored(tiered, damage):
     await tiered.begin()
     client = tiered.seaweed.client
@@ -119,7 +118,6 @@ async def test_a_damaged_object_raises_an_alarm_until_it_is_restored(tiered, dam
     assert await tiered.read() == tiered.expected()
 
 
-@pytest.mark.sample(4)
 async def test_a_missing_object_is_noticed_without_a_reader_and_can_be_trimmed(tiered, monkeypatch):
     monkeypatch.setattr(custody, "AUDIT_S", 0.2)
     await tiered.begin()
@@ -133,7 +131,7 @@ async def test_a_missing_object_is_noticed_without_a_reader_and_can_be_trimmed(t
     assert "tiered/notes.txt" in tiered.keys("")
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_an_audit_that_alone_fails_raises_an_alarm(tiered, monkeypatch):
     monkeypatch.setattr(custody, "AUDIT_S", 0.2)
     await tiered.begin()
@@ -145,14 +143,14 @@ async def test_an_audit_that_alone_fails_raises_an_alarm(tiered, monkeypatch):
     await until(lambda: not tiered.alarms)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_verify_does_not_pass_while_the_store_is_down(tiered):
     await tiered.begin()
     tiered.relay.fault = "down"
     assert not (await tiered.log.compare_replicas()).equal
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_remote_reads_take_no_space_on_a_full_disk(tiered, monkeypatch):
     await tiered.begin()
     monkeypatch.setattr(type(tiered.group.log), "free_bytes", 0)
@@ -160,7 +158,7 @@ async def test_remote_reads_take_no_space_on_a_full_disk(tiered, monkeypatch):
     assert await tiered.read() == tiered.expected()
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 async def test_the_cache_is_bounded_and_forgets_a_replaced_file(tiered, monkeypatch):
     monkeypatch.setattr(remote_cache, "CACHE_BYTES", 200_000)
     monkeypatch.setattr("quorumlog.node.cleaner.transfers.STEP_BYTES", 70_000)
@@ -176,7 +174,7 @@ async def test_the_cache_is_bounded_and_forgets_a_replaced_file(tiered, monkeypa
     await until(lambda: not cache.size_bytes)
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 @pytest.mark.parametrize("partitions", [1, 6])
 async def test_a_replay_drops_its_blocks_unless_other_partitions_share_them(tiered, monkeypatch, partitions):
     await tiered.log.close()
@@ -196,7 +194,7 @@ async def test_a_replay_drops_its_blocks_unless_other_partitions_share_them(tier
     assert (reader.remote.size_bytes < 24 << 20) == (partitions == 1)
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 async def test_a_failed_upload_is_not_repeated_until_the_store_responds(tiered, monkeypatch):
     await tiered.begin()
     uploads, run = [], rewrite_process.run_rewrites

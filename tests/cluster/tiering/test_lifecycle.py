@@ -36,7 +36,7 @@ async def test_old_records_leave_the_disk_and_stay_readable(tiered):
     assert (compared.equal, compared.remote_files > 0, tiered.alarms) == (True, True, "")
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long(reason="it deletes nothing")
 async def test_a_queue_delivers_remote_jobs(tiered):
     await tiered.begin(partitions=1)
     await tiered.log.redact("events", 0, 3)
@@ -50,7 +50,7 @@ async def test_a_queue_delivers_remote_jobs(tiered):
     assert done == tiered.expected(without={3})
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long(reason="it deletes nothing")
 async def test_records_within_the_local_retention_stay_local(tiered):
     tiered.partitions = 1
     await tiered.log.set_setting("tiering.bucket", tiered.url)
@@ -67,7 +67,7 @@ async def test_records_within_the_local_retention_stay_local(tiered):
     assert await tiered.log.offsets_for_time("events", middle_ms) == {0: 60}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long(reason="it deletes nothing")
 async def test_topics_that_share_the_log_stay_local(tiered):
     await tiered.log.create_topic("kept")
     async with tiered.log.producer() as producer:
@@ -81,8 +81,8 @@ async def test_topics_that_share_the_log_stay_local(tiered):
         assert [each.value async for each in consumer] == [b"KEPT" * 10_000] * 10
 
 
-@pytest.mark.sample(6)
 @both_buckets
+@pytest.mark.sample(2, reason="its cases differ only in the bucket's versioning")
 async def test_retention_deletes_objects_without_reading_them(tiered):
     await tiered.begin()
     objects, versions = tiered.keys(), set(tiered.versions())
@@ -98,7 +98,7 @@ async def test_retention_deletes_objects_without_reading_them(tiered):
     assert tiered.group.reader.store.downloaded_bytes == 0
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long(reason="it counts requests")
 async def test_a_trim_of_many_files_lists_the_topic_once(tiered, monkeypatch):
     monkeypatch.setattr(transfers, "STEP_BYTES", 70_000)
     await tiered.begin(partitions=1)
@@ -112,7 +112,6 @@ async def test_a_trim_of_many_files_lists_the_topic_once(tiered, monkeypatch):
     assert len([each for each in tiered.relay.requests if f"%2F{topic_id}%2F" in each]) in (1, 2)
 
 
-@pytest.mark.sample(8)
 @both_buckets
 async def test_a_redaction_ends_when_no_version_has_the_record(tiered):
     await tiered.begin()
@@ -128,7 +127,6 @@ async def test_a_redaction_ends_when_no_version_has_the_record(tiered):
     assert await tiered.read() == tiered.expected(without={7})
 
 
-@pytest.mark.sample(6)
 async def test_a_redaction_waits_and_says_why_while_the_bucket_forbids_deleting(tiered):
     await tiered.begin()
     tiered.relay.fault, tiered.relay.methods = "denied", (b"DELETE",)
@@ -141,7 +139,6 @@ async def test_a_redaction_waits_and_says_why_while_the_bucket_forbids_deleting(
     assert not tiered.is_stored(b"<record 7>")
 
 
-@pytest.mark.sample(8)
 async def test_a_key_rotation_rewrites_remote_files_a_few_at_a_time(tiered, tmp_path, monkeypatch):
     monkeypatch.setattr(transfers, "STEP_BYTES", 150_000)
     await tiered.log.close()
@@ -158,7 +155,6 @@ async def test_a_key_rotation_rewrites_remote_files_a_few_at_a_time(tiered, tmp_
     assert await tiered.read() == tiered.expected()
 
 
-@pytest.mark.sample(4)
 async def test_turning_tiering_off_brings_the_files_back(tiered):
     await tiered.begin()
     with pytest.raises(InvalidRequest, match="topic events uses s3://"):
@@ -175,7 +171,6 @@ async def test_turning_tiering_off_brings_the_files_back(tiered):
     await until(lambda: tiered.archived.before is not None)
 
 
-@pytest.mark.sample(6)
 async def test_the_bucket_stays_until_redacted_records_are_erased_from_it(tiered, monkeypatch):
     await tiered.begin()
     monkeypatch.setattr(sweeper, "DELAY_S", 3600)
@@ -185,7 +180,6 @@ async def test_the_bucket_stays_until_redacted_records_are_erased_from_it(tiered
         await tiered.log.set_setting("tiering.bucket", "none")
 
 
-@pytest.mark.sample(6)
 async def test_backups_hold_remote_records_and_a_restored_log_leaves_the_objects_alone(tiered, tmp_path):
     await tiered.begin()
     target = open_target(str(tmp_path / "backups"))
@@ -218,7 +212,7 @@ async def test_backups_hold_remote_records_and_a_restored_log_leaves_the_objects
         assert await tiered.read(log) == tiered.expected()
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long(reason="it guards disk space")
 async def test_a_tiered_restore_needs_no_disk_for_the_history(tiered, tmp_path, monkeypatch):
     monkeypatch.setattr(maker, "FILE_BYTES", 50_000)
     await tiered.begin()
@@ -255,7 +249,6 @@ async def test_a_tiered_restore_needs_no_disk_for_the_history(tiered, tmp_path, 
     assert own <= set(tiered.versions())
 
 
-@pytest.mark.sample(6)
 async def test_an_embedded_copy_of_a_directory_deletes_no_object(tiered, tmp_path, monkeypatch):
     monkeypatch.setattr(sweeper, "DELAY_S", 0)
     await tiered.begin()

@@ -51,7 +51,6 @@ async def lose_second(tiered):
     return lost, range(offsets.first, offsets.end)
 
 
-@pytest.mark.sample(8)
 async def test_a_lost_object_is_refilled_from_a_backup_without_redacted_records(three, tmp_path, monkeypatch):
     monkeypatch.setattr(maker, "FILE_BYTES", 50_000)
     target = open_target(str(tmp_path / "backups"))
@@ -107,7 +106,6 @@ async def check_gap(tiered, offsets):
     assert (seen[-1], gaps) == (offsets.stop, [(offsets.start, offsets.stop)])
 
 
-@pytest.mark.sample(6)
 async def test_readers_and_backups_are_told_of_a_gap(three, tmp_path):
     target = open_target(str(tmp_path / "backups"))
     whole = await back_up(three.log, target)
@@ -133,7 +131,6 @@ async def test_readers_and_backups_are_told_of_a_gap(three, tmp_path):
     assert not (await three.log.describe_tiering()).gaps
 
 
-@pytest.mark.sample(4)
 @pytest.mark.parametrize("lost_count", [1, None], ids=["last object", "all objects"])
 async def test_the_bucket_restores_a_gap_at_the_end_of_a_partition(three, tmp_path, lost_count):
     for number in range(len(three.archived.remote))[::-1][:lost_count]:
@@ -151,7 +148,6 @@ async def test_the_bucket_restores_a_gap_at_the_end_of_a_partition(three, tmp_pa
         await back_up(restored.log, open_target(str(tmp_path / "backups")))
 
 
-@pytest.mark.sample(6)
 @pytest.mark.parametrize("is_tiered", [False, True])
 async def test_the_bucket_alone_restores_the_uploaded_records(tiered, tmp_path, monkeypatch, is_tiered):
     tiered.settings = {"encryption.key_file": write_keys(tmp_path / "keys", OLD)}
@@ -179,7 +175,6 @@ async def test_the_bucket_alone_restores_the_uploaded_records(tiered, tmp_path, 
     assert again.startswith("several histories")
 
 
-@pytest.mark.sample(8)
 async def test_a_restore_from_the_bucket_reports_a_corrupt_object(three, tmp_path):
     key, client = three.key_of(1), three.seaweed.client
     content = client.get_object(Bucket=three.bucket, Key=key)["Body"].read()
@@ -190,7 +185,6 @@ async def test_a_restore_from_the_bucket_reports_a_corrupt_object(three, tmp_pat
         await check_gap(restored, range(gap["first"], gap["end"]))
 
 
-@pytest.mark.sample(8)
 async def test_a_restore_uploads_the_history_to_another_bucket(three, tmp_path, monkeypatch):
     monkeypatch.setattr(maker, "FILE_BYTES", 32 << 10)  # just below the size that is uploaded
     await back_up(three.log, open_target(str(tmp_path / "backups")))
@@ -204,7 +198,6 @@ async def test_a_restore_uploads_the_history_to_another_bucket(three, tmp_path, 
     assert (three.keys(), len(restored.keys()) > 10) == (objects, True)
 
 
-@pytest.mark.sample(8)
 async def test_a_reset_keeps_the_remote_records_in_the_bucket(tiered, tmp_path):
     await tiered.begin()
     await tiered.log.trim_topic("events", 1)
@@ -225,7 +218,6 @@ async def test_a_reset_keeps_the_remote_records_in_the_bucket(tiered, tmp_path):
         assert await new.read() == new.expected(2, without={7})
 
 
-@pytest.mark.sample(8)
 async def test_a_group_passes_a_gap_at_the_end_of_a_partition(tiered):
     await tiered.log.set_setting("tiering.bucket", tiered.url)
     await tiered.log.create_topic("events", 2, local_retention_bytes=1)

@@ -33,7 +33,6 @@ def target(bucket: str) -> Target:
     return open_target(f"{bucket}/orders")
 
 
-@pytest.mark.sample(2)
 async def test_a_backup_comes_back(bucket: str, target: Target, tmp_path: Path) -> None:
     async with quorumlog.open_async(tmp_path / "log", settings={"log.segment_entries": 20}) as log:
         await fill(log, "orders", 50)

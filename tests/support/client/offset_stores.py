@@ -26,7 +26,7 @@ def claim(fence: int, source: str = "log/1") -> Claim:
     return Claim(fence, 0, source)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 def test_a_later_fence_stops_the_owner_before(connect: Connect) -> None:
     old, new = SqlOffsets(connect), SqlOffsets(connect)
     old.create_table()

@@ -149,6 +149,7 @@ def test_the_command_speaks_tls_and_says_when_it_is_not_believed(
     assert main(["health", "-s", address]) == 1  # plain text
 
 
+@pytest.mark.quick
 def test_malformed_requests_of_every_method_are_answered(plain: Abused, dice: random.Random) -> None:
     """Bytes that are no message, unknown fields, groups nested deeply, invalid UTF-8."""
     noise = [

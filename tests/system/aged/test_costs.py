@@ -18,12 +18,13 @@ SLACK = {"opens": 100, "bytes": 500_000, "calls": 2_000}
 READ_EVERYTHING = {"RPC SumSegments"}
 
 
+def measure(directory, files):
+    command = [sys.executable, "-m", "tests.system.aged.costs", directory, str(files)]
+    return json.loads(subprocess.check_output(command, cwd=Path(__file__).parents[3]))
+
+
 @pytest.fixture(scope="module")
 def costs(tmp_path_factory):
-    def measure(directory, files):
-        command = [sys.executable, "-m", "tests.system.aged.costs", directory, str(files)]
-        return json.loads(subprocess.check_output(command, cwd=Path(__file__).parents[3]))
-
     with ThreadPoolExecutor() as pool:
         return list(pool.map(measure, map(tmp_path_factory.mktemp, ("few", "many")), (FEW, MANY)))
 
@@ -39,3 +40,10 @@ def test_ten_times_the_history_costs_about_the_same(costs, kind):
 
 def test_the_event_loop_never_reads_a_sealed_file(costs):
     assert not {name: cost["blocking"] for each in costs for name, cost in each.items() if cost["blocking"]}
+
+
+@pytest.mark.quick
+def test_the_event_loop_reads_no_sealed_file_of_a_short_history(tmp_path):
+    measured = measure(tmp_path, FEW)
+    assert measured["RPC SumSegments"]["opens"] >= FEW
+    assert not {name: cost["blocking"] for name, cost in measured.items() if cost["blocking"]}

@@ -169,6 +169,7 @@ async def test_an_alarm_with_a_long_url_fits_a_phone(visit: Visit, pair: tuple[L
     await tab.is_sound("alarm")
 
 
+@pytest.mark.quick
 async def test_a_click_follows_a_topic(visit: Visit, pair: tuple[LocalNode, LocalNode]) -> None:
     leader, follower = pair
     tab = await visit(follower, "#topic=orders")

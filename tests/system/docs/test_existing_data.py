@@ -30,6 +30,7 @@ def paste(text, node, directory):
     return subprocess.run(["bash", "-c", text], cwd=directory, env=environment).returncode
 
 
+@pytest.mark.quick
 def test_no_tombstone_is_written_to_an_existing_topic(node, tmp_path):
     client = node.client()
     client.create_topic("prices")
@@ -37,6 +38,7 @@ def test_no_tombstone_is_written_to_an_existing_topic(node, tmp_path):
     assert client.end_offsets("prices") == {0: 0}
 
 
+@pytest.mark.quick
 def test_a_dump_does_not_replace_an_earlier_one(node, tmp_path):
     (tmp_path / "visits.jsonl").write_text("earlier")
     dump = example("http.md", "> visits.jsonl", node).splitlines()[0].removeprefix("$ ")
@@ -45,6 +47,7 @@ def test_a_dump_does_not_replace_an_earlier_one(node, tmp_path):
 
 
 @pytest.mark.parametrize("topic", ["users", "stock"])
+@pytest.mark.quick
 def test_an_existing_table_is_not_overwritten(node, topic):
     client = node.client()
     client.create_topic(topic)

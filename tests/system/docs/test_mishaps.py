@@ -19,7 +19,7 @@ from tests.support.docs.shell import commands
 from tests.support.nodes import NodeCluster
 from tests.support.waiting import UNIT_S, eventually
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.quick
 
 
 class Reader:

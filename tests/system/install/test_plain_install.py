@@ -52,6 +52,7 @@ def test_it_is_small(plain: Environment) -> None:
     assert sum(sizes.values()) <= MEGABYTES_MAX * 1e6, sizes
 
 
+@pytest.mark.quick
 def test_it_is_a_client_and_an_embedded_log(plain: Environment, start_cluster: StartCluster) -> None:
     (address,) = start_cluster(1).bootstrap_servers
     assert plain.python(USE, address) == "[b'one espresso']"

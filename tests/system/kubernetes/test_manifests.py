@@ -173,6 +173,7 @@ def test_nodes_get_access_to_the_object_store(helm: str, tmp_path: Path) -> None
     assert "Egress" not in kinds["NetworkPolicy"]["spec"]["policyTypes"]
 
 
+@pytest.mark.quick
 def test_helm_finds_no_fault_and_refuses_unknown_values(helm: str) -> None:
     subprocess.run([helm, "lint", "--strict", str(CHART)], check=True, capture_output=True)
     command = [helm, "template", "quorumlog", str(CHART), "--set", "storage.sise=1Gi"]

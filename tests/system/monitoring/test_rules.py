@@ -29,6 +29,7 @@ def promtool(*arguments: str | Path) -> str:
     return done.stdout
 
 
+@pytest.mark.quick
 def test_promtool_accepts_the_committed_files() -> None:
     checked = promtool("check", "config", FILES / "prometheus.yml")
     assert f"{len(ALERTS) + len(RECORDINGS)} rules found" in checked

@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from quorumlog.testing.cluster import LocalCluster
 from tests.support.seeds import seed_for
 from tests.support.web import fetch
@@ -58,6 +60,7 @@ def without_conditions(node):
     return {name: without_conditions(each) for name, each in node.items()}
 
 
+@pytest.mark.quick
 def test_the_api_conforms_to_its_document(tmp_path):
     with LocalCluster(tmp_path / "node", 1, settings={"http.records": "true"}) as cluster:
         client = cluster.client()

@@ -84,6 +84,7 @@ def sqlalchemy_url(empty_postgres):
     return empty_postgres.replace(":", "+psycopg:", 1)
 
 
+@pytest.mark.quick
 async def test_the_same_with_asyncpg(postgres: str) -> None:
     asyncpg = pytest.importorskip("asyncpg")
 

@@ -154,6 +154,7 @@ def test_bash_completes(command: Path, line: str, parts: list[str], replies: lis
     assert found == replies if replies is not None else {"lines.one", "lines.two"} <= set(found)
 
 
+@pytest.mark.quick
 def test_bash_completes_topics_and_nodes(command: Path, distant: FakeCluster) -> None:
     servers = distant.nodes["n1"].address
     topics = shell(

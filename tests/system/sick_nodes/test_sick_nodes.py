@@ -24,10 +24,14 @@ CASES = [("direct", scenario) for scenario in SCENARIOS] + [
     )
     for setup in ("balancer", "forked", "login")
 ]
+QUICK = "direct", "frozen-leader"
 
 
-@pytest.mark.sample(10)
-@pytest.mark.parametrize(("setup", "scenario"), CASES)
+def with_cost(case):
+    return pytest.param(*case, marks=pytest.mark.quick if case == QUICK else pytest.mark.sample(10))
+
+
+@pytest.mark.parametrize(("setup", "scenario"), list(map(with_cost, CASES)))
 def test_a_sick_node_neither_stalls_nor_misleads_a_client(setup: str, scenario: str, tmp_path: Path) -> None:
     if setup == "balancer":
         found("haproxy")

@@ -28,6 +28,7 @@ def analyze() -> str:
     return path
 
 
+@pytest.mark.quick
 def test_systemd_understands_the_unit(analyze: str, tmp_path: Path) -> None:
     unit = tmp_path / UNIT.name
     command = Path(sys.executable).with_name("quorumlog")
@@ -43,6 +44,7 @@ def test_the_unit_may_do_little(analyze: str) -> None:
     assert done.returncode == 0, exposed
 
 
+@pytest.mark.quick
 def test_a_node_that_needs_a_person_is_not_started_again() -> None:
     (line,) = (line for line in UNIT.read_text().splitlines() if line.startswith("RestartPreventExitStatus="))
     codes = sorted(map(int, line.partition("=")[2].split()))

@@ -41,6 +41,7 @@ def test_the_file_equals_the_scan(export, path, client, events, monkeypatch, cap
     assert "(100 %)" in capsys.readouterr().err
 
 
+@pytest.mark.quick
 def test_a_failure_leaves_only_the_old_file(export, path, malformed, capsys):
     path.write_text("old")
     assert export(malformed, "") == 2

@@ -29,6 +29,7 @@ def test_a_library_gets_all_rows_or_an_error_that_names_the_record(client, event
         read(client.scan(malformed, values="json"))
 
 
+@pytest.mark.quick
 def test_duckdb_joins_a_scan_with_itself(client, events):
     scan = client.scan(events, values="json", partitions=[2])  # noqa: F841 - DuckDB finds it by its name
     assert duckdb.sql("select count(*) from scan a join scan b on a.id = b.id + 1").fetchall() == [(4999,)]

@@ -15,6 +15,7 @@ ROOT = Path(__file__).parents[3]
 PROGRAM = Path(__file__).with_name("typed_program.py")
 
 
+@pytest.mark.quick
 def test_mypy_sees_what_serializers_make_of_consumers_and_producers(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", str(PROGRAM)]
     command += ["--config-file", str(ROOT / "pyproject.toml"), "--cache-dir", str(tmp_path / "cache")]
