@@ -45,7 +45,7 @@ def test_an_option_that_would_be_ignored_is_refused(line):
         ("fuzz --minutes 0.01", "executions"),
     ],
 )
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_a_kind_ends_with_its_summary(line, count):
     command = [sys.executable, "-m", "tests.explore", "--seed=1", "--workers=1", "--only", *line.split()]
     summary = json.loads(subprocess.check_output(command, cwd=TOP).splitlines()[-1])

@@ -34,7 +34,7 @@ def modules_of_the_checkout() -> list[str]:
     return sorted({*packages, *(module.name for modules in inside for module in modules)})
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 @pytest.mark.parametrize("commit", COMMITS)
 def test_no_module_of_the_checkout_leaks_into_a_release(commit: str) -> None:
     release, names = released_build(commit), modules_of_the_checkout()

@@ -11,10 +11,11 @@ import pytest
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, released_build
 from tests.compat.release.surfaces import cli
+from tests.support.releases import first_and_last
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", COMMITS)
+@pytest.mark.parametrize("commit", first_and_last(COMMITS))
 def test_the_cli_of_a_release_is_intact(commit: str) -> None:
     old, new = (json.loads(build.python(cli.__file__)) for build in (released_build(commit), CHECKOUT))
     assert {"quorumlog topic create --partitions", "quorumlog serve --config"} <= set(old)

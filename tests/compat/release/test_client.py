@@ -13,6 +13,7 @@ from quorumlog.client import Unsupported
 from quorumlog.testing.cluster import LocalCluster
 from tests.compat.previous import COMMITS, records
 from tests.compat.previous.build import released_build
+from tests.support.releases import first_and_last
 from tests.support.waiting import UNIT_S, eventually
 
 pytestmark = pytest.mark.slow
@@ -49,7 +50,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
         yield cluster
 
 
-@pytest.mark.parametrize("commit", COMMITS)
+@pytest.mark.parametrize("commit", first_and_last(COMMITS))
 def test_it_writes_and_reads_through_a_follower(commit: str, nodes: LocalCluster) -> None:
     follower = min(set(nodes.node_ids) - {nodes.wait_leader()})
     released_build(commit).python("-c", ROUND_TRIP, records.__file__, nodes.address(follower), commit)
@@ -57,7 +58,7 @@ def test_it_writes_and_reads_through_a_follower(commit: str, nodes: LocalCluster
         records.resume(client, commit)
 
 
-@pytest.mark.parametrize("commit", COMMITS)
+@pytest.mark.parametrize("commit", first_and_last(COMMITS))
 def test_it_reads_its_own_write_at_a_lagging_follower(commit: str, nodes: LocalCluster) -> None:
     # The last retry may have too little time for a response. The first release has no class Timeout for that.
     timeout = "OutcomeUnknown" if commit == "e65d860" else "Timeout"

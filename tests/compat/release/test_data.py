@@ -43,7 +43,7 @@ def check_copy(client: Client, address: str) -> None:
     assert copy == original
 
 
-@pytest.mark.sample(2)  # one of the endings for each release
+@pytest.mark.sample(2, reason="one of the endings for each release")
 @each_ending
 @each_release
 def test_the_directory_of_a_node_opens(
@@ -67,7 +67,7 @@ def test_the_directory_of_a_node_opens(
     CHECKOUT.python(*CLI, "verify", str(cluster["n1"].data))
 
 
-@pytest.mark.sample(2)  # one of the endings for each release
+@pytest.mark.sample(2, reason="one of the endings for each release")
 @each_ending
 @each_release
 def test_an_embedded_log_opens(commit: str, crash: bool, tmp_path: Path) -> None:

@@ -38,7 +38,7 @@ def run_examples(release: Build, package: Build, directory: Path, *options: str)
     return build.python("-m", "pytest", *own, *options, str(example_tests(release)), units=280)
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 @pytest.mark.parametrize("commit", COMMITS)
 def test_the_examples_of_a_release_run(commit: str, tmp_path: Path) -> None:
     release = released_build(commit)
@@ -53,7 +53,7 @@ def test_the_next_release_has_example_tests() -> None:
     assert untested_examples(CHECKOUT) == {DASK}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 @pytest.mark.parametrize("commit", COMMITS[COMMITS.index("4135624") :])
 def test_the_dask_example_of_a_release_runs(commit, tmp_path, monkeypatch):
     example = released_build(commit).source / "examples" / DASK
@@ -65,7 +65,7 @@ def test_the_dask_example_of_a_release_runs(commit, tmp_path, monkeypatch):
         assert CHECKOUT.python(str(example), topic, "drink") == "tea 2\nmate 1\n"
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_break_is_found(tmp_path: Path) -> None:
     broken = patched_build(tmp_path, "from quorumlog.client import Record\ndel Record.datetime")
     with pytest.raises(AssertionError, match="has no attribute 'datetime'"):

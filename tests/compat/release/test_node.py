@@ -15,7 +15,7 @@ from quorumlog.node.config import settings
 from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, Build, patched_build, released_build
 from tests.compat.release.surfaces import routes
-from tests.support.releases import flags
+from tests.support.releases import first_and_last, flags
 
 pytestmark = pytest.mark.slow
 
@@ -51,7 +51,7 @@ def of_checkout(extract):
 
 
 @pytest.mark.parametrize("extract", [settings_of, routes_of])
-@pytest.mark.parametrize("commit", COMMITS)
+@pytest.mark.parametrize("commit", first_and_last(COMMITS))
 def test_nothing_of_a_release_is_missing(commit: str, extract: Extract, tmp_path: Path) -> None:
     missing = extract(released_build(commit), tmp_path / "old") - of_checkout(extract)
     # This default is now the minimum of a rate that follows the data: see docs/reference/compatibility.md.

@@ -25,7 +25,7 @@ def test_the_addresses_that_a_release_names_exist(commit):
     assert sorted(address for address in named if not exists(address)) == []
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 def test_a_built_forwarding_page_redirects_and_keeps_its_anchors(tmp_path):
     source, built = tmp_path / "source", tmp_path / "html"
     for old, new in MOVED.items():

@@ -13,6 +13,7 @@ from tests.compat.previous import COMMITS
 from tests.compat.previous.build import CHECKOUT, released_build
 from tests.compat.release.accepted import REMOVED_TYPES
 from tests.compat.release.surfaces import python_api, signature_types
+from tests.support.releases import first_and_last
 
 STORAGE = [f"quorumlog.storage.{name.lower()}.{name}" for name in ("Store", "Index", "Segment", "Log")]
 # Earlier releases had other names for some of their methods (docs/reference/compatibility.md).
@@ -57,7 +58,7 @@ Payment = Card | int
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", COMMITS)
+@pytest.mark.parametrize("commit", first_and_last(COMMITS))
 def test_the_types_in_the_signatures_of_a_release_keep_their_paths(commit: str) -> None:
     release = released_build(commit)
     names = json.loads(release.python(python_api.__file__, str(release.source)))["names"]

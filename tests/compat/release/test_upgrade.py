@@ -19,10 +19,15 @@ pytestmark = pytest.mark.slow
 
 TOPIC = "events"
 
+OLDER = pytest.mark.long(reason="the gate opens the data of every release, in test_data.py")
+
 
 @pytest.fixture(
     scope="module",
-    params=[*(pytest.param(each, marks=pytest.mark.long) for each in COMMITS[2:-1]), COMMITS[-1]],
+    params=[
+        *(pytest.param(each, marks=OLDER) for each in COMMITS[2:-1]),
+        COMMITS[-1],
+    ],
 )
 def old(request: pytest.FixtureRequest) -> Build:
     return released_build(request.param)

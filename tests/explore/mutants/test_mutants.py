@@ -84,7 +84,7 @@ def test_a_pass_resumes_after_the_mutants_that_were_noticed(tmp_path):
     assert not later.has(first, "tests")
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_a_workshop_runs_the_code_of_its_copy(tmp_path: Path) -> None:
     canary = Mutant(
         "canary",

@@ -358,7 +358,7 @@ async def test_any_option_of_a_client(both: Both) -> None:
             await checked(f"{what}.close", client.close)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "servers", [9650, None, b"localhost", [], [9650], "", ",", "a b", "\ud800:1", {"a": 1}]
 )

@@ -91,7 +91,7 @@ READERS: dict[str, Callable[[Any, random.Random], Any]] = {
 
 
 @pytest.mark.parametrize("reader", READERS)
-@pytest.mark.sample(3)
+@pytest.mark.slow
 async def test_readers_that_are_cut_off(cluster: FakeCluster, reader: str) -> None:
     """Fetched records that were not returned are still there: none is skipped, none returned twice."""
     async with AsyncClient(addresses(cluster)) as client, client.producer(max_batch_size=300) as producer:
@@ -290,7 +290,7 @@ def check_interrupted_sender(cluster: FakeCluster, dice: random.Random, alarms: 
         assert log == sorted(log, key=int), "out of order"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["closed", "second", "fork"])
 async def test_what_cannot_work_any_more_says_so(cluster: FakeCluster, end: str) -> None:
     """Programs of their own: a loop that is closed, a second one, a forked child. They end, and say ok."""

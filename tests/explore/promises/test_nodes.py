@@ -20,7 +20,7 @@ from tests.support.waiting import UNIT_S
 HASTY = {"connect_timeout_ms": 2000, "request_timeout_ms": 2000, "attempt_timeout_ms": 200}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(2, reason="its cases are more seeds of one search")
 async def test_senders_under_random_faults(cluster: FakeCluster) -> None:
     for seed, dice in rounds():
         with reported(seed):
@@ -150,7 +150,7 @@ async def read_in_bad_weather(
     await ended("closing", consumer.close())
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(4, reason="it guards against hangs")
 @pytest.mark.parametrize("asleep", [2, 3])
 async def test_every_call_ends_while_nodes_sleep(cluster: FakeCluster, asleep: int) -> None:
     """All that a program may call while a majority, or everyone, takes connections and says nothing."""
@@ -236,7 +236,7 @@ async def test_senders_while_real_nodes_sleep_and_die(start_cluster: StartCluste
                 assert log[outcome.offset] == value
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long(reason="it guards against hangs")
 async def test_readers_while_real_nodes_sleep(start_cluster: StartCluster) -> None:
     """A stream at its end is silent anyway: that its node sleeps (SIGSTOP) is found out all the same."""
     cluster = start_cluster()

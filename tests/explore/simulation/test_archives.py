@@ -51,7 +51,7 @@ def crash_at(number: int, policy: str, victim: str, *, power_loss: bool) -> str 
 
 @pytest.mark.parametrize("victim", ["leader", "follower"])
 @pytest.mark.parametrize(("policy", "power_loss"), [("always", False), *((each, True) for each in POLICIES)])
-@pytest.mark.sample(8)
+@pytest.mark.sample(4, reason="each case crashes in every operation")
 def test_a_crash_in_each_operation_on_archive_files(victim: str, policy: str, power_loss: bool) -> None:
     """The leader writes them, the follower copies them, and both remove those that were replaced."""
     crashes = (crash_at(number, policy, victim, power_loss=power_loss) for number in itertools.count(1))
@@ -59,7 +59,7 @@ def test_a_crash_in_each_operation_on_archive_files(victim: str, policy: str, po
     assert operations == {"create", "write", "fsync", "rename", "sync_directory", "unlink"}
 
 
-@pytest.mark.sample(8)
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["leader", "follower"])
 @pytest.mark.parametrize("position", [0, 40, -30, -1], ids=["header", "body", "view", "footer"])
 def test_the_scrub_finds_a_damaged_file_and_a_peer_replaces_it(victim: str, position: int) -> None:
@@ -136,7 +136,7 @@ def test_two_leaders_archive_at_once() -> None:
     play.end()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", POLICIES)
 def test_redacted_bytes_leave_the_disks_of_an_idle_cluster(policy: str) -> None:
     play = Compacted(policy)
@@ -148,7 +148,7 @@ def test_redacted_bytes_leave_the_disks_of_an_idle_cluster(policy: str) -> None:
     play.end()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("absence", ["stopped", "cut off"])
 def test_a_node_that_was_away_for_longer_than_tombstones_stay(absence: str) -> None:
     """It has a value whose tombstone is gone everywhere else, and a record that was redacted meanwhile."""

@@ -66,7 +66,7 @@ class Behind(Compacted):
         return received
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 def test_it_fetches_only_the_files_that_it_lacks(restarts):
     play = Behind()
@@ -77,7 +77,7 @@ def test_it_fetches_only_the_files_that_it_lacks(restarts):
     play.end()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 def test_a_file_that_is_known_to_be_corrupt_is_not_kept():
     play = Behind()
     file = archive_file(min(play.kept))

@@ -87,7 +87,7 @@ def is_ahead(cluster: Cluster) -> bool:
     return "LOG_TIME_AHEAD" in cluster.await_leader().consensus.alarms
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "before_s", "after_s", "then"),
     [

@@ -12,7 +12,7 @@ from tests.explore.simulation.program import Program
 CAPACITY = 1 << 20
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 @pytest.mark.parametrize("remedy", ["delete", "trim", "limit"])
 def test_deleting_data_frees_full_disks_beside_a_record_that_stays(remedy):
     cluster = Cluster(3, seed=1, options=LogOptions(64 << 10, segment_entries=100, reserve_bytes=128 << 10))

@@ -7,7 +7,7 @@ from tests.explore.simulation.run import run
 DELAYED = "Produce", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn", "TxnOffsetCommit"
 
 
-@pytest.mark.sample(8)
+@pytest.mark.slow
 def test_transactions_survive_delayed_requests_fencing_and_lost_leaders() -> None:
     outcomes = [run(seed, 3, 15.0, "transactions") for seed in (0, 1, 2, 5)]
     assert [each.violation for each in outcomes] == [None] * 4

@@ -187,7 +187,7 @@ def test_nothing_is_slept_over() -> None:
     assert {*schedule.parts, *schedule.replication} == {*PARTS, "snapshots", "leaderless"}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("part", PARTS)
 def test_a_deadline_that_is_left_out_is_noticed(part: str) -> None:
     with pytest.raises(Violation, match=rf"misses a deadline: {part}"):

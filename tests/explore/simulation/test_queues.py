@@ -55,7 +55,7 @@ def changes_of_leader(seed: int) -> Counter[int]:
     return seen
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_a_change_of_leader_repeats_no_job(seed: int) -> None:
     """Q7: the members tell the new leader what they have."""

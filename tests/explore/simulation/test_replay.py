@@ -34,12 +34,12 @@ def in_a_process_of_its_own(hash_seed: str, nodes: int) -> object:
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
-@pytest.mark.sample(4)
+@pytest.mark.sample(2, reason="it checks the simulation itself")
 def test_a_seed_repeats_its_run_whatever_pythons_hashes_are(nodes: int) -> None:
     assert in_a_process_of_its_own("1", nodes) == in_a_process_of_its_own("2", nodes)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long(reason="it checks the simulation itself")
 def test_a_run_does_not_depend_on_those_before_it_nor_on_being_traced() -> None:
     first = run(SEED, seconds=10.0)
     run(SEED + 1, seconds=5.0)
@@ -58,7 +58,7 @@ def test_a_trace_can_be_read(capsys: pytest.CaptureFixture[str]) -> None:
     assert any("first to apply" in line for line in lines)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long(reason="it checks the simulation itself")
 def test_many_runs_are_summed_up() -> None:
     summary = explore(Options(0, runs=2, seconds=5.0, mix="crashes"))
     assert (summary["seeds"], summary["violations"]) == (2, 0)

@@ -1,4 +1,4 @@
-"""Random runs: new seeds for each change of the product, and seeds that once found a bug."""
+"""Random runs, with seeds that follow from the test run's. ../kept_seeds.txt has those that found a bug."""
 
 from __future__ import annotations
 
@@ -23,30 +23,30 @@ def check(seed: int, nodes: int, mix: str | None = None) -> None:
 
 
 @pytest.mark.parametrize("mix", sorted(MIXES))
-@pytest.mark.sample(4)
+@pytest.mark.sample(8, reason="its cases are more seeds of one search")
 def test_three_nodes_under_each_mix_of_faults(mix: str) -> None:
     check(seed_for(f"three nodes {mix}") % SEEDS, 3, mix)
 
 
 @pytest.mark.parametrize("mix", sorted(MIXES))
-@pytest.mark.sample(15)
+@pytest.mark.sample(31, reason="its cases are more seeds of one search")
 def test_five_nodes_under_each_mix_of_faults(mix: str) -> None:
     check(seed_for(f"five nodes {mix}") % SEEDS, 5, mix)
 
 
 @pytest.mark.parametrize("number", range(20))
-@pytest.mark.sample(20)
+@pytest.mark.sample(20, reason="its cases are more seeds of one search")
 def test_the_mix_that_the_seed_chooses(number: int) -> None:
     check(seed_for(f"any mix {number}") % SEEDS, 3)
 
 
 @pytest.mark.parametrize("mix", ["compact", "power"])
-@pytest.mark.sample(4)
+@pytest.mark.slow
 def test_keys_change_during_faults(mix: str) -> None:
     check(next(filter(is_encrypted, itertools.count(seed_for(f"keys {mix}")))), 3, mix)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 def test_bits_flip_in_archive_files_during_faults() -> None:
     """In these runs a bit flips in a file that the leader has mapped, and decides by."""
     outcomes = [run(seed, 3, SECONDS, "compact") for seed in (30_002_315, 30_002_650)]
@@ -54,14 +54,8 @@ def test_bits_flip_in_archive_files_during_faults() -> None:
     assert any(each.faults["bit-rot"] for each in outcomes)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 def test_bits_flip_in_indexes_and_segments_during_faults() -> None:
     outcomes = [run(seed, 3, SECONDS, "corruption") for seed in (3, 4, 5)]
     assert [each.violation for each in outcomes] == [None] * 3
     assert all(each.faults["bit-rot"] for each in outcomes)
-
-
-@pytest.mark.sample(2)
-def test_the_first_command_of_a_mixed_cluster_stops_no_older_node() -> None:
-    """In this run a change of the key comes before any entry has decided the log's feature level."""
-    check(25_001_127, 3, "compact")

@@ -13,7 +13,7 @@ from tests.support.raft.play import Play
 from tests.support.tokens import raft_index_of
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 def test_a_leader_that_is_alone_for_minutes_while_the_others_drop_what_it_lacks() -> None:
     """Hazards 5 and 22: its tail is never acknowledged nor seen; it starts over with a state."""
     play = Play(retention=RetentionLimits(size_bytes=64 << 10))
@@ -32,7 +32,7 @@ def test_a_leader_that_is_alone_for_minutes_while_the_others_drop_what_it_lacks(
     play.end()
 
 
-@pytest.mark.sample(8)
+@pytest.mark.slow
 @pytest.mark.parametrize("consistency", ["committed", "session", "linearizable"])
 def test_a_leader_that_wakes_up_after_it_was_replaced(consistency: str) -> None:
     """Hazard 13: cut off, it finds answers to its old heartbeats, and believes to lead."""

@@ -78,7 +78,7 @@ def test_a_stalled_copy_raises_an_alarm_and_is_retried_with_the_same_files(monke
     play.end()
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["timeout", "restart", "failover"])
 def test_every_node_deletes_the_files_of_an_abandoned_attempt(monkeypatch, cause):
     """No later rewrite is published, which would make them obsolete too."""

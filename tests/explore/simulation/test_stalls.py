@@ -42,7 +42,7 @@ def under_load(cluster: Cluster, seconds: float) -> int:
 
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("longest_s", [0.4, 0.8])
-@pytest.mark.sample(8)
+@pytest.mark.sample(8, reason="it guards availability")
 def test_machines_that_stall_keep_their_leader(seed: int, longest_s: float) -> None:
     cluster = Cluster(3, seed)
     cluster.start()

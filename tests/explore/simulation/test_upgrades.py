@@ -11,7 +11,7 @@ from tests.explore.simulation.run import TOPIC, Audit, Run
 from tests.support.raft.play import Play
 
 
-@pytest.mark.sample(8)
+@pytest.mark.sample(3, reason="its cases are more seeds of one search")
 @pytest.mark.parametrize(("seed", "nodes"), [(1, 3), (2, 3), (4, 5)])
 def test_upgrade_rollback_and_upgrade_under_faults(seed: int, nodes: int) -> None:
     run = Run(seed, nodes, traced=True)

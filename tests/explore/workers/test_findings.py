@@ -9,7 +9,7 @@ import pytest
 import quorumlog
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", ["after", "manual"])
 async def test_a_partition_that_is_being_released_does_not_spoil_the_commit_of_the_others(tmp_path, commit):
     async with quorumlog.open_async(tmp_path / "log") as log:

@@ -16,7 +16,7 @@ runpy.run_module("quorumlog.backup", run_name="__main__")
 """
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize(("job", "outcome"), [("list", "result"), ("verify", "error")])
 def test_a_signal_after_the_outcome_prints_nothing(tmp_path: Path, job: str, outcome: str) -> None:
     line = json.dumps({"do": job, "target": str(tmp_path), "id": ""})

@@ -84,7 +84,7 @@ async def test_a_backup_without_a_lease_says_why_it_moves_on(log, target, monkey
     assert ["the leader did not postpone retention" in each for each in warnings] == [True]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("cleanup", ["delete", "compact"])
 async def test_redactions_do_not_keep_a_backup_from_ending(log, target, cleanup):
     await log.create_topic("orders", 2, cleanup=cleanup)
@@ -101,7 +101,7 @@ async def test_redactions_do_not_keep_a_backup_from_ending(log, target, cleanup)
     assert await restored(target, backup) == expected
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("is_leased", [True, False])
 async def test_a_compaction_takes_no_record_from_a_backup(log, target, monkeypatch, is_leased):
     """It waits for the lease. Without one, the backup moves to a state that has the newer records."""

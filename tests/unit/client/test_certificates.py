@@ -144,7 +144,7 @@ def expires_s(tls: Tls) -> float:
     return x509.load_pem_x509_certificate(Path(tls.cert).read_bytes()).not_valid_after_utc.timestamp()
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 @pytest.mark.parametrize("is_late", [False, True])
 @pytest.mark.parametrize("wire", [{}, {"wire__listen": "127.0.0.1:0"}], ids=["grpc", "fast"])
 async def test_a_running_producer_outlives_its_certificate(authority, tmp_path, wire, is_late):

@@ -420,7 +420,7 @@ ACTIONS = st.one_of(
 )
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 @settings(max_examples=1000)
 @given(st.lists(ACTIONS, min_size=5, max_size=80))
 def test_whatever_fails_records_are_appended_at_most_once_and_told_the_truth(

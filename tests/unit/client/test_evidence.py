@@ -119,7 +119,7 @@ READS = {
 }
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("way", READS)
 def test_what_each_ending_commits(log, way):
     read, *expected = READS[way]
@@ -161,7 +161,7 @@ def test_closing_the_client_after_a_failure_redelivers_the_only_record(log, tmp_
         assert committed(again) == 0
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize(("last_line", "expected"), [("1 / 0", 0), ("pass", 1)])
 def test_atexit_knows_of_a_crash(log, tmp_path, last_line, expected):
     log.close()

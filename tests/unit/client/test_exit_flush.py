@@ -93,7 +93,7 @@ async def run(program: str, *arguments: str) -> str:
     return err.decode()
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "program",
     [PLAIN, THREAD, RUN, CLEANUP, LOOP],
@@ -104,7 +104,7 @@ async def test_what_was_accepted_is_delivered_at_the_end(cluster: FakeCluster, p
     assert cluster.partition("one", 0).next_offset == COUNT
 
 
-@pytest.mark.sample(8)
+@pytest.mark.slow
 @pytest.mark.parametrize("program", [PLAIN, THREAD, RUN, LOOP, CLOSED_LOOP])
 async def test_what_cannot_be_delivered_in_time_is_counted_on_stderr(
     cluster: FakeCluster, program: str
@@ -116,7 +116,7 @@ async def test_what_cannot_be_delivered_in_time_is_counted_on_stderr(
     assert cluster.partition("one", 0).next_offset == 0
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("flavour", ["plain", "asyncio"])
 async def test_an_embedded_log_that_is_not_closed_keeps_everything(tmp_path: Path, flavour: str) -> None:
     plain = PLAIN.replace("from quorumlog.client import Client", "import quorumlog")
@@ -133,7 +133,7 @@ async def test_an_embedded_log_that_is_not_closed_keeps_everything(tmp_path: Pat
         assert await log.end_offsets("one") == {0: COUNT}
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_a_forked_child_neither_sends_nor_counts_what_its_parent_accepted(cluster: FakeCluster) -> None:
     fork = "import os\nif os.fork() == 0: sys.exit(0)\nos.wait()\nsys.exit(3)"
     said = await run(PLAIN.replace("sys.exit(3)", fork), cluster.nodes["n1"].address, "60000")
@@ -152,7 +152,7 @@ async def test_a_producer_whose_tasks_were_cancelled_goes_on(cluster: FakeCluste
         assert (await producer.send("one", b"after")).offset == 2
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_what_is_not_closed_is_warned_of(cluster: FakeCluster) -> None:
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", ResourceWarning)
@@ -183,7 +183,7 @@ def test_an_embedded_log_that_is_not_closed_is_warned_of(tmp_path: Path) -> None
     assert repr(log) == f"<EmbeddedLog {tmp_path / 'log'}: closed>"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_what_is_closed_is_not(cluster: FakeCluster) -> None:
     program = PLAIN.replace("sys.exit(3)", "client.close()\nsys.exit(3)")
     environment_free = program.replace(

@@ -45,7 +45,7 @@ def keys_in(path):
         return {key for key, _ in table.items()}
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("others", [[], [b"a"], [b"a", b"b", b"c"]])
 def test_a_stored_table_is_rebuilt(path, others):
     with quorumlog.open(path) as log:
@@ -82,7 +82,7 @@ def save(log, store, count):
     return [each.key for each in records]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("is_old_table", [False, True])
 @pytest.mark.parametrize("written", [0, 40], ids=["the stored fence is ahead", "it is behind"])
 def test_sql_offsets_raise_until_their_rows_are_deleted(path, written, is_old_table):

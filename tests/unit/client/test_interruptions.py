@@ -58,7 +58,7 @@ def filled(distant: FakeCluster) -> FakeCluster:
 
 
 # One that is interrupted before it begins; asyncio.run() warns of it, too.
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited:RuntimeWarning")
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.parametrize(

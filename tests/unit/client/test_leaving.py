@@ -115,7 +115,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("script", [SYNCHRONOUS, ASYNCHRONOUS], ids=["sync", "aio"])
 async def test_ctrl_c_ends_a_flush_and_reports_undelivered_records(cluster: FakeCluster, script: str) -> None:
     cluster.nodes["n1"].faults.extend([Fault.HANG] * 100)

@@ -128,7 +128,7 @@ def crossed(sources):
         pytest.param(
             *(way, wire, source),
             id=f"{way.__name__}-{wire}-{source}",
-            marks=[pytest.mark.sample(4)] if source in SAMPLED else [],
+            marks=[pytest.mark.sample(4, reason="they share one path")] if source in SAMPLED else [],
         )
         for way, wire, source in itertools.product(WAYS, ("grpc", "wire"), sources)
         if not (wire == "wire" and source.startswith("bare"))

@@ -98,7 +98,7 @@ async def test_a_client_that_asks_for_it_leaves_forwarding_to_the_node(cluster: 
     assert cluster.nodes["n2"].requests == 1
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault",
     [
@@ -180,7 +180,7 @@ async def test_a_leader_that_sleeps_is_left_when_the_others_follow_another(clust
     assert stored(cluster) == [b"1", b"2"]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_a_slow_leader_that_answers_pings_is_left_only_when_it_is_deposed(cluster):
     def asked():
         return cluster.nodes["n2"].statuses + cluster.nodes["n3"].statuses
@@ -422,7 +422,7 @@ async def test_a_cancelled_delivery_leaves_nothing_behind(cluster: FakeCluster) 
         await producer._stop()
 
 
-@pytest.mark.sample(6)
+@pytest.mark.slow
 async def test_what_was_accepted_is_known_when_sending_many_is_cancelled(cluster: FakeCluster) -> None:
     async with AsyncClient(addresses(cluster)) as client:
         producer = client.producer(buffer_memory=1000, max_batch_size=100)
@@ -457,7 +457,7 @@ async def test_what_was_accepted_is_known_when_sending_many_is_cancelled(cluster
         await producer.close()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("known", [True, False], ids=["the topic is known", "nothing is known"])
 async def test_a_delivery_ends_in_time_though_the_nodes_are_asleep(cluster: FakeCluster, known: bool) -> None:
     """The writer waits for a node then; it was the only one to look at deadlines."""

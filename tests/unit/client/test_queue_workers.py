@@ -342,7 +342,7 @@ async def test_a_coroutine_is_cancelled_at_the_handler_timeout(
     assert "offset 0, attempt 1> failed: the handler timed out" in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_handler_that_extends_or_settles_its_job_is_not_cancelled(log: AsyncEmbeddedLog) -> None:
     async def handler(job: AsyncJob[Any, Any]) -> None:
         await queue.close()

@@ -243,7 +243,7 @@ async def test_delayed_jobs(log: AsyncEmbeddedLog) -> None:
         await log.create_topic("_later.1")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_queue_is_paused_and_resumed(log: AsyncEmbeddedLog) -> None:
     async with log.queue("jobs", **IDLE) as queue:
         await (await anext(queue)).ack()

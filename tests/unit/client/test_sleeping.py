@@ -144,7 +144,7 @@ async def test_a_reader_of_the_leader_asks_the_next_one(cluster: FakeCluster) ->
             assert len(await reading) == 3
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> None:
     """Thousands of requests that begin at once are all late, and would be asked for again, at each node."""
     cluster.create("many", partitions=200)
@@ -171,7 +171,7 @@ async def test_many_partitions_take_turns_at_the_nodes(cluster: FakeCluster) -> 
                     read |= {record.partition for record in await consumer.getmany()}
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_a_grpc_stream_leaves_a_node_that_answers_only_pings(near: FakeCluster) -> None:
     def streaming() -> list[Any]:
         return [node for node in near.nodes.values() if "Consume" in node.arrived]

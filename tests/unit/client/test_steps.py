@@ -385,7 +385,7 @@ def block(seconds: float) -> None:
     time.sleep(seconds)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["process", "getmany"])
 async def test_a_program_that_blocks_the_event_loop_keeps_its_partitions(log, caplog, way):
     await fill(log, "many", 30)
@@ -406,7 +406,7 @@ async def test_a_program_that_blocks_the_event_loop_keeps_its_partitions(log, ca
     assert "the assignment was lost" not in caplog.text
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_a_processor_whose_step_outlasts_the_session_takes_smaller_ones(log, caplog):
     await fill(log, "many", 30)
     async with asyncio.timeout(20 * UNIT_S), log.processor("many", idle_ms=20, **IMPATIENT) as processor:
@@ -420,7 +420,7 @@ async def test_a_processor_whose_step_outlasts_the_session_takes_smaller_ones(lo
     assert "the leader is not responding" not in caplog.text
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["records", "processor", "process"])
 def test_a_member_that_finishes_records_is_not_stalled(sync_log, way):
     def handle(*_):

@@ -303,7 +303,7 @@ def test_a_file_without_append_times_keeps_its_entries(tmp_path):
         assert store.get(b"ada").value == b"new"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_work_per_record_does_not_follow_the_partition_count(
     log: AsyncEmbeddedLog, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -69,7 +69,7 @@ quorumlog.open("orders.log")
 HEAD = "import asyncio, os, quorumlog\nfrom quorumlog.client import *\nSERVERS = os.environ['SERVERS']\n\n"
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 def test_the_traceback_of_a_mistake_is_short(distant: FakeCluster, tmp_path: Path) -> None:
     distant.create("orders")
     with Client(addresses(distant)) as client, client.producer() as producer:

@@ -79,7 +79,7 @@ async def test_a_client_whose_loop_has_ended_can_be_closed_on_another(distant: F
         gc.collect()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_under_gevent_only_a_client_with_the_fast_wire_works(distant: FakeCluster, tmp_path) -> None:
     program = """
 from gevent import monkey; monkey.patch_all()
@@ -99,7 +99,7 @@ for refused in (
     subprocess.run(command, check=True, timeout=30 * UNIT_S)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "before", ["", "quorumlog.Client(servers).list_topics()"], ids=["first", "after a call"]
 )

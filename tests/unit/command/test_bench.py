@@ -49,7 +49,7 @@ async def test_consuming_fills_a_new_topic_first(cluster: FakeCluster) -> None:
     assert sorted(cluster.topics) == ["one", "t"]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_end_to_end(cluster: FakeCluster) -> None:
     found = result(await run(cluster, "bench", "both", "t", "-y", "--records", "300", "--rate", "600", *JSON))
     assert found["produce"]["records"] == found["end_to_end"]["records"] == 300
@@ -76,7 +76,7 @@ async def test_writing_to_an_existing_topic_needs_confirmation(cluster: FakeClus
     assert cluster.topics["one"][0].next_offset == 0
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_ctrl_c_prints_the_results_so_far(cluster: FakeCluster) -> None:
     process = await start(cluster, "bench", "produce", "--duration", "10m", "--rate", "500", *JSON)
     async with asyncio.timeout(30 * UNIT_S):

@@ -23,7 +23,7 @@ from tests.support.waiting import UNIT_S
 HUGE = 10**23
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_a_line_with_a_time_out_of_range_is_skipped(cluster: FakeCluster) -> None:
     lines = f"{HUGE} a\n17 b\n".encode()
     produced = await run(cluster, "produce", "one", "-f", "%T %v", stdin=lines)
@@ -52,7 +52,7 @@ async def test_the_library_refuses_a_time_that_no_batch_can_hold(cluster: FakeCl
             await delivery
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_produce_ends_when_the_reader_of_its_acknowledgements_does(cluster: FakeCluster) -> None:
     process = await start(cluster, "produce", "one", "-k", "x", "-o", "wide")
     assert process.stdin is not None

@@ -37,7 +37,7 @@ async def test_trim_counts_first_and_refuses_a_date_without_its_at_sign(node, cl
     assert (await client.describe_topic("a")).records == 3
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "time", ["@2020-10-25T02:30", "@2020-03-29T02:30", "@2020-01-31-05:00", "@2999-01-01"]
 )
@@ -49,7 +49,7 @@ async def test_seek_refuses_an_ambiguous_or_future_time(node, client, time):
     assert process.returncode == 2
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 @pytest.mark.parametrize("line", [b"a,0,4", b"a,1,0", b"c,0,0"])
 async def test_a_dry_run_refuses_what_execute_refuses(node, client, line):
     await client.commit_offsets("g", {("a", 0): 1})
@@ -57,7 +57,7 @@ async def test_a_dry_run_refuses_what_execute_refuses(node, client, line):
     assert [(await run(None, *seek, *more, stdin=line)).code for more in ((), ("--execute",))] == [1, 1]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize(("typed", "code", "limit"), [(b"\n", 1, 0), (b"y\n", 0, 1)])
 async def test_a_limit_that_deletes_records_asks_on_a_terminal(node, client, typed, code, limit):
     ours, theirs = pty.openpty()

@@ -11,7 +11,7 @@ __all__ = ["client", "node", "start_node"]
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_each_run_resumes_after_the_previous_one(node, client):
     await client.add_partitions("a", 2)
     for more, printed in [(("a", "-n", "1"), "1\n"), (("a*",), "2\n3\n"), (("a",), "")]:

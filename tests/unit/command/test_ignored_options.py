@@ -29,7 +29,7 @@ async def test_an_option_without_effect_gets_a_warning(node, client, words, warn
     assert done.err.startswith(f"warning: {warning}") if warning else not done.err
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("commands", "warns"),
     [
@@ -48,7 +48,7 @@ async def test_kafkas_names_get_a_warning_if_they_delete_more_than_in_kafka(node
     assert ("unlike in Kafka" in done.err) == warns
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_a_record_limit_is_refused_or_holds(node, start_node):
     create = "topic", "create", "t", "-c", "max_record_bytes=2MB"
     assert "at most 1MiB" in (await run(None, "-s", node.address, *create)).err
@@ -57,7 +57,7 @@ async def test_a_record_limit_is_refused_or_holds(node, start_node):
     assert (await run(None, "-s", large.address, "produce", "t", stdin=b"x" * 2_000_000)).code == 0
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "said"),
     [

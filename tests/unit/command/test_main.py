@@ -20,7 +20,7 @@ from tests.support.fake_node import FakeCluster, Refused
 from tests.support.waiting import UNIT_S
 
 
-@pytest.mark.sample(6)
+@pytest.mark.sample(2)
 async def test_topics(cluster: FakeCluster) -> None:
     assert (
         await run(cluster, "topic", "create", "new", "-p", "2")
@@ -55,7 +55,7 @@ async def test_consume_prints_the_lines_that_produce_sent(cluster: FakeCluster) 
     assert process.returncode == 0
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_keys_headers_and_acknowledgements(cluster: FakeCluster) -> None:
     produced = await run(
         cluster, "produce", "one", "-K", "=", "-H", "h:v", "-Z", "-o", "json", stdin=b"k=v\nplain\nk="
@@ -70,7 +70,7 @@ async def test_keys_headers_and_acknowledgements(cluster: FakeCluster) -> None:
     assert records[0]["headers"] == [{"name": "h", "value": "v"}]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_bytes_that_are_not_text_are_base64_in_json(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", "-k", "k", "--raw", stdin=b"\xff\xfe\n")
     (record,) = (await run(cluster, "consume", "one", "-e", "-J")).json
@@ -78,7 +78,7 @@ async def test_bytes_that_are_not_text_are_base64_in_json(cluster: FakeCluster) 
     assert "value" not in record
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 async def test_where_to_start_and_when_to_stop(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"".join(b"%d\n" % number for number in range(10)))
     for arguments, expected in [
@@ -100,7 +100,7 @@ async def test_where_to_start_and_when_to_stop(cluster: FakeCluster) -> None:
         assert (await run(cluster, "consume", "one", *arguments)).out.split() == expected, arguments
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_a_line_that_is_too_long_is_reported_and_skipped(cluster: FakeCluster) -> None:
     produced = await run(cluster, "produce", "one", stdin=b"a\n" + b"x" * (1 << 21) + b"\nb\n")
     assert produced.code == 1
@@ -108,7 +108,7 @@ async def test_a_line_that_is_too_long_is_reported_and_skipped(cluster: FakeClus
     assert (await run(cluster, "consume", "one", "-e")).out == "a\nb\n"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_following_prints_at_once_and_ctrl_c_ends_it(cluster: FakeCluster) -> None:
     consuming = await start(cluster, "consume", "one")
     producing = await start(cluster, "produce", "one")
@@ -146,7 +146,7 @@ async def test_ctrl_c_counts_everything_that_was_acknowledged(
     assert "not acknowledged" not in err.decode()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_records_are_printed_as_a_template_says(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", "-f", r"%k=%v|%T|%h\n", stdin=b"k=v|17|a=1,b=2\n=|18|\n")
     printed = await run(cluster, "consume", "one", "-e", "-f", r"%t/%p@%o %k=%v %K %V %T %h%h{<%k>}\n")
@@ -165,7 +165,7 @@ async def test_an_unknown_letter_is_reported_with_the_valid_ones(cluster: FakeCl
     )
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 async def test_tail_prints_the_last_ten_and_follows(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"".join(b"%d\n" % number for number in range(20)))
     assert (await run(cluster, "tail", "one", "-e")).out.split() == [str(number) for number in range(10, 20)]
@@ -182,7 +182,7 @@ async def test_tail_prints_the_last_ten_and_follows(cluster: FakeCluster) -> Non
     assert tailing.returncode == 130
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_a_topic_that_does_not_exist_is_reported_with_advice(cluster: FakeCluster) -> None:
     for command in ("consume", "tail", "produce"):
         done = await run(cluster, command, "nope")
@@ -191,7 +191,7 @@ async def test_a_topic_that_does_not_exist_is_reported_with_advice(cluster: Fake
         assert "hint: create it: quorumlog topic create nope" in done.err
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_lines_that_do_not_match_are_reported_and_the_others_sent(cluster: FakeCluster) -> None:
     lines = b"0 k a\nnonsense\n x b\n9 k c\n2 k d"
     produced = await run(cluster, "produce", "t", "-f", "%p %k %v", stdin=lines)
@@ -235,7 +235,7 @@ async def test_after_a_failure_the_rest_of_the_input_is_not_sent(cluster: FakeCl
     assert (await run(cluster, "consume", "one", "-e")).out == "second\n"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_acknowledgements_in_every_form(cluster: FakeCluster) -> None:
     as_yaml = await run(cluster, "produce", "one", "-o", "yaml", stdin=b"a\nb\n")
     assert [ack["offset"] for ack in yaml.safe_load_all(as_yaml.out)] == [0, 1]
@@ -243,7 +243,7 @@ async def test_acknowledgements_in_every_form(cluster: FakeCluster) -> None:
     assert wide.out == "one/0 offset 2\n"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_quiet_prints_only_problems(cluster: FakeCluster) -> None:
     good = await run(cluster, "-q", "produce", "one", stdin=b"a\n")
     assert (good.code, good.err) == (0, "")
@@ -264,7 +264,7 @@ async def test_verbose_logs_to_stderr(cluster: FakeCluster) -> None:
     assert "responded to ListTopics" in done.err
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 async def test_wide_has_more_columns(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"a\nb\n")
     listed = (await run(cluster, "topic", "ls", "-o", "wide")).out.splitlines()
@@ -310,7 +310,7 @@ def test_a_usage_error_suggests_a_valid_call(
     assert message in usage_error(arguments, capsys)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_a_closed_pipe_is_not_a_failure(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"line\n" * 100_000)
     process = await start(cluster, "consume", "one", "-e")
@@ -322,7 +322,7 @@ async def test_a_closed_pipe_is_not_a_failure(cluster: FakeCluster) -> None:
     assert await process.wait() == 0
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_the_state_of_the_cluster(cluster: FakeCluster) -> None:
     table = (await run(cluster, "cluster", "status")).out
     assert [line.split()[:2] for line in table.splitlines()[1:4]] == [
@@ -338,7 +338,7 @@ async def test_the_state_of_the_cluster(cluster: FakeCluster) -> None:
     assert status["leader_id"] == "n1"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_the_state_of_a_cluster_without_a_leader_is_a_failure(cluster: FakeCluster) -> None:
     await cluster.nodes["n3"].stop()
     cluster.leader = None
@@ -350,7 +350,7 @@ async def test_the_state_of_a_cluster_without_a_leader_is_a_failure(cluster: Fak
     assert (await run(cluster, "cluster", "status", "-o", "json")).code == 1
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 async def test_members_and_leadership(cluster: FakeCluster) -> None:
     table = (await run(cluster, "cluster", "members")).out.splitlines()
     assert table[0].split() == ["NODE", "KIND", "PEER", "ADDRESS", "STATE", "LAG"]
@@ -371,7 +371,7 @@ async def test_members_and_leadership(cluster: FakeCluster) -> None:
     assert (await run(cluster, "cluster", "transfer")).out == "n2 is the leader\n"
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 async def test_whether_a_node_can_be_stopped_is_the_exit_code(cluster: FakeCluster) -> None:
     safe = await run(cluster, "cluster", "check-stop", "n1")
     assert (safe.code, safe.out) == (0, "n1: safe to stop: 2 of 3 keep up\n")
@@ -382,7 +382,7 @@ async def test_whether_a_node_can_be_stopped_is_the_exit_code(cluster: FakeClust
     assert (leaderless.code, leaderless.out) == (1, "")
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_adding_shows_the_progress_of_the_learner(cluster: FakeCluster) -> None:
     cluster.members["n4"] = Member(node_id="n4", peer_address="n4:9651", learner=True)
     unknown = Refused("OUTCOME_UNKNOWN", grpc.StatusCode.DEADLINE_EXCEEDED)
@@ -398,7 +398,7 @@ async def test_adding_shows_the_progress_of_the_learner(cluster: FakeCluster) ->
     assert "hint: n4 becomes a voter once it is running and has caught up" in waiting.err
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_reads_can_be_linearizable(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", stdin=b"line\n")
     for node in cluster.nodes.values():
@@ -409,7 +409,7 @@ async def test_reads_can_be_linearizable(cluster: FakeCluster) -> None:
     assert (await run(cluster, "consume", "one", "-e", *linearizable)).out == "line\n"
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_a_node_that_does_not_answer_is_reported_with_cause_and_advice() -> None:
     (port,) = free_ports(1)
     done = await run(None, "-s", f"127.0.0.1:{port}", "topic", "ls")
@@ -462,7 +462,7 @@ def test_a_bare_command_shows_its_help(
     )
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_version_and_help() -> None:
     assert (await run(None, "version")).out.startswith("quorumlog ")
     assert set((await run(None, "version", "-o", "json")).json[0]) == {"quorumlog", "python"}
@@ -483,7 +483,7 @@ async def test_health_loads_neither_asyncio_nor_the_client() -> None:
     assert (await process.communicate())[0].split() == []
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_the_input_may_be_a_file(cluster: FakeCluster, tmp_path: Path) -> None:
     file = tmp_path / "lines"
     file.write_bytes(b"a\nb\n")
@@ -514,7 +514,7 @@ async def test_a_pause_of_a_non_blocking_input_is_not_its_end(cluster: FakeClust
     assert b"5 records acknowledged" in err
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 async def test_a_non_blocking_pipe_gets_every_line(cluster: FakeCluster, unbuffered: str) -> None:
     """A slow reader gets all data, even if a pipe cannot hold it at once."""
@@ -537,7 +537,7 @@ async def test_a_non_blocking_pipe_gets_every_line(cluster: FakeCluster, unbuffe
     assert got.splitlines() == lines
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_a_consumer_without_records_ends_with_its_pipe(cluster: FakeCluster) -> None:
     """`quorumlog consume t | head -1`, without a second record."""
     await run(cluster, "produce", "one", stdin=b"line\n")
@@ -551,7 +551,7 @@ async def test_a_consumer_without_records_ends_with_its_pipe(cluster: FakeCluste
     assert await process.stderr.read() == b""
 
 
-@pytest.mark.sample(6)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [

@@ -123,7 +123,7 @@ async def test_verify_reports_a_missing_directory(tmp_path: Path) -> None:
     assert (done.code, done.err) == (1, f"error: {tmp_path / 'none'}: no such directory\n")
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_topics_created_before_a_failure_are_printed(cluster: FakeCluster) -> None:
     done = await run(cluster, "topic", "create", "first", "one", "third")
     assert (done.code, done.out) == (1, "created topic first (partitions=1)\n")
@@ -193,7 +193,7 @@ def test_errors_name_options_instead_of_python_arguments() -> None:
 # Terminals ------------------------------------------------------------------------------------------
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 @pytest.mark.parametrize("form", ["text", "json"])
 def test_a_terminal_gets_no_control_bytes_from_nodes(form: str) -> None:
     said = "evil\x1b]0;title\x07\x9b2J"

@@ -12,7 +12,7 @@ from tests.support.command.running import run, usage_error
 from tests.support.fake_node import FakeCluster
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_values_are_given_on_the_command_line(cluster: FakeCluster) -> None:
     one = await run(cluster, "produce", "one", "first value", "-k", "key", stdin=b"not read")
     assert (one.code, one.err) == (0, "1 record acknowledged: one/0 offset 0\n")
@@ -23,7 +23,7 @@ async def test_values_are_given_on_the_command_line(cluster: FakeCluster) -> Non
     assert [record["value"] for record in records] == ["first value", "a", "b\nc", "a", "b\nc"]  # type: ignore[index]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_a_delimiter_and_whole_files(cluster: FakeCluster, tmp_path: Path) -> None:
     first, second = tmp_path / "first", tmp_path / "second"
     first.write_bytes(b"a\nb\n")
@@ -37,7 +37,7 @@ async def test_a_delimiter_and_whole_files(cluster: FakeCluster, tmp_path: Path)
     assert values == ["a", "b", "c", "a\nb\n", "c", "d\0e", "f"]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_produce_reads_the_json_that_consume_prints(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", "-f", "%k=%v|%T|%h", stdin=b"k=v|17|a=1,a=\xff\n\xfe=\xfd|18|\n")
     await run(cluster, "produce", "one", "-Z", "-k", "gone", stdin=b"\n")
@@ -78,7 +78,7 @@ def test_a_value_may_be_json() -> None:
     assert JsonFormat().parse(b'{"value": {"a": [1, "\xc3\xa9"]}}').value == '{"a": [1, "é"]}'.encode()
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 async def test_only_matching_records_are_printed(cluster: FakeCluster) -> None:
     lines = b"a=1\nb=10\nab=2\nc=1\n"
     await run(cluster, "produce", "one", "-K", "=", stdin=lines + b"no key\n")
@@ -95,7 +95,7 @@ async def test_only_matching_records_are_printed(cluster: FakeCluster) -> None:
         assert (done.code, done.out.split()) == (0, expected.split()), arguments
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 async def test_topics_by_a_regular_expression(cluster: FakeCluster) -> None:
     for topic in ("logs.a", "logs.b", "xlogs.a"):
         cluster.create(topic, 1)
@@ -106,7 +106,7 @@ async def test_topics_by_a_regular_expression(cluster: FakeCluster) -> None:
     assert (none.code, none.err.splitlines()[0]) == (2, "error: --regex: no topic matches zz.*")
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_pretty_output_is_easy_to_read(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", '{"a": [1]}', "-k", "key", "-H", "h:v", "-T", "17")
     await run(cluster, "produce", "one", "{no json\nat all", "-T", "17")

@@ -14,7 +14,7 @@ from tests.support.fake_node import PINGS, FakeCluster
 from tests.support.waiting import UNIT_S
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_settings_are_shown_and_those_of_the_cluster_can_change(cluster: FakeCluster) -> None:
     table = (await run(cluster, "cluster", "config", "get")).out.splitlines()
     assert table[0].split() == ["KEY", "VALUE", "FROM"]
@@ -24,7 +24,7 @@ async def test_settings_are_shown_and_those_of_the_cluster_can_change(cluster: F
     assert (await run(cluster, "cluster", "config", "get", "log.sync")).out == "os\n"
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_refused_settings_are_reported_with_advice(cluster: FakeCluster) -> None:
     for key, value, code, message in [
         ("log.sync", "never", 1, "error: bad_request"),  # what the node says
@@ -41,7 +41,7 @@ async def test_refused_settings_are_reported_with_advice(cluster: FakeCluster) -
         assert message in done.err
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_topics_have_sizes_and_times(cluster: FakeCluster) -> None:
     await run(cluster, "produce", "one", "x", "--count", "30")
     described = (await run(cluster, "topic", "describe", "one", "t")).out.splitlines()

@@ -62,7 +62,7 @@ def test_every_command_has_an_example(program: str) -> None:
         assert f"\n  {program}" in (command.epilog or "") or f"| {program}" in (command.epilog or "")
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 async def test_a_session(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", str(COLUMNS))
     monkeypatch.setenv("TZ", "UTC")

@@ -61,7 +61,7 @@ async def test_the_other_nodes_notice_a_lost_leader(cluster: FakeCluster) -> Non
     assert await process.wait() == 130
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_a_node_that_hangs_delays_nothing(cluster: FakeCluster) -> None:
     cluster.nodes["n2"].stalled = True
     (line,) = (await run(cluster, *TOP, "-n", "1", "-o", "json")).json

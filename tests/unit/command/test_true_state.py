@@ -40,7 +40,7 @@ def cli(node):
     return output_of
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_a_queue_shows_its_pause_and_settings_but_not_its_delay_topic(node, cli):
     async with AsyncClient(node.address) as client:
         await client.create_topic("mails")
@@ -61,7 +61,7 @@ async def test_a_queue_shows_its_pause_and_settings_but_not_its_delay_topic(node
     assert "_later" not in described + await cli("group lag mailer") + await cli("group explain mailer")
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_a_queue_without_a_worker_shows_its_delayed_jobs_and_no_count_of_ready_ones(node, cli):
     async with AsyncClient(node.address) as client:
         await client.create_topic("mails")

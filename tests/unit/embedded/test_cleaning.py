@@ -80,7 +80,7 @@ async def test_a_move_does_not_compact(log):
     assert await values(log) == [b"1", b"2", b"3"]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 async def test_a_last_tombstone_in_a_kafka_batch_stays_until_later_records_are_compacted(log, monkeypatch):
     topic = await log.create_topic(
         "orders", 2, cleanup="compact", max_compaction_lag="1s", delete_retention="1s"
@@ -135,7 +135,7 @@ async def test_a_compaction_of_moved_records_leaves_the_young_ones(log, monkeypa
     assert await values(log) == [b"old 2", b"young 1", b"young 2"]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setting", "value"), [("log.retention_age", "1s"), ("log.retention_bytes", "64KiB")]
 )
@@ -154,7 +154,7 @@ async def test_limits_of_the_log_reach_archive_files(log, tmp_path, setting, val
         assert await table.get(b"ada") == b"NEWEST"
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 @pytest.mark.parametrize("pressure", ["redaction", "key rewrite", "limit"])
 async def test_an_undo_outlives_its_segments(log, tmp_path, pressure):
     sent = await compact_by_mistake(log)
@@ -175,7 +175,7 @@ async def test_an_undo_outlives_its_segments(log, tmp_path, pressure):
     assert await values(log) == sent
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_redactions_finish_while_more_arrive(log, tmp_path):
     await log.create_topic("orders")
     async with log.producer() as producer:
@@ -224,7 +224,7 @@ async def test_a_disabled_cleaner_says_that_redacted_records_stay(tmp_path, monk
         await until(lambda: alarms(log) == "CLEANER_BLOCKED log.clean_mb_per_s is 0")
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("is_archived", [False, True])
 @pytest.mark.parametrize("how", ["redact", "key rewrite"])
 async def test_a_trimmed_record_leaves_the_disk(log, tmp_path, how, is_archived):
@@ -249,7 +249,7 @@ async def test_deleting_the_topic_does_not_delay_a_redaction(log, tmp_path):
     await until(lambda: not is_on_disk(tmp_path, b"REDACTED-SECRET"))
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("newest", [None, b"new address"])
 async def test_a_stored_table_learns_that_a_key_was_redacted(log, tmp_path_factory, newest):
     store = tmp_path_factory.mktemp("table") / "orders.db"
@@ -312,7 +312,7 @@ async def test_a_corrupt_archive_file_stays_local(tmp_path):
         assert await values(log) == []
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_many_topics_share_a_child_process(log, monkeypatch):
     rounds, original = [], cleaner.Rewriter.rewrite
 

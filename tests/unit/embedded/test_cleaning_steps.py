@@ -58,7 +58,7 @@ async def two_values_each(log, partitions):
     await fill(log)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [3, 4])
 @in_virtual_time
 async def test_only_dirty_partitions_are_rewritten_from_level_4(tmp_path, monkeypatch, level):
@@ -78,7 +78,7 @@ async def test_only_dirty_partitions_are_rewritten_from_level_4(tmp_path, monkey
         assert (archived(log).progress is None) == (level == 3)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("is_moved", [False, True], ids=["from the log", "from a shared file"])
 @in_virtual_time
 async def test_a_compaction_completes_with_a_restart_after_every_step(tmp_path, is_moved):
@@ -152,7 +152,7 @@ async def test_a_key_rotation_rewrites_each_file_once_in_steps(tmp_path, monkeyp
         assert old.isdisjoint(archived(log).files)
 
 
-@pytest.mark.sample(8)
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [3, 4])
 @in_virtual_time
 async def test_the_size_limit_counts_all_files_of_a_segment_from_level_4(tmp_path, monkeypatch, level):

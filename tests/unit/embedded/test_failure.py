@@ -48,7 +48,7 @@ def sync(monkeypatch: pytest.MonkeyPatch) -> FailingSync:
     return FailingSync(monkeypatch)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_a_failed_sync_ends_everything_until_it_is_opened_again(
     open_log: Open, path: Path, sync: FailingSync, caplog: pytest.LogCaptureFixture
 ) -> None:

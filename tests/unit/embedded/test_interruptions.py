@@ -31,7 +31,7 @@ def test_opening_that_is_interrupted_anywhere_leaves_nothing_open(path: Path) ->
 
 
 @pytest.mark.parametrize("closes", [False, True])
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_opening_that_is_cancelled_in_any_turn_frees_the_directory(path: Path, *, closes: bool) -> None:
     """`closes`: as an interrupted open() does, without waiting for the end of the opening."""
     # Opening waits for threads, so the number of turns that it takes has no bound.

@@ -21,7 +21,7 @@ async def log(request, tmp_path, monkeypatch):
         yield log
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_a_partition_whose_records_are_all_redacted_can_be_read(log):
     await log.create_topic("orders", 2)
     await send(log, b"secret", partition=0)
@@ -52,7 +52,7 @@ async def test_retention_leaves_the_start_while_no_record_has_expired(log, later
         await log.read("orders", 0)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_a_gap_whose_file_an_earlier_release_dropped_is_restored(log):
     topic = await log.create_topic("orders")
     await send(log, b"secret")
@@ -66,7 +66,7 @@ async def test_a_gap_whose_file_an_earlier_release_dropped_is_restored(log):
     assert await values(log) == [b"tea"]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_redactions_do_not_compact_young_records(log):
     await log.create_topic("orders", cleanup="compact", min_compaction_lag="30d")
     await send(log, b"secret", key=b"ada")
@@ -77,7 +77,7 @@ async def test_redactions_do_not_compact_young_records(log):
     assert await values(log) == [b"1", b"2", b"3"]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_a_raised_lag_holds_for_records_that_were_old_enough_before(log):
     await log.create_topic("orders", cleanup="compact")
     sent = [b"%02d" % number for number in range(30)]

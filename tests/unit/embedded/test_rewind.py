@@ -66,7 +66,7 @@ async def check_times(log, count):
     return times
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 async def test_times_ascend_in_segments_and_archives_and_after_a_restart(tmp_path, clock):
     async with quorumlog.open_async(tmp_path, settings=SETTINGS) as log:
         await log.create_topic("orders")
@@ -92,7 +92,7 @@ async def test_times_ascend_in_segments_and_archives_and_after_a_restart(tmp_pat
         assert await check_times(log, 175) == times
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("is_archived", [False, True])
 async def test_the_age_limit_of_the_log_applies_again(log, clock, is_archived):
     await log.create_topic("orders")

@@ -27,7 +27,7 @@ async def why_stop_fails(path, monkeypatch, limit_s, sync):
     return fail_stop.why_failed
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_the_limit_applies_to_each_fsync(tmp_path, monkeypatch):
     assert not await why_stop_fails(tmp_path, monkeypatch, 2 * UNIT_S, lambda: time.sleep(0.6 * UNIT_S))
 

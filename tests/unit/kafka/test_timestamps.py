@@ -58,7 +58,7 @@ async def test_a_record_in_the_middle_of_a_batch_is_found(start_node, address, m
     assert found == [0, 1, 1, 2, 2, -1, 2]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_log_append_time_replaces_the_timestamps_of_new_records(start_node, address):  # noqa: F811
     node = await start_node(kafka__listen=address, log__reclaim_within="1s")
     given = [Record(b"x", timestamp=each) for each in DELTAS]

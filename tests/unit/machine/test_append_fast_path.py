@@ -37,7 +37,7 @@ def commands(seed):
             sequences[stream] += len(values)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_both_ways_agree_after_every_command(seed, tmp_path, monkeypatch):
     monkeypatch.setattr(producers, "MAX_PRODUCERS", 4)  # the order of use decides who is forgotten

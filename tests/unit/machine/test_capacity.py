@@ -142,7 +142,7 @@ def random_command(rng, machine):
     )
 
 
-@pytest.mark.sample(8)
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [3, 4])
 @pytest.mark.parametrize("seed", range(3))
 def test_the_state_does_not_depend_on_encoding_lookups_or_restores(tmp_path, monkeypatch, seed, level):

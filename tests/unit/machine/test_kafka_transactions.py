@@ -366,7 +366,7 @@ def random_step(rng, cluster, instances):
     rng.choices(list(weights), weights.values())[0]()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.slow) for each in (1, 2, 3))])
 def test_a_machine_that_is_restored_at_any_entry_stays_identical(tmp_path, limit, seed):
     limit(MAX_IDS=4, MAX_STREAMS=4, MAX_STREAMS_PER_PRODUCER=2, MAX_PARTITIONS=9, MAX_RANGES=12)

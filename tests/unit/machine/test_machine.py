@@ -294,7 +294,7 @@ ENTRIES = st.lists(
 )
 
 
-@pytest.mark.sample(6)
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(entries=ENTRIES, segment_entries=st.integers(2, 8), restarts=st.sets(st.integers(0, 24), max_size=3))
 def test_equal_entries_give_equal_results_and_snapshots(

@@ -55,7 +55,7 @@ def archived_end(node: LocalNode, partition: int) -> int:
     return node.engine.log.archive.end(topic_id, partition)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_the_newest_record_of_each_key_stays(node: LocalNode, client: AsyncClient, seed: int) -> None:
     await client.create_topic("users", 2, cleanup="compact")

@@ -115,7 +115,7 @@ async def test_a_new_key_lets_no_changed_record_through_a_guard(tmp_path: Path, 
             await write_if_unchanged(log, b"cy", 2)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("cleanup", ["delete", "compact"])
 async def test_a_rewrite_encrypts_old_records_and_retires_keys(
     tmp_path: Path, keys: str, cleanup: str, monkeypatch: pytest.MonkeyPatch
@@ -160,7 +160,7 @@ async def test_a_rewrite_goes_on_after_a_restore(
         assert await values(log, "t") == [SECRET]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_an_alarm_asks_for_a_rotation_until_it_has_happened(
     tmp_path: Path, keys: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -64,7 +64,7 @@ async def test_what_answers_something_else_is_not_healthy(answer: bytes) -> None
         assert (await check(f"127.0.0.1:{port}"))[0] == 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_what_never_answers_is_not_waited_for() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         code, said = await check(f"127.0.0.1:{silent.getsockname()[1]}")

@@ -126,7 +126,7 @@ async def test_a_node_without_a_state_does_not_say_that_a_topic_is_unknown(web: 
     assert (await get(address(web), "/topics/nothing")).status == 404
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_a_topic_is_said_to_be_unknown_only_if_a_majority_confirms_it(web: LocalNode) -> None:
     web.engine.unconfirmed = 1_000_000
     for path in ("/topics/nothing", "/topics/nothing/tail", "/topics/nothing/tail?partition=0"):

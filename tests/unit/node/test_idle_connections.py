@@ -48,7 +48,7 @@ async def test_status_reconnects(proxied):
     assert proxy.was_reset.is_set()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 async def test_the_retry_never_uses_the_broken_connection(proxied):
     client, proxy = proxied
     for _ in range(300):  # gRPC notices the failure in another thread, usually in time

@@ -123,7 +123,7 @@ async def test_redacting_one_offset_hides_the_whole_batch(log, kind, caplog):
         assert {(await queue.next_job()).record.offset for _ in range(2)} == {0, 3}
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("start", [0, 2], ids=["whole", "partly trimmed"])
 @pytest.mark.parametrize("cleanup", ["delete", "compact"])
 async def test_a_redacted_batch_is_erased_from_disk(log, tmp_path, cleanup, start, caplog):
@@ -210,7 +210,7 @@ async def test_restoring_a_topic_skips_the_batch_and_reports_it(node, tmp_path):
             assert await values(client) == [b"first", b"last"]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_copy_and_kafka_consumers_continue_after_the_suggested_command(start_node):
     def fetch():
         with Wire(address) as wire:

@@ -46,7 +46,7 @@ async def test_streams_share_connections_up_to_a_bound_and_reuse_free_ones(node,
         await link.close()
 
 
-@pytest.mark.sample(3)
+@pytest.mark.long
 async def test_more_partitions_than_a_connection_has_streams_are_all_read(node: LocalNode) -> None:
     partitions = {"a": 1000, "b": MORE_THAN_FIT - 1000}
     for topic, count in partitions.items():

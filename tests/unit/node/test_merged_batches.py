@@ -79,7 +79,7 @@ async def observe(node: LocalNode, client: AsyncClient) -> dict[str, object]:
     }
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_merging_is_invisible(
     node: LocalNode, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -143,7 +143,7 @@ def rows_of(backup: Backup, directory: Path) -> list[BatchRow]:
     return rows
 
 
-@pytest.mark.sample(6)
+@pytest.mark.slow
 @pytest.mark.parametrize("is_encrypted", [False, True])
 async def test_backups_begin_and_end_inside_merged_batches(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_encrypted: bool
@@ -252,7 +252,7 @@ with Client(sys.argv[1]) as client:
 """
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_released_clients_read_merged_batches(node: LocalNode, client: AsyncClient) -> None:
     def read_with_each() -> list[str]:
         return [released_build(commit).python("-c", _READER, node.address) for commit in RELEASES]

@@ -121,7 +121,7 @@ async def outcome(logins: Logins, user: str, password: str, peer: str = PEER) ->
         return f"{refusal.refused.reason}: {refusal.refused.message}"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 async def test_users_have_the_matrix_of_certificates_on_both_wires(
     start_node: StartNode, authority: TestAuthority, tmp_path: Path
 ) -> None:
@@ -428,7 +428,7 @@ async def test_neither_groups_nor_ids_reveal_names(node: LocalNode, ops: AsyncCl
             assert "secret" not in await call.details()
 
 
-@pytest.mark.sample(8)
+@pytest.mark.long
 async def test_a_token_expires_also_on_open_connections(node, ops, alice):
     token = Tls(alice.ca, token=await ops.issue_token("alice", expires_after="3s"))
     (user,) = await ops.list_users()

@@ -251,7 +251,7 @@ async def test_who_sends_beyond_its_windows_is_cut(
     assert await wire.ends()
 
 
-@pytest.mark.sample(4)
+@pytest.mark.long
 async def test_a_reader_that_takes_nothing_is_told_and_others_get_room(
     node: LocalNode, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, connect: Connect
 ) -> None:

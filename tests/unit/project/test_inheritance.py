@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[3]
 INTERRUPTED = "tests/unit/command/test_mishaps.py::test_ctrl_c_while_the_command_loads_gives_no_traceback"
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 def test_an_ignored_interrupt_is_heard_again() -> None:
     """A shell ignores SIGINT for what it runs in the background: `make test &`."""
     script = f"import signal, os; signal.signal({signal.SIGINT:d}, signal.SIG_IGN); os.execv(*{{}})"

@@ -69,14 +69,14 @@ def test_skips_pass_without_the_option(tmp_path: Path) -> None:
     assert run(tmp_path) == (0, set())
 
 
-@pytest.mark.sample(2)
+@pytest.mark.long
 @pytest.mark.parametrize("workers", [0, 2])
 def test_only_allowed_skips_and_expected_failures_pass(tmp_path: Path, workers: int) -> None:
     options = "--strict-skips", "--continue-on-collection-errors", f"--numprocesses={workers}"
     assert run(tmp_path, *options) == (1, SKIPPING)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 def test_a_skipped_module_alone_fails_a_parallel_run(tmp_path: Path) -> None:
     assert run(tmp_path, "--strict-skips", "--numprocesses=1", "-k", "test_passing") == (1, {"test_module"})
 

@@ -16,7 +16,7 @@ def error_s(cluster):
     return cluster.await_leader().machine.time_ms / 1000 - cluster.events.now
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.parametrize("is_one_down", [False, True])
 def test_a_step_of_the_leader_s_clock(wrong_s, count, is_one_down):

@@ -395,7 +395,7 @@ class PowerCuts(Cluster):
 
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("policy", [entry_pb2.SYNC_ALWAYS, entry_pb2.SYNC_INTERVAL, entry_pb2.SYNC_OS])
-@pytest.mark.sample(8)
+@pytest.mark.sample(8, reason="its cases are more seeds of one search")
 def test_after_a_power_cut_of_all_no_node_counts_as_forgetful(policy: int, seed: int) -> None:
     """Under a weak policy a majority may lose what a minority had synced, and goes on without it."""
     cluster = PowerCuts(policy, seed)

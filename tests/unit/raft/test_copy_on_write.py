@@ -48,7 +48,7 @@ CHANGES = {
 }
 
 
-@pytest.mark.sample(12)
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", range(1, 41))
 @pytest.mark.parametrize("ending", ["space", "stop"])
 @pytest.mark.parametrize("change", CHANGES)

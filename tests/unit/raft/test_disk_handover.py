@@ -139,7 +139,7 @@ class TestSlowDisk:
         assert up(old).proposer.proposals.deadline() == float("inf")
         assert up(old).disk_handover.count == 1  # so it redirects its readers at once
 
-    @pytest.mark.sample(2)
+    @pytest.mark.slow
     @pytest.mark.parametrize("sync_s", [(0.5, 0.5), (0.01, 1.0)])
     def test_the_leader_stays_if_all_disks_are_slow(
         self, cluster: Cluster, sync_s: tuple[float, float]
@@ -177,7 +177,7 @@ class TestSlowDisk:
 
 
 class TestElections:
-    @pytest.mark.sample(3)
+    @pytest.mark.slow
     @pytest.mark.parametrize("seed", range(4))
     @pytest.mark.parametrize("fault", ["full", "slow"])
     def test_a_healthy_voter_wins(self, fault: str, seed: int) -> None:

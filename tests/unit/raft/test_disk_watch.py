@@ -30,7 +30,7 @@ def stalled(cluster: Cluster, node: Node) -> None:
     cluster.propose(cluster.await_leader())
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("transfer_works", [True, False])
 def test_a_leader_whose_sync_hangs_gives_way(cluster: Cluster, *, transfer_works: bool) -> None:
     """It hears and is heard, so that no election comes by itself."""

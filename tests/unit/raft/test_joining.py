@@ -106,7 +106,7 @@ def test_segments_that_retention_drops_meanwhile_are_not_missed() -> None:
     assert up(cluster.await_leader()).log.first_index > 1
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_whatever_dies_meanwhile_it_gets_there(seed: int) -> None:
     """Processes are killed and disks lose power, the leader's too."""
@@ -221,7 +221,7 @@ def test_a_new_node_asks_for_many_pieces_at_once(monkeypatch: pytest.MonkeyPatch
     cluster.check()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_a_segment_is_checked_while_it_arrives(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, is_damaged: bool

@@ -217,7 +217,7 @@ class TestLostStates:
         cluster.run_until(cluster.converged)
         cluster.check()
 
-    @pytest.mark.sample(2)
+    @pytest.mark.slow
     @pytest.mark.parametrize("power_loss", [False, True])
     def test_a_crash_at_each_step_of_the_search(self, power_loss: bool) -> None:
         cluster = shortened()

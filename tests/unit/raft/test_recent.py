@@ -42,7 +42,7 @@ def frame(index: int, size: int = 100) -> Frame:
     return Frame.build(index, 1, KIND_COMMANDS, [bytes(size)], 0, 0)
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize(("parts", "size"), [(1, 1), (1, 100), (2, 10), (17, 10), (2, 2_000)])
 def test_the_bound_is_what_the_process_pays(parts: int, size: int) -> None:
     """With real memory: 32 MiB of small frames took 200 MB."""

@@ -100,7 +100,7 @@ def _is_over(node: Node, pieces: Pieces) -> bool:
     return not node.running or not pieces.events
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["sender", "receiver"])
 @pytest.mark.parametrize("power_loss", [False, True])
 def test_an_install_survives_the_death_of_either_node_at_any_piece(victim: str, *, power_loss: bool) -> None:
@@ -198,7 +198,7 @@ def test_a_disk_that_fails_in_the_install_ends_the_node(cluster: Cluster) -> Non
     settle(cluster)
 
 
-@pytest.mark.sample(3)
+@pytest.mark.slow
 @pytest.mark.parametrize("power_loss", [False, True])
 def test_a_kill_at_every_step_of_the_install_on_disk(*, power_loss: bool) -> None:
     """The old log or the new one, never half; the node comes back and catches up."""

@@ -111,7 +111,7 @@ async def test_a_server_whose_name_does_not_fit_is_not_believed(
     await refused(pair, caplog)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [0, 1])
 async def test_a_member_under_another_members_name_is_refused(
     pair: Pair, authority: TestAuthority, caplog: pytest.LogCaptureFixture, number: int

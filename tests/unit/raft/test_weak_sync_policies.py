@@ -11,7 +11,7 @@ from tests.support.raft.leadership import others, up
 from tests.support.raft.membership import settled, write
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [0, 60])
 @pytest.mark.parametrize("seed", [2, 3, 5, 9])  # if the power loss takes enough of both
 def test_who_remembers_what_a_majority_lost_stops_and_the_majority_goes_on(seed: int, more: int) -> None:

@@ -66,7 +66,7 @@ records = st.builds(
 partitions = st.lists(st.lists(st.lists(records, min_size=1, max_size=6), max_size=8), min_size=1, max_size=3)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @given(partitions, st.booleans())
 @settings(deadline=None, max_examples=150)
 def test_what_is_left_is_found_at_its_offset(partitions: Sequence[Batches], is_compaction: bool) -> None:
@@ -159,7 +159,7 @@ def peak_bytes(work: Callable[[], object]) -> int:
         tracemalloc.stop()
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [1, 50_000], ids=["one busy key", "all keys deleted"])
 def test_the_search_for_the_newest_needs_no_memory_for_each_record(tmp_path: Path, keys: int) -> None:
     count, found = 50_000, NewestRecords(tmp_path, memory_bytes=50_000)
@@ -170,7 +170,7 @@ def test_the_search_for_the_newest_needs_no_memory_for_each_record(tmp_path: Pat
     assert found.last_gone == {0: count - 1}
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "key_bytes", "value"), [(40_000, 8, None), (100, 100_000, b"v")], ids=["deleted", "long"]
 )

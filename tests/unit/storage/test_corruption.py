@@ -82,7 +82,7 @@ def used_bits(disk: SimulatedDisk, file: Path) -> list[int]:
     return [*range(80), *range(1024, 1048), *range(2048, 2072), *range(SEGMENT_HEADER_BYTES, end)]
 
 
-@pytest.mark.sample(8)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "file",
     [path(1, "log"), path(1, "index"), path(3, "view"), path(5, "state"), path(5, "log"), GROUP / "manifest"],

@@ -28,7 +28,7 @@ def test_a_script_that_is_not_killed_leaves_what_its_model_says(script: Script) 
 
 @pytest.mark.parametrize("seed", [None, 1, 2])
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
-@pytest.mark.sample(8)
+@pytest.mark.slow
 def test_a_kill_at_every_step_recovers(script: Script, seed: int | None) -> None:
     """At every call of the file system.
 
@@ -53,7 +53,7 @@ def test_a_kill_at_every_step_recovers(script: Script, seed: int | None) -> None
 
 
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
-@pytest.mark.sample(8)
+@pytest.mark.slow
 def test_a_power_loss_right_after_the_start_that_follows_a_kill_recovers(script: Script) -> None:
     """A killed process leaves names that are in no directory on disk yet: a start must not build on them."""
     step, killed = 0, True
@@ -77,7 +77,7 @@ def _unborn() -> Model:
     return Model(SimulatedDisk())
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
 def test_random_work_with_crashes_never_loses_synced_entries(seed: int) -> None:
     rng = random.Random(seed)
@@ -133,7 +133,7 @@ def work(model: Model, disk: SimulatedDisk, rng: random.Random) -> None:
             disk.write_back(rng)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(200))
 def test_any_combination_of_lost_pages_leaves_synced_entries(seed: int) -> None:
     """Bad frames with good ones behind them included: that is what a power loss looks like."""

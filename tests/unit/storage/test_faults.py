@@ -46,7 +46,7 @@ def work(model: Model) -> list[Callable[[], object]]:
     ]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", ["pwritev", "allocate", "rename", "create", "truncate"])
 def test_no_space_at_any_call_changes_nothing_and_passes(operation: str) -> None:
     undisturbed = Model(disk := SimulatedDisk())
@@ -240,7 +240,7 @@ def test_a_failed_sync_stops_appends_even_before_it_is_taken_back() -> None:
         log.finish_sync(pending)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [errno.EIO, errno.EROFS])
 @pytest.mark.parametrize("operation", ["pwritev", "allocate", "truncate", "rename", "unlink", "create"])
 def test_any_other_error_of_a_change_is_fatal(operation: str, error: int) -> None:

@@ -97,7 +97,7 @@ def test_the_new_segment_is_that_of_the_other_replicas_byte_for_byte() -> None:
     assert pages[0] == pages[1]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True])
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_crash_at_any_step_and_another_while_it_is_opened_leave_the_old_or_the_new(

@@ -35,7 +35,7 @@ def opens_whole(disk: SimulatedDisk, floor: int) -> bool:
     return not log.recovery.quarantined
 
 
-@pytest.mark.sample(8)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [None, 1])
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
 def test_a_last_segment_that_is_lost_is_missed_at_every_step(script: Script, seed: int | None) -> None:

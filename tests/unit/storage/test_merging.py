@@ -33,7 +33,7 @@ def stored(shelf: Shelf, rewritten: RewriteResult, partition: int = 0) -> list[B
     return list(source.batches(TOPIC, partition, 0))
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_any_series_of_rewrites_gives_the_same_records_with_and_without_merging(seed: int) -> None:
     dice = random.Random(seed)

@@ -26,7 +26,7 @@ def questions_to(offset_index: MappedIndex) -> list[Callable[[], object]]:
     ]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [0, OFFSET_INDEX_WITH_HOLES], ids=["segment", "archive"])
 def test_each_answer_is_right_or_reported_as_corruption(flags: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumlog.storage.mapped_index._BLOCK_ROWS", 2)

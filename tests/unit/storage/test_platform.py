@@ -129,7 +129,7 @@ def test_a_full_sync_is_used_if_there_is_one(
     assert (full_sync.asked, len(plain_syncs)) == (2, syncs)
 
 
-@pytest.mark.sample(6)
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_log_does_all_that_it_does_on_a_simulated_disk(
     platform: Platform, tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
@@ -177,7 +177,7 @@ for _ in range(2):
 """
 
 
-@pytest.mark.sample(4)
+@pytest.mark.slow
 def test_a_log_within_a_program_needs_nothing_that_only_linux_has(tmp_path: Path) -> None:
     arguments = [sys.executable, "-c", _PROGRAM, str(tmp_path / "orders.log")]
     done = subprocess.run(
