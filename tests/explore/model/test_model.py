@@ -6,7 +6,7 @@ import pytest
 
 from quorumlog.node.tiering import sweeper
 from quorumlog.node.tiering.sweeper import DELAY_S
-from tests.explore.model.machine import CAUSES, COMPACTED, KIB, MOMENTS, TIERED, LogModel
+from tests.explore.model.machine import CAUSES, COMPACTED, KIB, MOMENTS, SMALL, TIERED, LogModel
 from tests.explore.model.oracle import DAY_MS
 from tests.explore.model.readers import READERS
 from tests.explore.model.runs import Runs
@@ -93,10 +93,17 @@ def test_a_compaction_covers_a_partition_with_only_markers(model):
 
 
 @pytest.mark.parametrize("gap", ["marker", "aborted", "open"])
-def test_pages_and_cursors_that_end_inside_a_large_batch_do_not_jump_to_the_gap_after_it(model, gap):
-    large = [(b"ada", 8 * KIB)] * 4
+def test_pages_and_cursors_that_end_inside_a_large_batch_do_not_jump_to_the_gap_after_it(gap):
+    """The log is not encrypted, so that a read loads only a part of the batch."""
+    large = [(b"ada", 8 * KIB)] * 4, ("v", True, 1, "commit")
     after = {"marker": [], "aborted": [write("w", "abort")], "open": [write("w")]}[gap]
-    model.create(topic=(1, [], [(large, ("v", True, 1, "commit")), *after]))
+    made = LogModel()
+    try:
+        topics = [(1, [], [large, *after])]
+        made.begin(SMALL, file_bytes=1 << 20, has_keys=False, many_ranges=100, limits=[], topics=topics)
+        made.jump(jump_ms=0)  # each step compares all readers with the model
+    finally:
+        made.teardown()
 
 
 # Runs with tiered storage.
