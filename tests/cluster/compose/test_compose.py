@@ -234,6 +234,7 @@ def test_what_was_acknowledged_survives_the_death_of_the_leaders_container(nodes
         check_replica(nodes.observer.replica(name), "killed", promised)
 
 
+@pytest.mark.long
 def test_a_node_that_loses_its_network_catches_up_when_it_is_back(nodes: Project) -> None:
     nodes.observer.replica("n1").create_topic("cut-off")
     leader = nodes.observer.wait_for_leader(NODES)

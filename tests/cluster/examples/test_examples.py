@@ -166,6 +166,7 @@ def _applied(database: Path, topic: str) -> int:
     return total or 0
 
 
+@pytest.mark.long
 def test_the_dashboard_shows_who_leads_and_what_comes(cluster: LocalCluster) -> None:
     topic = cluster.topic("orders")
     with cluster.client() as client, client.producer() as producer:

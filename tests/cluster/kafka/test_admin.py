@@ -377,6 +377,7 @@ def test_configs_report_the_retention_in_effect(tmp_path):
         assert wire.configs("1", BROKER_RESOURCE)["log.retention.ms"].value == "60000"
 
 
+@pytest.mark.long
 def test_every_node_has_one_log_directory(quorumlog_kafka_cluster):
     cluster = quorumlog_kafka_cluster
     name = cluster.topic(partitions=2)

@@ -191,6 +191,7 @@ def write(kind, wire, client, values):
 @pytest.mark.parametrize(
     "redacted", [[0], [1], [2], [2, 3], [0, 1, 2], [3, 4, 5], [5], [2, 3, 4, 5], range(6)], ids=str
 )
+@pytest.mark.sample(3)
 def test_a_consumer_passes_redacted_records_from_any_offset(wire, client, kind, redacted):
     write(kind, wire, client, [b"secret-0", b"secret-1", b"secret-2"])
     write(kind, wire, client, [b"secret-3", b"secret-4", b"secret-5"])

@@ -78,6 +78,7 @@ def test_doctor_probes_every_internal_address_if_one_responds(start_cluster):
     assert reached >= {node.client_address for node in cluster}
 
 
+@pytest.mark.long
 def test_adding_a_voters_address_under_another_name_does_not_disturb_it(cluster: NodeCluster) -> None:
     voter = cluster[cluster.followers()[0]]
     with Client(cluster.bootstrap_servers) as client:

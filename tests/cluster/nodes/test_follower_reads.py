@@ -51,6 +51,7 @@ def followers_of(cluster):
 
 
 @pytest.mark.parametrize(("fast_wire", "group"), [(True, None), (False, "billing")])
+@pytest.mark.long
 def test_an_idle_reader_leaves_each_node_that_becomes_the_leader(cluster, fast_wire, group):
     topic = cluster.topic()
     admin = cluster.client()

@@ -70,6 +70,7 @@ def test_a_peer_port_in_use_ends_the_process_with_one(tmp_path: Path) -> None:
             assert "cannot start" in second.stderr.read()
 
 
+@pytest.mark.long
 def test_a_process_that_cannot_start_says_why_and_ends_with_one(tmp_path: Path) -> None:
     with process(tmp_path / "data", "--cluster", "first") as node:
         assert node.stdout is not None

@@ -44,6 +44,7 @@ async def test_a_producer_starts_although_only_followers_reach_the_leader(slow, 
             assert (await producer.send("orders", b"first")).offset == 0
 
 
+@pytest.mark.long
 async def test_a_named_producer_is_opened_once(slow):
     async with AsyncClient(slow.servers, route="any") as client:
         async with client.outbox("relay") as outbox:

@@ -63,6 +63,7 @@ def wait_stale(cluster, node_id):
     eventually(lambda: "\nquorumlog_is_stale 1" in get(cluster, node_id, "/metrics"), f"{node_id} is stale")
 
 
+@pytest.mark.long
 def test_lookups_are_current_before_the_node_notices_its_isolation(cluster, topic, follower, caplog):
     with Client(cluster.address(follower)) as client, cluster.client().producer() as producer:
         producer.send(topic, b"older")
@@ -152,6 +153,7 @@ def test_verify_compares_the_members_when_a_removed_node_is_asked(cluster, topic
     assert compared.last_index >= int(written.token)
 
 
+@pytest.mark.long
 def test_a_client_discovers_the_cluster_without_connect(cluster, topic):
     leader = cluster.wait_leader()
     client = Client(cluster.address(leader))

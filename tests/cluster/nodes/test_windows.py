@@ -67,6 +67,7 @@ def test_the_command_refuses(tmp_path: Path) -> None:
         "from quorumlog.testing.cluster import LocalCluster; LocalCluster('nodes')",
     ],
 )
+@pytest.mark.long
 def test_logs_and_nodes_refuse(tmp_path: Path, program: str) -> None:
     assert "not run on Windows: " in like_windows(tmp_path, program).stderr.splitlines()[-1]
     assert not list(tmp_path.iterdir())

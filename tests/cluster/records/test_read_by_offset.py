@@ -37,6 +37,7 @@ def records_out(nodes, node_id, topic):
 
 
 @pytest.mark.parametrize("fast_wire", [True, False])
+@pytest.mark.long
 async def test_each_replica_sends_only_the_requested_records(nodes, fast_wire):
     topic = nodes.topic()
     async with AsyncClient(nodes.servers, fast_wire=fast_wire) as client:
@@ -210,6 +211,7 @@ def values_of(page):
     return [each["value"] for each in json.load(page)["records"]]
 
 
+@pytest.mark.long
 def test_a_member_that_has_not_restarted_yet_is_unavailable_and_not_unknown(tmp_path):
     with NodeCluster(tmp_path) as cluster:
         cluster.start()

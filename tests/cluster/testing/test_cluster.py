@@ -94,6 +94,7 @@ CUTS = {
 
 
 @pytest.mark.parametrize("cut", CUTS)
+@pytest.mark.long
 async def test_the_waits_never_return_a_leader_that_is_cut_off(cluster: LocalCluster, cut: str) -> None:
     old = cluster.wait_leader()
     CUTS[cut](cluster, old)

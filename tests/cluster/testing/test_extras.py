@@ -48,6 +48,7 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield cluster.servers
 
 
+@pytest.mark.long
 def test_server(wheel: Path, tmp_path: Path) -> None:
     alone = Environment(tmp_path, f"{wheel}[server]")
     with usual_ports():

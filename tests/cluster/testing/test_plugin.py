@@ -55,6 +55,7 @@ def test_they_are_listed_with_what_they_are_for(pytester: pytest.Pytester) -> No
     listed.stdout.fnmatch_lines(["quorumlog_embedded -- *", "quorumlog_cluster -- *"])
 
 
+@pytest.mark.long
 def test_the_plugin_costs_a_run_that_does_not_use_it_next_to_nothing(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

@@ -88,6 +88,7 @@ def test_a_stale_read_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("commit", ["9b4750ee", "41356244"], ids=["without Records", "without exact"])
+@pytest.mark.long
 def test_a_read_by_offset_is_unsupported_by_older_nodes(commit, tmp_path, monkeypatch):
     """A node of 0.5.0 would return the next record, because it ignores the fields that it does not know."""
     monkeypatch.setenv("PYTHONPATH", released_build(commit).environment["PYTHONPATH"])
