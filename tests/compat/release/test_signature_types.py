@@ -63,7 +63,10 @@ def test_the_types_in_the_signatures_of_a_release_keep_their_paths(commit: str) 
     release = released_build(commit)
     names = json.loads(release.python(python_api.__file__, str(release.source)))["names"]
     types = json.loads(release.python(signature_types.__file__, *STORAGE, *names))
-    assert {"Frame", "File", "SegmentHeader", "Connection"} <= {path.partition(":")[2] for path in types}
+    offered = {name.rpartition(".")[2] for name in names}  # by the manual; test_python_api.py checks those
+    found = {path.partition(":")[2] for path in types}
+    assert {"Frame", "Connection"} <= found
+    assert {"File", "SegmentHeader"} <= found | offered
     gone = signature_types.missing(types)
     assert {path: types[path] for path in gone if path not in REMOVED_TYPES} == {}
 
