@@ -3,8 +3,9 @@
 A node without its client port can still lead, and then nobody can write. Its probes cannot tell, because they
 use another port. After an exit, the other nodes elect a leader, and the service manager restarts this one.
 
-The watch looks at the sockets themselves, so it covers every listener and every cause: grpcio closes its
-socket when its accept loop fails, and gives no sign at all when the kernel has shut the socket down.
+The watch looks at the sockets themselves, because grpcio closes its socket when its accept loop fails, and
+gives no sign at all when the kernel has shut the socket down. A socket that still listens passes the check,
+even if nothing accepts its connections.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The test files that guard against losing or deleting data. CI runs all of their tests, with every case.
+"""The test files that guard against losing or deleting data.
 
-tiers.py refuses a `long` or `sample` marker in these files, unless its `reason` says why the gate can do
-without those cases.
+The gate runs every case in these files, except where a `long` or `sample` marker has a `reason` that says why
+it can do without them. tiers.py refuses such a marker without a reason. It does not check other files.
 """
 
 from fnmatch import fnmatch

@@ -56,6 +56,7 @@ def test_the_next_release_has_example_tests() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("commit", COMMITS[COMMITS.index("4135624") :])
 def test_the_dask_example_of_a_release_runs(commit, tmp_path, monkeypatch):
+    pytest.importorskip("distributed")  # in the integration extra, which `make test-all` does not install
     example = released_build(commit).source / "examples" / DASK
     with LocalCluster(tmp_path, count=1) as nodes:
         topic = nodes.topic()
