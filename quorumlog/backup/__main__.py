@@ -67,11 +67,19 @@ def main() -> int:
 
 def _outcome_of(job: Mapping[str, Any]) -> dict[str, object]:
     try:
-        return {"result": _JOBS[job["do"]](job, open_target(job["target"]))}
+        return {"result": _JOBS[job["do"]](job, open_target(_required(job, "target")))}
     except KeyMissing as error:
         return {"error": f"{error}: pass the key with --key-file", "hint": ""}
     except _EXPECTED as error:
         return {"error": str(error), "hint": getattr(error, "hint", "")}
+
+
+def _required(job: Mapping[str, Any], field: str) -> str:
+    """Return a path or URL of the job. An empty one is refused, since it would mean the working directory."""
+    value: str = job[field]
+    if not value:
+        raise BackupError(f"{field}: the value is empty")
+    return value
 
 
 def _make(job: Mapping[str, Any], target: Target) -> object:
@@ -94,7 +102,7 @@ def _make(job: Mapping[str, Any], target: Target) -> object:
 
 def _reset(job: Mapping[str, Any], target: Target) -> object:
     """Restore a stopped node's log as a new cluster, through a backup of its local records in `target`."""
-    path = Path(job["directory"]).absolute()
+    path, new = Path(_required(job, "directory")).absolute(), Path(_required(job, "to"))
 
     async def make(source: Source) -> Backup:
         return await BackupMaker(source, target, 0, Progress(), warn=_warn).make()
@@ -105,7 +113,7 @@ def _reset(job: Mapping[str, Any], target: Target) -> object:
         restore(
             backup,
             target,
-            Path(job["to"]),
+            new,
             identity_of(path).node,
             backup.cluster,
             Progress(),
@@ -136,8 +144,8 @@ def _prune(job: Mapping[str, Any], target: Target) -> object:
 
 def _inspect(job: Mapping[str, Any], _target: Target) -> object:
     """Describe a stopped node's log before it is restored into a new directory, which must be empty."""
-    check_empty(Path(job["to"]))
-    path = Path(job["directory"]).absolute()
+    check_empty(Path(_required(job, "to")))
+    path = Path(_required(job, "directory")).absolute()
     with read_directory(path) as stopped:
         cluster, state = asyncio.run(stopped.state())
     return {
@@ -178,7 +186,7 @@ def _lacks(backup: Backup, target: Target) -> dict[str, object]:
 
 
 def _restore(job: Mapping[str, Any], target: Target) -> object:
-    directory = Path(job["directory"]).absolute()
+    directory = Path(_required(job, "directory")).absolute()
     check_empty(directory)
     backup, target = _find_source(job, target)
     cluster = job["cluster"] or backup.cluster

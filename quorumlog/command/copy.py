@@ -78,8 +78,6 @@ async def copy(options: Options) -> int:
     from quorumlog.command.terminal.open_transactions import noting_open_transactions
     from quorumlog.copying.copier import Copier, CopyPlan
 
-    if not options.source:
-        raise UnknownOption("SOURCE: expected a profile or HOST:PORT")
     if options.follow and options.groups:
         raise UnknownOption(
             "--group cannot be combined with --follow: group offsets are copied last, and --follow never ends"

@@ -16,6 +16,7 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
+from quorumlog.command.shell.empty_values import refuse_empty_values
 from quorumlog.command.shell.help_page import Row, Section, examples, help_page, names_of, usage_of
 from quorumlog.command.shell.ignored_options import warn_not_taken, warn_repeated
 from quorumlog.command.shell.options import Options as Options  # commands import it with `command`
@@ -105,6 +106,7 @@ class Command(click.Command):
     def invoke(self, ctx: click.Context) -> int:
         """Run the function; return the exit code."""
         assert self.callback is not None
+        refuse_empty_values(ctx)
         warn_not_taken(ctx)
         use_parameters(self.params)
         options = options_of(ctx)

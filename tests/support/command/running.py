@@ -8,6 +8,7 @@ import os
 import sys
 from dataclasses import dataclass
 
+import click
 import pytest
 
 from quorumlog.command.main import build_parser, main
@@ -78,6 +79,19 @@ def read_terminal(descriptor: int) -> bytes:
         pass
     os.close(descriptor)
     return got
+
+
+def all_commands(group: click.Group | None = None) -> dict[str, click.Command]:
+    """Return every command that has no subcommands, by its words: "topic delete"."""
+    group = group or build_parser()
+    context, found = click.Context(group), {}
+    for name in group.list_commands(context):
+        member = group.get_command(context, name)
+        if isinstance(member, click.Group):
+            found |= {f"{name} {rest}": each for rest, each in all_commands(member).items()}
+        else:
+            found[name] = member
+    return found
 
 
 def parsed(words: list[str], monkeypatch: pytest.MonkeyPatch) -> Options:
