@@ -226,8 +226,10 @@ def _keyring(job: Mapping[str, Any]) -> Keyring:
 
 
 def _client(job: Mapping[str, Any]) -> AsyncClient:
-    tls = Tls(**job["tls"]) if job["tls"] else None
-    return AsyncClient(job["servers"], tls=tls, client_id="quorumlog-backup")
+    """Create a client from what Destination.to_json() of the CLI returns."""
+    given = job["destination"]
+    tls = Tls(**given["tls"]) if given["tls"] else None
+    return AsyncClient(given["servers"], tls=tls, cluster=given["cluster"], client_id="quorumlog-backup")
 
 
 _JOBS: Final = {

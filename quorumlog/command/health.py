@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
-from quorumlog.command.shell.connection import servers_of, tls_of
+from quorumlog.command.shell.connection import Destination, destination_of
 from quorumlog.command.shell.numbers import timeout
 from quorumlog.command.shell.parser import Options, command
 from quorumlog.command.terminal.output import print_info, print_result, print_stderr, print_structured
@@ -53,15 +53,19 @@ _PAUSE_S = 0.1  # between watches that a node ends at once
 def health(options: Options) -> int:
     """Check the health of the first node in --servers. Exit code 0: healthy; 1: not healthy.
 
-    In JSON, a node that does not respond has the status UNREACHABLE and an `error`.
+    In JSON, a node that does not respond has the status UNREACHABLE and an `error`. A node of another
+    cluster than the profile expects has the status WRONG_CLUSTER.
     """
-    from quorumlog.client.connection.endpoints import parse_servers
-
-    address = parse_servers(servers_of(options))[0]
-    tls = tls_of(options)
+    destination = destination_of(options)
+    address, tls = destination.addresses[0], destination.tls
     if options.wait is not None:
         _await_serving(address, tls, options.service, options.wait)
     status, cause = _ask(address, tls, options.service, options.timeout)
+    if not cause and destination.cluster is not None:
+        import asyncio
+
+        if cause := asyncio.run(_wrong_cluster(destination, address, options.timeout)):
+            status = "WRONG_CLUSTER"
     value = {"address": address, "service": options.service, "status": status, "error": cause}
     if not print_structured(value, options.output):
         if cause:
@@ -90,6 +94,23 @@ def _ask(address: str, tls: Tls | None, service: str, timeout_s: float) -> tuple
 
             return "UNREACHABLE", cause_of(error.details() or error.code().name)
     return health_pb2.HealthCheckResponse.ServingStatus.Name(answer.status), ""
+
+
+async def _wrong_cluster(destination: Destination, address: str, timeout_s: float) -> str:
+    """Return the node's refusal if it belongs to another cluster. gRPC's health check cannot tell."""
+    from quorumlog.client.base.errors import QuorumlogError, WrongCluster
+    from quorumlog.client.connection.endpoints import Target
+    from quorumlog.proto.service_pb2 import StatusRequest
+
+    link = destination.link()
+    try:
+        await link.call(Target(address), StatusRequest(local=True), timeout_s)
+    except QuorumlogError as error:
+        # Other errors do not count: a health check needs no permission, but this request does.
+        return error.message if isinstance(error, WrongCluster) else ""
+    finally:
+        await link.close()
+    return ""
 
 
 def _await_serving(address: str, tls: Tls | None, service: str, timeout_s: float) -> None:

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumlog.command.backup.command import BACKUP_ID, cluster_of
+from quorumlog.command.backup.command import BACKUP_ID
 from quorumlog.command.backup.process import BackupFailed, run_job
 from quorumlog.command.shell.common_options import CONFIRMATION, CONNECTION, OUTPUT
 from quorumlog.command.shell.confirmation import declined
-from quorumlog.command.shell.connection import client_of, run
+from quorumlog.command.shell.connection import client_of, destination_of, run
 from quorumlog.command.shell.parser import Group, Options, command
 from quorumlog.command.terminal.output import (
     format_size,
@@ -147,7 +147,7 @@ def repair(options: Options) -> int:
         return run(_repair, options)
     job = {"target": options.target, "id": options.backup_id, "accept_loss": options.accept_loss}
     try:
-        return _report(options, run_job(do="repair", **job, **cluster_of(options)))
+        return _report(options, run_job(do="repair", destination=destination_of(options).to_json(), **job))
     except BackupFailed as error:
         print_stderr(f"error: {error}")
         return 1

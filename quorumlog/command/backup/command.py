@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import datetime as dt
 from collections.abc import Mapping
-from dataclasses import asdict
 from typing import Any
 
 import click
 
 from quorumlog.command.backup.process import BackupFailed, run_job
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
-from quorumlog.command.shell.connection import servers_of, tls_of
+from quorumlog.command.shell.connection import destination_of
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.numbers import MAX_INT32, real, seconds, whole
 from quorumlog.command.shell.parser import Group, Options, command
@@ -83,7 +82,8 @@ def create(options: Options) -> int:
     """
     if options.data:
         warn_ignored("with --data", "servers")
-    job = {"bytes_per_s": options.rate * 10**6, "directory": options.data, **cluster_of(options)}
+    destination = destination_of(options).to_json()
+    job = {"bytes_per_s": options.rate * 10**6, "directory": options.data, "destination": destination}
     made = _done(options, do="make", full=options.full, keys=keys_of(options), **job)
     if made is None:
         return 1
@@ -280,7 +280,8 @@ def _restore_topic(options: Options) -> int:
             "--keep-all needs --to; for a single restored topic, change the retention with `topic alter`"
         )
     warn_ignored("with --topic", "node_id", "cluster", "tiered", "bucket")
-    job = {"topic": options.topic, "name": options.name, "resume": options.resume, **cluster_of(options)}
+    destination = destination_of(options).to_json()
+    job = {"topic": options.topic, "name": options.name, "resume": options.resume, "destination": destination}
     found = _done(options, do="restore_topic", keys=keys_of(options), id=options.backup_id, **job)
     if found is None:
         return 1
@@ -301,13 +302,6 @@ def _print_missing(found: Mapping[str, Any]) -> None:
         for each in found["not_uploaded"]:
             print_result(f"missing: {_offsets(each)} and any later ones, which were not uploaded")
         print_result(f"missing: any record written after {_time(found)}")
-
-
-def cluster_of(options: Options) -> dict[str, Any]:
-    """Return the connection settings for the backup process."""
-    tls = tls_of(options)
-    files = None if tls is None else {name: str(value) for name, value in asdict(tls).items()}
-    return {"servers": servers_of(options), "tls": files}
 
 
 def keys_of(options: Options) -> str:

@@ -7,7 +7,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
-from quorumlog.command.shell.connection import servers_of, tls_of
+from quorumlog.command.shell.connection import destination_of
 from quorumlog.command.shell.parser import Options, command
 from quorumlog.command.terminal.output import pluralize, print_result, print_structured
 
@@ -25,11 +25,10 @@ async def doctor(options: Options) -> int:
     The command checks connections, leader and majority, replication, clocks, disks and certificates. Exit
     code 0: no check failed, but there may be warnings; 1: at least one check failed.
     """
-    from quorumlog.client.connection.endpoints import parse_servers
     from quorumlog.command.doctor.checkup import examine, worst
     from quorumlog.command.doctor.evidence import collect
 
-    evidence = await collect(parse_servers(servers_of(options)), tls_of(options))
+    evidence = await collect(destination_of(options))
     checks = examine(evidence)
     outcome = worst(checks)
     cluster = evidence.status.cluster if evidence.status is not None else ""

@@ -11,14 +11,13 @@ from dataclasses import replace
 from importlib import metadata
 
 from quorumlog.client.admin.describe import ClusterStatus, NodeStatus, cluster_status, node_status
-from quorumlog.client.aio import AsyncClient
 from quorumlog.client.base.errors import QuorumlogError
 from quorumlog.client.connection.endpoints import Target
 from quorumlog.client.connection.link import Link
 from quorumlog.client.connection.tls import Tls
-from quorumlog.client.network.network_link import NetworkLink
 from quorumlog.client.transport.tcp import Handshaking, dial
 from quorumlog.command.doctor.checkup import Clock, Evidence, HttpProbe, Probe, is_disk_low, is_loopback
+from quorumlog.command.shell.connection import Destination
 from quorumlog.command.shell.node_http import METRICS_BYTES, get
 from quorumlog.proto import service_pb2
 
@@ -35,9 +34,10 @@ _TABLE_METRIC = re.compile(
 )
 
 
-async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
+async def collect(destination: Destination) -> Evidence:
     """Probe all nodes within a few seconds. Raises UnknownOption if a file for TLS is unreadable."""
-    link = NetworkLink("quorumlog-cli", tls, fast_wire=False)
+    addresses, tls = destination.addresses, destination.tls
+    link = destination.link()
     try:
         given = await _probe_all(link, addresses, given=True)
         status = await _status(link, given)
@@ -69,7 +69,7 @@ async def collect(addresses: list[str], tls: Tls | None) -> Evidence:
         certificate_expires_ms=_expires_ms(tls) if tls is not None and tls.cert else 0,
         closed_ports=await _closed([each for node in nodes for each in node.kafka_addresses]),
         table_usage=await asyncio.to_thread(_table_usage, served, tls),
-        largest=await _largest(addresses, tls) if is_scarce else (),
+        largest=await _largest(destination) if is_scarce else (),
         bucket=settings.get("tiering.bucket", "none"),
         former_buckets=() if former == "none" else tuple(former.split(",")),
     )
@@ -100,11 +100,11 @@ async def _settings(link: Link, probes: Iterable[Probe]) -> dict[str, str]:
     return {}
 
 
-async def _largest(addresses: list[str], tls: Tls | None) -> tuple[tuple[str, int], ...]:
+async def _largest(destination: Destination) -> tuple[tuple[str, int], ...]:
     """Return the largest topics and their sizes, or nothing if a request fails."""
     sizes: dict[str, int] = {}
     try:
-        async with AsyncClient(addresses, tls=tls, request_timeout_ms=int(_ANSWER_S * 1000)) as client:
+        async with destination.client(request_timeout_ms=int(_ANSWER_S * 1000)) as client:
             for topic in await client.list_topics():
                 sizes[topic.name] = sum(each.bytes for each in await client.measure_topic(topic.name))
     except QuorumlogError:

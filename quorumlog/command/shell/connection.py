@@ -4,14 +4,16 @@ Each option has a variable: QUORUMLOG_SERVERS for --servers, QUORUMLOG_CERT_KEY 
 QUORUMLOG_PROFILE names the profile; otherwise it is the one in use (profile.py). --ca turns on TLS, alone or
 with --cert and --cert-key, --user or --token-file. QUORUMLOG_PASSWORD and QUORUMLOG_TOKEN hold the secrets
 themselves, and have no options.
+
+Every command connects through a Destination, so that none skips the check of the profile's `cluster`.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable, Coroutine, Generator
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, ParamSpec
+from dataclasses import asdict, dataclass
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from quorumlog.command.shell.ignored_options import warn_ignored
 from quorumlog.command.shell.options import Options
@@ -22,11 +24,14 @@ from quorumlog.proto.protocol import DEFAULT_SERVERS
 if TYPE_CHECKING:
     from quorumlog.client.aio import AsyncClient
     from quorumlog.client.base.errors import UnknownOption
+    from quorumlog.client.connection.link import Link
     from quorumlog.client.connection.tls import Tls
     from quorumlog.command.shell.profiles import Profile
 
 _Parameters = ParamSpec("_Parameters")
+_Result = TypeVar("_Result")
 
+_CLIENT_ID = "quorumlog-cli"
 _TLS_FILES = ("ca", "cert", "cert-key")
 CONNECTION_OPTIONS = ("servers", *_TLS_FILES, "user", "password-file", "token-file")
 
@@ -45,6 +50,49 @@ class Setting:
     def rank(self) -> int:
         """0 for an option, 1 for a variable, 2 for a profile: the lowest takes precedence."""
         return 0 if self.source.startswith("--") else 2 if self.source.startswith("profile") else 1
+
+
+@dataclass(frozen=True, slots=True)
+class Destination:
+    """The cluster that a command works on. `cluster` is the name that it must have; None accepts any."""
+
+    servers: str
+    tls: Tls | None = None
+    cluster: str | None = None
+
+    @property
+    def addresses(self) -> list[str]:
+        """The servers, each as "host:port". Raises UnknownOption."""
+        from quorumlog.client.connection.endpoints import parse_servers
+
+        return parse_servers(self.servers)
+
+    def client(self, **settings: Any) -> AsyncClient:
+        """Create a client, for `async with`."""
+        from quorumlog.client.aio import AsyncClient
+
+        timeouts = {"request_timeout_ms": REQUEST_TIMEOUT_MS, "connect_timeout_ms": CONNECT_TIMEOUT_MS}
+        return AsyncClient(
+            self.servers,
+            client_id=_CLIENT_ID,
+            tls=self.tls,
+            cluster=self.cluster,
+            require_leader=False,  # commands that need a leader report it themselves
+            **(timeouts | settings),
+        )
+
+    def link(self) -> Link:
+        """Create a link, for requests to single nodes without discovery or retries. The caller closes it."""
+        from quorumlog.client.network.network_link import NetworkLink
+
+        link = NetworkLink(_CLIENT_ID, self.tls, fast_wire=False)
+        link.expect_cluster(self.cluster, b"")
+        return link
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the settings from which the backup process creates its client."""
+        tls = None if self.tls is None else {name: str(value) for name, value in asdict(self.tls).items()}
+        return {"servers": self.servers, "tls": tls, "cluster": self.cluster}
 
 
 def settings_of(options: Options) -> dict[str, Setting | None]:
@@ -153,26 +201,19 @@ def _login(way: str, settings: dict[str, Setting | None]) -> Tls:
     return Tls(ca.value, user=user.value, password=secret or ask_password(user.value))
 
 
-def client_of(options: Options, **settings: Any) -> AsyncClient:
-    """Create an AsyncClient from the connection options, environment and profile, for `async with`."""
-    from quorumlog.client.aio import AsyncClient
-
-    settings = {
-        "request_timeout_ms": REQUEST_TIMEOUT_MS,
-        "connect_timeout_ms": CONNECT_TIMEOUT_MS,
-        **settings,
-    }
+def destination_of(options: Options) -> Destination:
+    """Return the cluster that the options, environment and profile select. Raises UnknownOption."""
     _note_overridden_profile(options)
     _, profile = profile_of(options)
-    if profile is not None and profile.cluster is not None and servers_of(options) == profile.servers:
-        settings.setdefault("cluster", profile.cluster)
-    return AsyncClient(
-        servers_of(options),
-        client_id="quorumlog-cli",
-        tls=tls_of(options),
-        require_leader=False,  # commands that need a leader report it themselves
-        **settings,
-    )
+    servers, cluster = servers_of(options), None
+    if profile is not None and servers == (profile.servers or DEFAULT_SERVERS):
+        cluster = profile.cluster
+    return Destination(servers, tls_of(options), cluster)
+
+
+def client_of(options: Options, **settings: Any) -> AsyncClient:
+    """Create an AsyncClient from the connection options, environment and profile, for `async with`."""
+    return destination_of(options).client(**settings)
 
 
 def variable(option: str) -> str:
@@ -181,11 +222,11 @@ def variable(option: str) -> str:
 
 
 def run(
-    command: Callable[_Parameters, Coroutine[Any, Any, int]],
+    command: Callable[_Parameters, Coroutine[Any, Any, _Result]],
     *arguments: _Parameters.args,
     **named: _Parameters.kwargs,
-) -> int:
-    """Run a command, on uvloop if it is installed, and return its exit code."""
+) -> _Result:
+    """Run a command or one of its steps, on uvloop if it is installed, and return its result."""
     import asyncio
 
     try:
@@ -197,15 +238,15 @@ def run(
         return runner.run(_LateCoroutine(lambda: command(*arguments, **named)))
 
 
-class _LateCoroutine(Coroutine[Any, Any, int]):
+class _LateCoroutine(Coroutine[Any, Any, _Result]):
     """Defers the creation of a coroutine until the event loop first runs it.
 
     Otherwise, a Ctrl-C just before the loop starts would print a "coroutine was never awaited" warning.
     """
 
-    def __init__(self, make: Callable[[], Coroutine[Any, Any, int]]) -> None:
+    def __init__(self, make: Callable[[], Coroutine[Any, Any, _Result]]) -> None:
         self._make = make
-        self._made: Coroutine[Any, Any, int] | None = None
+        self._made: Coroutine[Any, Any, _Result] | None = None
 
     def send(self, value: Any, /) -> Any:
         """Resume the wrapped coroutine, creating it on the first call."""
@@ -224,7 +265,7 @@ class _LateCoroutine(Coroutine[Any, Any, int]):
         if self._made is not None:
             self._made.close()
 
-    def __await__(self) -> Generator[Any, None, int]:
+    def __await__(self) -> Generator[Any, None, _Result]:
         return (yield from (self._made or self._make()).__await__())
 
 

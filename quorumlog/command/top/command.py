@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from quorumlog.command.shell.common_options import CONNECTION, OUTPUT
-from quorumlog.command.shell.connection import servers_of, tls_of
+from quorumlog.command.shell.connection import destination_of
 from quorumlog.command.shell.numbers import MAX_INT32, whole
 from quorumlog.command.shell.parser import Options, command
 
@@ -62,13 +62,11 @@ async def top(options: Options) -> int:
     a terminal, press q or Ctrl-C to exit. In a pipe, or with -o json, it prints one report per interval.
     """
     from quorumlog.client.base.errors import Attempt, ConnectionFailed
-    from quorumlog.client.connection.endpoints import parse_servers
-    from quorumlog.client.network.network_link import NetworkLink
     from quorumlog.command.top.watcher import Watcher
 
-    addresses = parse_servers(servers_of(options))
-    link = NetworkLink("quorumlog-cli", tls_of(options), fast_wire=False)
-    async with Watcher(link, addresses, min(options.interval, 1.0)) as watcher:
+    destination = destination_of(options)
+    addresses = destination.addresses
+    async with Watcher(destination.link(), addresses, min(options.interval, 1.0)) as watcher:
         await watcher.first()
         if not watcher.sample().nodes:
             attempts = [Attempt(address, why) for address, why in watcher.failures.items()]

@@ -11,6 +11,7 @@ import pytest
 from quorumlog.client import Client
 from quorumlog.client.base import errors
 from quorumlog.command.doctor.evidence import collect
+from quorumlog.command.shell.connection import Destination
 from tests.support.cluster.operator import run
 from tests.support.nodes import NodeCluster, free_ports
 from tests.support.waiting import eventually
@@ -73,7 +74,8 @@ def test_doctor_probes_every_internal_address_if_one_responds(start_cluster):
         node.configure(cluster._nodes.settings_of(node.node_id) | addresses)
     cluster.start()
     cluster.wait_for_leader()
-    evidence = asyncio.run(collect([cluster["n1"].client_address.replace("127.0.0.1", "localhost")], None))
+    by_name = cluster["n1"].client_address.replace("127.0.0.1", "localhost")
+    evidence = asyncio.run(collect(Destination(by_name)))
     reached = {probe.address for probe in evidence.probes if probe.node is not None}
     assert reached >= {node.client_address for node in cluster}
 
