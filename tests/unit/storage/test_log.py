@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from functools import partial
 
 import pytest
 from hypothesis import given, settings
@@ -26,6 +27,7 @@ from tests.support.storage.model import (
     open_log,
     same,
 )
+from tests.support.switches import switches
 
 
 def test_a_new_log_is_empty_and_begins_with_a_stub() -> None:
@@ -85,6 +87,16 @@ def test_a_leader_should_roll_by_size_and_by_count() -> None:
     assert log.should_roll(3000)
     fill(log, 5, 10)
     assert log.should_roll(0)
+
+
+@pytest.mark.slow
+def test_another_thread_finds_every_entry_at_any_point_of_a_roll() -> None:
+    log = open_log(SimulatedDisk())
+    fill(log, 6)
+    for switch in switches("storage/log_writer.py", functions=("_rolling",)):
+        segments = len(log.bases)
+        switch.run(partial(fill, log, 6), partial(log.read, log.last_index))
+        assert len(log.bases) == segments + 1
 
 
 def test_it_asks_for_the_next_segment_when_half_full() -> None:
