@@ -18,7 +18,7 @@ from quorumlog.client.base.records import K, V
 from quorumlog.client.base.surface import Surface
 from quorumlog.client.connection.connection import Connection
 from quorumlog.client.transaction.commit import TransactionOptions, TransactionResult, commit
-from quorumlog.client.transaction.content import Content
+from quorumlog.client.transaction.content import Content, Sent
 from quorumlog.client.transaction.transactor import Transactor
 from quorumlog.proto.protocol import TRANSACTION_BYTES_MAX
 from quorumlog.proto.tasks import spawn
@@ -28,13 +28,54 @@ DELIVERY_TIMEOUT_MS: Final = 120_000
 
 
 @dataclass(slots=True, eq=False)
-class _Group:
-    """Consecutive outbox rows that are committed in one transaction."""
+class _Row:
+    """An accepted outbox row."""
 
-    committed: asyncio.Future[TransactionResult]
-    content: Content = field(default_factory=Content)
-    count: int = 0
-    mark: int = 0
+    sent: Sent
+    mark: int
+    size: int  # bytes, as a transaction counts them
+    group_size: int  # of the group's rows up to and including this one
+
+
+@dataclass(slots=True, eq=False)
+class _Group:
+    """Consecutive outbox rows that are committed in one transaction.
+
+    Application threads add rows while the event loop may seal the group. Both claim the next position with
+    dict.setdefault(), which is atomic, so neither a thread switch nor Ctrl-C can leave a row half added.
+    """
+
+    previous_mark: int  # of the last row before this group
+    ended: asyncio.Event = field(default_factory=asyncio.Event)  # every row is stored or has failed
+    stored: list[RecordMetadata] = field(default_factory=list)  # of its first rows, or of all
+    _rows: dict[int, _Row | None] = field(default_factory=dict)  # by position; None is the seal
+
+    @property
+    def last_mark(self) -> int:
+        """The mark of the last accepted row. The group must not be sealed."""
+        last = self._rows.get(len(self._rows) - 1)
+        return self.previous_mark if last is None else last.mark
+
+    def add(self, content: Content, mark: int) -> int | None:
+        """Add a row and return its position; or None if the group is sealed or full, or `mark` is too low."""
+        rows = self._rows
+        while True:
+            last_mark, size = self.previous_mark, content.size
+            if position := len(rows):
+                if (last := rows[position - 1]) is None:
+                    return None
+                last_mark, size = last.mark, last.group_size + size
+            if mark <= last_mark or position >= ROWS_MAX or size > TRANSACTION_BYTES_MAX:
+                return None
+            row = _Row(content.records[0], mark, content.size, size)
+            if rows.setdefault(position, row) is row:
+                return position
+
+    def seal(self) -> list[_Row]:
+        """Accept no more rows, and return those that were accepted."""
+        while self._rows.setdefault(len(self._rows), None) is not None:
+            pass  # a thread has added a row there
+        return [row for row in self._rows.values() if row is not None]
 
 
 class AsyncOutbox(Surface, Generic[K, V]):
@@ -60,7 +101,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
         self._delivery_timeout_ms = delivery_timeout_ms
         self._transactor = Transactor(connection, name)
         self._gathering: _Group | None = None  # while it is set, `_sender` is running
-        self._last_mark = 0  # that was accepted
+        self._sealed_mark = 0  # of the last accepted row before `_gathering`
         self._sender: asyncio.Task[None] | None = None
         self._taken = asyncio.Event()  # set when a group is sent, so that the next has space
         self._failure: QuorumlogError | None = None
@@ -71,7 +112,7 @@ class AsyncOutbox(Surface, Generic[K, V]):
 
     async def __aenter__(self) -> AsyncOutbox[K, V]:
         await self._transactor.open(self._connection.deadline())
-        self._last_mark = self._transactor.mark
+        self._sealed_mark = self._transactor.mark
         self._is_open = True
         return self
 
@@ -112,7 +153,10 @@ class AsyncOutbox(Surface, Generic[K, V]):
 
     async def _send(self, row: Content, mark: int) -> RecordMetadata:
         group, position = await self._accept(row, mark)
-        return (await asyncio.shield(group.committed)).records[position]
+        await group.ended.wait()
+        if position >= len(group.stored):
+            self._check_failure()
+        return group.stored[position]
 
     async def submit(
         self,
@@ -162,26 +206,23 @@ class AsyncOutbox(Surface, Generic[K, V]):
         """Add a record to the pending transaction, and return (transaction, the record's index in it).
 
         `mark` is the row's position in its source database. Returns None if it is not above all earlier
-        marks, or if no open transaction has space. No lock is needed: this method calls no function, so
-        Python cannot switch threads or handle a signal in it.
+        marks, or if no open transaction has space. Thread-safe.
         """
         group = self._gathering
-        if group is None or not self._is_open or mark <= self._last_mark:
+        if group is None or not self._is_open:
             return None
-        content, position = group.content, group.count
-        if position >= ROWS_MAX or content.size + row.size > TRANSACTION_BYTES_MAX:
-            return None
-        content.records += row.records
-        content.size += row.size
-        group.count += 1
-        group.mark = self._last_mark = mark
-        return group, position
+        position = group.add(row, mark)
+        return None if position is None else (group, position)
+
+    @property
+    def _last_mark(self) -> int:
+        return self._sealed_mark if self._gathering is None else self._gathering.last_mark
 
     async def _accept(self, row: Content, mark: int) -> tuple[_Group, int]:
         while True:
             self._check_usable(mark)
             if self._gathering is None:
-                self._gathering = _Group(asyncio.get_running_loop().create_future())
+                self._gathering = _Group(self._sealed_mark)
                 if self._sender is None or self._sender.done():
                     # Not in the caller's context: the span of one row is not that of the next ones.
                     self._sender = spawn(self._send_groups(), context=Context())
@@ -193,19 +234,21 @@ class AsyncOutbox(Surface, Generic[K, V]):
     async def _send_groups(self) -> None:
         """Commit the buffered records, one transaction at a time, until none is left."""
         while (group := self._gathering) is not None:
-            self._gathering = None
+            rows = group.seal()
+            self._gathering, self._sealed_mark = None, rows[-1].mark
             self._taken.set()
             try:
-                result = await self._commit(group)
+                group.stored += (await self._commit(rows)).records
             except BaseException as error:
                 self._fail(error, group)
                 if not isinstance(error, QuorumlogError):
                     raise
                 return
-            group.committed.set_result(result)
+            group.ended.set()
 
-    async def _commit(self, group: _Group) -> TransactionResult:
+    async def _commit(self, rows: list[_Row]) -> TransactionResult:
         """Commit buffered records in one transaction, retrying until the delivery timeout."""
+        content = Content([row.sent for row in rows], size=sum(row.size for row in rows))
         deadline = self._connection.deadline(self._delivery_timeout_ms)
         while True:
             attempt = self._connection.deadline(
@@ -215,10 +258,10 @@ class AsyncOutbox(Surface, Generic[K, V]):
                 return await commit(
                     self._connection,
                     self._transactor,
-                    group.content,
+                    content,
                     self._options,
                     attempt,
-                    group.mark,
+                    rows[-1].mark,
                     again=True,
                 )
             except (errors.OutcomeUnknown, errors.Unavailable):
@@ -231,10 +274,10 @@ class AsyncOutbox(Surface, Generic[K, V]):
         if self._transactor.pending is not None:
             failure = in_doubt(failure)
         self._failure = failure
-        for lost in (group, self._gathering):
-            if lost is not None and not lost.committed.done():
-                lost.committed.set_exception(failure)
-                lost.committed.exception()  # flush() raises it, if no caller awaits it
+        group.ended.set()
+        if self._gathering is not None:
+            self._gathering.seal()
+            self._gathering.ended.set()
         self._gathering = None
         self._taken.set()
 

@@ -76,7 +76,7 @@ def test_an_outbox_row_joins_a_gathering_group_with_its_mark_or_not_at_all(plain
                     break
                 group = outbox._outbox._gathering
                 assert group is not None
-                assert group.content.records[-1].record.value == b"%d" % group.mark
+                assert group._rows[len(group._rows) - 1].sent.record.value == b"%d" % group.last_mark
         with pytest.raises(errors.AlreadyDone):
             outbox.submit("t", b"again", mark=mark)
     with plain.consumer("t", end="latest") as consumer:
