@@ -8,7 +8,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import nullcontext, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
 from quorumlog.client.base import errors
@@ -47,8 +47,22 @@ class _Held:
     came_s: float
     since_s: float  # when its handler timeout started
     is_suspect: bool  # its previous consumer died, possibly because of it
-    is_taken: bool = False  # by the user
     is_settled: bool = False  # which may not be committed yet
+    _claims: list[object] = field(default_factory=list)  # the first one wins, and append() is atomic
+
+    @property
+    def is_taken(self) -> bool:
+        """Whether the user has the job."""
+        return bool(self._claims)
+
+    def claim(self) -> bool:
+        """Take the job, to deliver or drop it. Return False if it is taken already. Thread-safe."""
+        self._claims.append(claim := object())
+        return claim in self._claims[:1]
+
+    def release(self) -> None:
+        """Undo claim()."""
+        self._claims.clear()
 
 
 class QueueJobs:
@@ -57,8 +71,8 @@ class QueueJobs:
     The prefetch window (the number of jobs requested) grows while the application waits for jobs, and shrinks
     when jobs wait for the application. Job contents are fetched only while there is buffer space.
 
-    The `*_from_thread` methods run in application threads, without a lock. A thread claims a job by testing
-    and setting `is_taken` with no function call in between, so Python cannot switch threads there.
+    The `*_from_thread` methods run in application threads, so a job may be delivered or dropped only after
+    `_Held.claim()`. Those methods change no counter, but queue the change for the event loop.
     """
 
     def __init__(
@@ -82,7 +96,11 @@ class QueueJobs:
         self._held: dict[_Key, _Held] = {}
         self._ready: deque[_AnyJob] = deque()
         self._ready_bytes = 0
+        self._freed: deque[int] = (
+            deque()
+        )  # sizes of jobs that left `_ready`; the loop has yet to subtract them
         self._acknowledged: deque[_AnyJob] = deque()  # in other threads; the loop has yet to take them
+        self._is_collecting = False  # _collect() is scheduled
         self._has_space = asyncio.Event()  # set when the user has freed space in `_ready`
         self._fetches = asyncio.Semaphore(_FETCHES_MAX)
         self.timeout_s = float("inf")  # see Jobs
@@ -105,7 +123,7 @@ class QueueJobs:
             if not self.is_prepared:
                 self._asked = self._window
                 await self._stream.send(pb.MemberMessage(want=pb.MemberWant(records=self._window)))
-            held = self._held_of(self._ready[0]) if self._ready else None
+            held = None if (job := self._first_ready()) is None else self._held_of(job)
             if held is not None and time.monotonic() - held.since_s > min(_STALE_S, self.timeout_s / 10):
                 await self._extend(self._not_taken)
 
@@ -119,21 +137,15 @@ class QueueJobs:
         self._collect()
         if self._window < self._least:
             self._set_window(self._least)
-        while self._ready:
-            try:
-                job = self._ready.popleft()
-            except IndexError:  # another thread has taken the last one
-                break
-            self._ready_bytes -= job._memory_bytes
-            if self._ready_bytes < _READY_BYTES:
-                self._has_space.set()
+        while (job := self._first_ready()) is not None:
+            self._remove_ready(job)
+            self._free_space()
             held = self._held_of(job)
-            if held is None or held.is_taken or held.attempt != job.attempt:
-                continue  # it was revoked or redelivered meanwhile
+            if held is None or held.attempt != job.attempt or not held.claim():
+                continue  # it was revoked, redelivered or taken by a thread meanwhile
             if is_expired(job.record, held.topic, self._cluster_time_ms()):
                 self._give_up(job._place, job.record.offset, Failed(job.attempt, None, "", expired=True))
             else:
-                held.is_taken = True
                 job._since_s = time.monotonic()
                 self._narrow(job._since_s - held.came_s)
                 return job
@@ -143,9 +155,7 @@ class QueueJobs:
 
     def take_from_thread(self) -> _AnyJob | None:
         """Return a prefetched job from any thread, or None if take() must be called on the event loop."""
-        try:
-            job = self._ready[0]
-        except IndexError:
+        if (job := self._first_ready()) is None:
             return None
         held, now_s = self._held_of(job), time.monotonic()
         if (
@@ -156,13 +166,32 @@ class QueueJobs:
             or is_expired(job.record, held.topic, self._cluster_time_ms())
         ):
             return None
-        is_next = self._ready and self._ready[0] is job and self._ready_bytes < _READY_BYTES
-        if not is_next or held.is_taken or held.attempt != job.attempt:
+        if self._ready_bytes >= _READY_BYTES or held.attempt != job.attempt or not held.claim():
             return None
-        held.is_taken, job._since_s = True, now_s
-        del self._ready[0]
-        self._ready_bytes -= job._memory_bytes
+        job._since_s = now_s
+        self._remove_ready(job)
         return job
+
+    def _first_ready(self) -> _AnyJob | None:
+        try:
+            return self._ready[0]
+        except IndexError:
+            return None
+
+    def _remove_ready(self, job: _AnyJob) -> None:
+        try:
+            self._ready.remove(job)
+        except ValueError:  # another thread was faster
+            return
+        self._freed.append(job._memory_bytes)
+
+    def _free_space(self) -> bool:
+        """Subtract the jobs that have left the buffer, and return whether it has space for more."""
+        while self._freed:
+            self._ready_bytes -= self._freed.popleft()
+        if has_space := self._ready_bytes < _READY_BYTES:
+            self._has_space.set()
+        return has_space
 
     async def announce(self, job: _AnyJob) -> None:
         """Before delivering a job whose last worker died, tell the leader that work on it is starting.
@@ -177,7 +206,7 @@ class QueueJobs:
             with suppress(QuorumlogError):  # at worst one more loss does not count
                 await self.outcomes.announce(job._place, job.record.offset)
         except asyncio.CancelledError:
-            held.is_taken = False
+            held.release()
             self._ready.appendleft(job)
             self._ready_bytes += job._memory_bytes
             self._wake()
@@ -205,14 +234,16 @@ class QueueJobs:
 
     def settle_from_thread(self, job: _AnyJob, call_soon: CallSoon) -> None:
         """Queue a job's acknowledgement from any thread, and wake the event loop if necessary."""
-        self._take_from_user(job)
-        is_first = not self._acknowledged
+        self._mark_settled(job)
         self._acknowledged.append(job)
-        if is_first:
+        if not self._is_collecting:
+            self._is_collecting = True
             call_soon(self._collect)
 
     def _collect(self) -> None:
+        self._is_collecting = False  # first: whoever appends after the last turn below wakes the loop
         while self._acknowledged:
+            self._settled += 1
             self._tell_done(self._acknowledged.popleft())
 
     def _tell_done(self, job: _AnyJob) -> None:
@@ -312,9 +343,9 @@ class QueueJobs:
 
     def stop(self) -> None:
         """Stop delivering jobs. Outcomes of jobs that the user has taken are still reported."""
-        self._ready.clear()
-        self._ready_bytes = 0
-        self._has_space.set()
+        while (job := self._first_ready()) is not None:
+            self._remove_ready(job)
+        self._free_space()
 
     async def lose(self) -> None:
         self._held.clear()
@@ -340,6 +371,9 @@ class QueueJobs:
     def _take_from_user(self, job: _AnyJob) -> None:
         """Record that the application has acknowledged or rejected a job."""
         self._settled += 1
+        self._mark_settled(job)
+
+    def _mark_settled(self, job: _AnyJob) -> None:
         held = self._held_of(job)
         if held is not None and held.attempt == job.attempt:
             held.is_settled = True
@@ -373,7 +407,7 @@ class QueueJobs:
         self, place: JobPlace, given: service_pb2.JobRange, offset: int, token: bytes
     ) -> int:
         """Wait for buffer space, then load the jobs at `offset`. Return the offset to continue from."""
-        while self._ready_bytes >= _READY_BYTES:
+        while not self._free_space():
             self._has_space.clear()
             await self._has_space.wait()
         if (place, offset) not in self._held:
@@ -390,7 +424,7 @@ class QueueJobs:
         Returns None if that batch has not been fetched, or if the buffer of ready jobs is full.
         """
         try:
-            found = self._reader.read(given, offset) if self._ready_bytes < _READY_BYTES else None
+            found = self._reader.read(given, offset) if self._free_space() else None
         except errors.UnreadableBatch as error:  # the jobs of later batches must not fail with it
             log.warning("cannot read jobs: %s", error)
             end = min(error.next_offset, given.first + given.count)
@@ -447,11 +481,7 @@ class QueueJobs:
 
     async def _return(self, keys: Sequence[_Key]) -> None:
         """Give prefetched jobs back to the leader, so that other workers can take them."""
-        returned = []
-        for key in keys:
-            if (held := self._held.get(key)) is not None and not held.is_taken:
-                held.is_taken = True  # so that no other thread takes it now
-                returned.append(key)
+        returned = [key for key in keys if (held := self._held.get(key)) is not None and held.claim()]
         ranges = self._ranges(returned)
         for key in returned:
             del self._held[key]
@@ -464,7 +494,7 @@ class QueueJobs:
             place = JobPlace(each.topic_id, each.partition, each.granted_at)
             for offset in range(each.first, each.first + each.count):
                 held = self._held.get((place, offset))
-                if held is not None and not held.is_taken:
+                if held is not None and held.claim():
                     del self._held[place, offset]
 
     def _ranges(self, keys: Iterable[_Key]) -> service_pb2.JobRanges:
